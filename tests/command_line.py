@@ -14,7 +14,7 @@ from tests.warm_python import FUNKER, Popen
 __all__ = ["FUNKER", "Finished", "Funker"]
 
 #: Seconds until a command is killed. The slowest is a first build, with the shared layer.
-COMMAND_TIMEOUT = 300.0
+COMMAND_TIMEOUT_S = 300.0
 
 
 @dataclass(frozen=True)
@@ -43,16 +43,16 @@ class Funker:
         environ: Mapping[str, str] | None = None,
         *,
         through: tuple[str, ...] = (),
-        as_users_do: bool = False,
+        new_interpreter: bool = False,
     ) -> None:
         """`environ` has the variables of each command (default: this process's variables).
 
         `through` is a program, with its options, to start commands with fewer privileges. With
-        `as_users_do`, each command starts a new interpreter in every tier: see `warm_python`.
+        `new_interpreter`, each command starts a new interpreter in every tier: see `warm_python`.
         """
         self._environ = environ
         self._through = through
-        self._as_users_do = as_users_do
+        self._new_interpreter = new_interpreter
 
     def __call__(
         self,
@@ -60,7 +60,7 @@ class Funker:
         stdin: bytes = b"",
         env: Mapping[str, str] | None = None,
         cwd: Path | None = None,
-        timeout: float = COMMAND_TIMEOUT,
+        timeout: float = COMMAND_TIMEOUT_S,
     ) -> Finished:
         """Run a command until it exits, with any exit code. `env` has more variables."""
         with self.started(*words, env=env, cwd=cwd) as process:
@@ -78,7 +78,7 @@ class Funker:
         """Start a command with pipes for its standard streams."""
         environ = {**(os.environ if self._environ is None else self._environ), **(env or {})}
         command = [str(FUNKER), *map(str, words)]
-        if self._as_users_do:
+        if self._new_interpreter:
             command = ["env", *command]  # `Popen` forks only Python and `funker` themselves
         pipes = {"stdin": PIPE, "stdout": PIPE, "stderr": PIPE}
         return Popen(command, through=self._through, env=environ, cwd=cwd, **pipes)

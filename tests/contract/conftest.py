@@ -53,12 +53,12 @@ class Platform:
         #: Stays open: on a busy swarm, connecting takes longer than the calls that tests watch.
         self.controller = controller
         self._numbers = itertools.count(1)
-        self._given: list[str] = []
+        self._names: list[str] = []
 
     def name(self, stem: str = "acts") -> str:
         """Return a new name for a function. `clear` removes the function."""
-        self._given.append(f"{stem}-{RUN}-{next(self._numbers):02}")
-        return self._given[-1]
+        self._names.append(f"{stem}-{RUN}-{next(self._numbers):02}")
+        return self._names[-1]
 
     def deploy(self, name: str, **spec) -> Deployment:
         """Deploy the function in `acts` with these fields of its spec."""
@@ -77,17 +77,17 @@ class Platform:
     def function(self, name: str) -> Function:
         return Function(name, self)
 
-    def deployed(self, stem: str = "acts", **spec) -> Function:
+    def deploy_new(self, stem: str = "acts", **spec) -> Function:
         """Deploy the function in `acts` under a new name."""
         name = self.name(stem)
         self.deploy(name, **spec)
         return self.function(name)
 
     def clear(self) -> None:
-        there = {function.name for function in self.backend.functions()}
+        existing = {function.name for function in self.backend.functions()}
         # In parallel, because one removal after the other would take longer than the tests.
         with ThreadPoolExecutor() as threads:
-            list(threads.map(self.backend.remove, there.intersection(self._given)))
+            list(threads.map(self.backend.remove, existing.intersection(self._names)))
 
 
 class Function:
@@ -97,11 +97,11 @@ class Function:
         self.name = name
         self.platform = platform
 
-    def __call__(self, value=None, /, **given):
+    def __call__(self, value=None, /, **arguments):
         """Call the function. Options such as `deadline` go to `invoke`, the rest to the handler."""
         names = ("timeout", "deadline", "idempotent", "cancel")
-        options = {k: given.pop(k) for k in names if k in given}
-        content_type, body = encode_value(given if value is None else value)
+        options = {k: arguments.pop(k) for k in names if k in arguments}
+        content_type, body = encode_value(arguments if value is None else value)
         return self.send(body, content_type, **options)
 
     def send(self, body: bytes, content_type: str, **options):
@@ -111,35 +111,39 @@ class Function:
         return decode_value(result.content_type, result.body or b"")
 
     @contextlib.contextmanager
-    def failing(self, expected: type[errors.CallError]) -> Iterator[Any]:
+    def raises_and_recovers(self, expected: type[errors.CallError]) -> Iterator[Any]:
         """Check that the block raises this error, and that the next call succeeds."""
         with pytest.raises(expected) as caught:
             yield caught
         assert caught.value.function == self.name
-        self.serves()
+        self.assert_serves()
 
-    def serves(self) -> None:
+    def assert_serves(self) -> None:
         """Check that the function answers a call."""
         number = secrets.randbelow(1000)
         assert self(number=number) == {"number": number}
 
     def until(self, **counts: int) -> None:
         """Wait until the controller's counts for the function match: busy=1."""
-        give_up = time.monotonic() + STEP_TIMEOUT_S
+        deadline = time.monotonic() + STEP_TIMEOUT_S
         while True:
             functions = RouterStatus.from_json(self.platform.controller.query("status")).functions
             status = functions.get(self.name, FunctionStatus())
             if all(getattr(status, key) == count for key, count in counts.items()):
                 return
-            assert time.monotonic() < give_up, f"never came to {counts}: {status}"
+            assert time.monotonic() < deadline, f"never came to {counts}: {status}"
             threading.Event().wait(0.02)
 
 
 @pytest.fixture(scope="package", params=BACKENDS)
 def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
     """Each backend in turn. Functions of this run are removed at the end."""
-    opened = {"local": _local, "swarm": _swarm}[request.param]
-    with opened() as backend, backend.transport() as transport, backend.controller() as controller:
+    open_backend = {"local": _local, "swarm": _swarm}[request.param]
+    with (
+        open_backend() as backend,
+        backend.transport() as transport,
+        backend.controller() as controller,
+    ):
         platform = Platform(backend, transport, controller)
         try:
             yield platform
@@ -150,15 +154,15 @@ def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
 @contextlib.contextmanager
 def _local() -> Iterator[Backend]:
     # A short path, because pytest's directories have paths that are too long for sockets.
-    place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
-    backend = Local({**kept, "FUNKER_STATE_DIR": f"{place}/state"})
+    directory = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
+    backend = Local({**environ, "FUNKER_STATE_DIR": f"{directory}/state"})
     try:
         backend.up({"FUNKER_HTTP": "off"})
         yield backend
     finally:
         backend.down()
-        remove_tree(place)
+        remove_tree(directory)
 
 
 @contextlib.contextmanager
@@ -191,13 +195,13 @@ def _swarm() -> Iterator[Backend]:
 )
 def function(platform: Platform, request: pytest.FixtureRequest) -> Function:
     """A function with three replicas, shared by all tests that don't change the function."""
-    return platform.deployed(replicas=3, isolation=request.param)
+    return platform.deploy_new(replicas=3, isolation=request.param)
 
 
 @pytest.fixture(scope="package")
-def limited(platform: Platform) -> Function:
+def limited_function(platform: Platform) -> Function:
     """A function with its own limits, whose handler refuses unknown arguments."""
-    return platform.deployed(timeout="1s", max_body="1k", handler="handler:strict")
+    return platform.deploy_new(timeout="1s", max_body="1k", handler="handler:strict")
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ def reported(platform, name: str) -> dict[str, Any]:
 @pytest.mark.release(on="swarm")
 def test_the_first_function_at_an_address_keeps_it(platform) -> None:
     host = f"{platform.name('host')}.example.com"
-    first = platform.deployed(http_host=host, http_path="/cart")
+    first = platform.deploy_new(http_host=host, http_path="/cart")
     backend = platform.backend
     spec = backend.deployed()[first.name].changed(name=platform.name())
     with pytest.raises(AddressTaken, match=f"it belongs to {first.name}"):

@@ -56,7 +56,7 @@ def test_an_answer_at_the_limit_comes_back(function) -> None:
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
 def test_what_a_call_leaves_behind_no_other_call_finds(platform, isolation: str) -> None:
-    function = platform.deployed(isolation=isolation)
+    function = platform.deploy_new(isolation=isolation)
     for word in ("one", "two"):
         assert function(act="remember", word=word) == [[word], word]
         assert function(act="variables", names=["CONTRACT_WORD"]) == {"CONTRACT_WORD": None}

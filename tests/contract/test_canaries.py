@@ -33,7 +33,7 @@ from tests.waiting import until
 def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
     platform, background: Callable[..., Future[Any]], is_good: bool, isolation: str
 ) -> None:
-    function = platform.deployed(isolation=isolation, env={"FILE": "/proc/version"}, replicas=2)
+    function = platform.deploy_new(isolation=isolation, env={"FILE": "/proc/version"}, replicas=2)
     backend, name = platform.backend, function.name
     spec = backend.deployed()[name].changed(
         env={"FILE": "/proc/uptime" if is_good else "/nothing"}, labels={"team": "blue"}

@@ -72,7 +72,7 @@ def test_a_function_is_listed_shown_and_found(platform, function) -> None:
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_replicas_write_to_one_log(platform) -> None:
-    function = platform.deployed()
+    function = platform.deploy_new()
     for word in ("first", "second", "third"):
         function(mark=word)
 
@@ -100,14 +100,14 @@ def test_the_controller_remembers_calls_with_their_output(platform, function) ->
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_calls_wait_their_turn_for_the_one_replica(platform, background: Background) -> None:
-    function = platform.deployed()
+    function = platform.deploy_new()
     calls = [background(function, number=number) for number in range(5)]
     assert [call.result(timeout=60)["number"] for call in calls] == list(range(5))
 
 
 @pytest.mark.release(on="swarm")
 def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Background) -> None:
-    function = platform.deployed(replicas=2)
+    function = platform.deploy_new(replicas=2)
     with load(function, background) as answers:
         for replicas in (3, 1):
             platform.backend.scale(function.name, replicas)
@@ -120,7 +120,7 @@ def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew
     platform,
 ) -> None:
     limits = {"ulimits": {"fsize": 1 << 30}}
-    function = platform.deployed(**limits)
+    function = platform.deploy_new(**limits)
     name = function.name
     told = function(act="variables", names=["FUNKER_ULIMITS"])
     assert told == {"FUNKER_ULIMITS": "fsize=1073741824"}
@@ -154,7 +154,7 @@ def _scaling(platform, name: str) -> tuple[Any, bool, int]:
 
 
 def test_to_nothing_and_back(platform, background: Background) -> None:
-    function = platform.deployed()
+    function = platform.deploy_new()
     platform.backend.scale(function.name, 0)
     function.until(running=0, free=0)
     waiting = background(function, number=7)
@@ -166,7 +166,7 @@ def test_to_nothing_and_back(platform, background: Background) -> None:
 def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwards(
     platform, background: Background
 ) -> None:
-    function = platform.deployed(replicas=2, env={"VERSION": "1"})
+    function = platform.deploy_new(replicas=2, env={"VERSION": "1"})
     with load(function, background, callers=2) as answers:
         until_more(answers, 2)
         platform.deploy(function.name, replicas=2, env={"VERSION": "2"})
@@ -179,7 +179,7 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
 def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serves(
     platform, background: Background
 ) -> None:
-    function = platform.deployed(replicas=2, env={"VERSION": "1"})
+    function = platform.deploy_new(replicas=2, env={"VERSION": "1"})
     with load(function, background) as answers:
         until_more(answers, 2)
         with pytest.raises(DeployFailed, match="a_library_that_is_missing") as failed:
@@ -198,7 +198,7 @@ def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serv
 def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
     platform, background: Background
 ) -> None:
-    function = platform.deployed(env={"VERSION": "1"})
+    function = platform.deploy_new(env={"VERSION": "1"})
     call = background(function, act="sleep", seconds=5)
     function.until(busy=1)
     platform.deploy(function.name, env={"VERSION": "2"})
@@ -209,7 +209,7 @@ def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
 def test_a_call_that_runs_while_its_function_is_removed_is_finished(
     platform, background: Background
 ) -> None:
-    function = platform.deployed()
+    function = platform.deploy_new()
     call = background(function, act="sleep", seconds=5)
     function.until(busy=1)
     platform.backend.remove(function.name)
@@ -222,7 +222,7 @@ def test_a_call_that_runs_while_its_function_is_removed_is_finished(
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_a_removed_function_s_name_is_free_again(platform) -> None:
-    function = platform.deployed(env={"VERSION": "1"})
+    function = platform.deploy_new(env={"VERSION": "1"})
     platform.backend.remove(function.name)
     assert platform.deploy(function.name, env={"VERSION": "2"}).outcome == "created"
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
@@ -230,7 +230,7 @@ def test_a_removed_function_s_name_is_free_again(platform) -> None:
 
 @pytest.mark.release(on="swarm")
 def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
-    function = platform.deployed(handler="handler:other")
+    function = platform.deploy_new(handler="handler:other")
     assert function(1) == {"other": 1}
     settings = {"COLOUR": "blue", "EMPTY": "", "WORDS": "two words = ü"}
     platform.deploy(function.name, handler="handler:handle", env=settings)
@@ -251,7 +251,7 @@ def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
     ],
 )
 def test_a_function_calls_another(platform, function, isolation: str) -> None:
-    caller = platform.deployed(isolation=isolation)
+    caller = platform.deploy_new(isolation=isolation)
     arguments = {"act": "answer", "value": 7}
     assert caller(act="call", name=function.name, arguments=arguments) == 7
 
@@ -271,7 +271,7 @@ def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform) ->
     assert caught.value.retry_safe
 
     assert platform.deploy(name, handler="handler:handle").outcome == "updated"
-    function.serves()
+    function.assert_serves()
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run

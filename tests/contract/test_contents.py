@@ -17,7 +17,7 @@ def test_a_secret_is_created_read_and_removed(platform) -> None:
     with pytest.raises(NameTaken):
         backend.set_secret(name, b"two")
     assert name in backend.secrets()
-    function = platform.deployed(secrets=[f"source={name},target=pay-token"])
+    function = platform.deploy_new(secrets=[f"source={name},target=pay-token"])
     assert function(act="read", variable="PAY_TOKEN_FILE", path="/run/secrets/pay-token") == "one"
     with pytest.raises(BackendError):
         backend.remove_secret(name)
@@ -92,7 +92,7 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform) -> N
 
 
 def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform) -> None:
-    backend, function = platform.backend, platform.deployed()
+    backend, function = platform.backend, platform.deploy_new()
     new = backend.deployed()[function.name].changed(name=platform.name())
     assert backend.preview(new)[0] is None
     with pytest.raises(MissingResource, match="secret nowhere"):

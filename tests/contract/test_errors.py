@@ -18,7 +18,7 @@ pytestmark = pytest.mark.release  # tests/conformance covers the runtime in ever
 
 
 def test_an_exception_is_told_with_traceback_output_and_replica(function) -> None:
-    with function.failing(errors.FunctionError) as caught:
+    with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="raise", mark="looking")
 
     error = caught.value
@@ -33,7 +33,7 @@ def test_an_exception_is_told_with_traceback_output_and_replica(function) -> Non
 
 
 def test_several_exceptions_are_all_in_the_traceback(function) -> None:
-    with function.failing(errors.FunctionError) as caught:
+    with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="group")
 
     assert caught.value.exception_type == "ExceptionGroup"
@@ -42,7 +42,7 @@ def test_several_exceptions_are_all_in_the_traceback(function) -> None:
 
 
 def test_a_process_that_dies_is_a_crash_with_its_last_output(function) -> None:
-    with function.failing(errors.FunctionCrashed) as caught:
+    with function.raises_and_recovers(errors.FunctionCrashed) as caught:
         function(act="abort")
 
     assert "was killed by SIGABRT" in caught.value.message
@@ -52,7 +52,7 @@ def test_a_process_that_dies_is_a_crash_with_its_last_output(function) -> None:
 
 
 def test_an_answer_that_cannot_be_sent_is_the_functions_error(function) -> None:
-    with function.failing(errors.FunctionError) as caught:
+    with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="object")
 
     assert caught.value.exception_type == "TypeError"
@@ -61,19 +61,19 @@ def test_an_answer_that_cannot_be_sent_is_the_functions_error(function) -> None:
 
 @pytest.mark.parametrize("body", [b"{", b"\xff", b'"half', b"[" * 100_000])
 def test_a_body_that_is_no_json_is_the_functions_error(function, body: bytes) -> None:
-    with function.failing(errors.FunctionError) as caught:
+    with function.raises_and_recovers(errors.FunctionError) as caught:
         function.send(body, JSON)
 
     assert "JSON" in caught.value.message
 
 
-def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited) -> None:
+def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited_function) -> None:
     with pytest.raises(errors.FunctionError, match="unexpected keyword argument 'nobody'"):
-        limited(nobody=1)
+        limited_function(nobody=1)
 
 
 def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform) -> None:
-    function = platform.deployed(replicas=0)
+    function = platform.deploy_new(replicas=0)
 
     with pytest.raises(errors.DeadlineExceeded) as caught:
         result_of(lambda: function(deadline=1))
@@ -81,14 +81,14 @@ def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platfo
     assert caught.value.retry_safe
 
 
-def test_the_function_s_own_time_out_holds_for_every_call(limited) -> None:
+def test_the_function_s_own_time_out_holds_for_every_call(limited_function) -> None:
     with pytest.raises(errors.FunctionTimeout, match="1 s"):
-        limited(act="loop", timeout=50)
+        limited_function(act="loop", timeout=50)
 
 
 def test_a_call_that_runs_is_cancelled(function, background: Callable[..., Future[Any]]) -> None:
     cancel = threading.Event()
-    with function.failing(errors.Cancelled):
+    with function.raises_and_recovers(errors.Cancelled):
         function.until(busy=0)
         call = background(function, act="loop", cancel=cancel)
         function.until(busy=1)
@@ -101,7 +101,7 @@ def test_a_call_that_runs_is_cancelled(function, background: Callable[..., Futur
 def test_a_call_that_waits_is_cancelled_and_never_runs(
     platform, background: Callable[..., Future[Any]]
 ) -> None:
-    function = platform.deployed()
+    function = platform.deploy_new()
     cancel = threading.Event()
     first = background(function, act="sleep", seconds=5)
     function.until(busy=1)
@@ -111,12 +111,12 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
 
     assert isinstance(second.exception(timeout=WAIT_TIMEOUT_S), errors.Cancelled)
     assert first.result(timeout=WAIT_TIMEOUT_S) == {"seconds": 5}
-    function.serves()
+    function.assert_serves()
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 
 
 def test_a_body_over_the_limit_is_not_even_sent(function) -> None:
-    with function.failing(errors.PayloadTooLarge) as caught:
+    with function.raises_and_recovers(errors.PayloadTooLarge) as caught:
         function(bytes(MAX_BODY + 1))
 
     assert caught.value.retry_safe
@@ -136,26 +136,26 @@ def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function) ->
 
     assert isinstance(outcome, Error)
     assert (outcome.code, outcome.retry_safe) == ("payload_too_large", True)
-    function.serves()
+    function.assert_serves()
 
 
 def test_an_answer_over_the_limit_is_an_error_instead(function) -> None:
-    with function.failing(errors.PayloadTooLarge) as caught:
+    with function.raises_and_recovers(errors.PayloadTooLarge) as caught:
         function(act="bytes", count=MAX_BODY + 1)
 
     assert not caught.value.retry_safe
 
 
-def test_a_function_may_have_a_limit_of_its_own(limited) -> None:
-    assert limited(bytes(1000)) == bytes(1000)
+def test_a_function_may_have_a_limit_of_its_own(limited_function) -> None:
+    assert limited_function(bytes(1000)) == bytes(1000)
     with pytest.raises(errors.PayloadTooLarge, match="1024"):
-        limited(bytes(2000))
+        limited_function(bytes(2000))
     with pytest.raises(errors.PayloadTooLarge, match="1024"):
-        limited(act="bytes", count=2000)
+        limited_function(act="bytes", count=2000)
 
 
 def test_output_beyond_measure_is_kept_by_its_end(function) -> None:
-    with function.failing(errors.FunctionError) as caught:
+    with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="raise", mark="é" * 100_000 + "the end")
 
     assert caught.value.output_tail.endswith("the end\n")
@@ -173,4 +173,4 @@ def test_an_unknown_function_is_not_found_and_the_nearest_is_suggested(function)
     with pytest.raises(errors.FunctionNotFound, match=unknown) as caught:
         result_of(lambda: platform.function(unknown)(deadline=2))
     assert caught.value.retry_safe
-    function.serves()
+    function.assert_serves()

@@ -136,7 +136,7 @@ def until_version(function, version: str) -> None:
 
 
 def test_a_version_is_known_if_its_deploy_was_killed(platform) -> None:
-    function, backend = platform.deployed(env={"VERSION": "1"}), platform.backend
+    function, backend = platform.deploy_new(env={"VERSION": "1"}), platform.backend
     spec = backend.deployed()[function.name]
     second = spec.changed(env={"VERSION": "2"})
     with killed_by_a_step(platform, function.name), pytest.raises(Killed):
@@ -179,7 +179,7 @@ def test_no_rollback_chooses_a_version_that_never_worked(platform) -> None:
 def test_after_a_rollback_no_call_starts_in_the_version_given_up(
     platform, background: Callable[..., Future[Any]], isolation: str
 ) -> None:
-    function = platform.deployed(env={"VERSION": "1"}, replicas=2, isolation=isolation)
+    function = platform.deploy_new(env={"VERSION": "1"}, replicas=2, isolation=isolation)
     platform.deploy(function.name, env={"VERSION": "2"}, replicas=2, isolation=isolation)
     backend, back = platform.backend, threading.Event()
 

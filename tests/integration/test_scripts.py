@@ -76,7 +76,7 @@ def test_a_list_without_any_test_is_a_failure():
 def test_a_run_stops_the_controllers_that_it_has_left_and_no_other():
     def started(state: str, variables: dict[str, str]) -> Funker:
         local = {"FUNKER_STATE_DIR": state, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-        funker = Funker({**os.environ, **local, **variables}, as_users_do=True)
+        funker = Funker({**os.environ, **local, **variables}, new_interpreter=True)
         funker.ok("up")
         return funker
 

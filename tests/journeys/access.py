@@ -32,7 +32,7 @@ SETTINGS = {
     "identity": {"wide": {"public": True, "forward_identity": True}, "narrow": {"public": True}},
 }
 #: The variable of `funker up` with which the gateway takes the tests for a proxy.
-TRUST_THE_TESTS = {"FUNKER_TRUSTED_PROXIES": "127.0.0.0/8,10.0.0.0/8,172.16.0.0/12"}
+TRUSTED_PROXIES = {"FUNKER_TRUSTED_PROXIES": "127.0.0.0/8,10.0.0.0/8,172.16.0.0/12"}
 
 
 class Response(NamedTuple):
@@ -92,7 +92,7 @@ class App:
         return Response(response.status, page["version"], page["access"], is_wide)
 
     @contextlib.contextmanager
-    def requested(self, pause_s=0.04):
+    def under_load(self, pause_s=0.04):
         """Request the app during the block, and check that no version was served too widely."""
         done = threading.Event()
 
@@ -123,7 +123,7 @@ class App:
             (f"a response of version {version}", self.authorized),
         )
 
-    def until_requested(self, times):
+    def until_more_requests(self, times):
         count = self.anonymous.total() + times
         until(lambda: self.anonymous.total() >= count, "more requests")
 
@@ -141,13 +141,13 @@ class App:
 class Reconciler:
     """Stops and continues the reconciler of a controller."""
 
-    def __init__(self, home):
-        self._home = home
+    def __init__(self, platform):
+        self._platform = platform
         self._resume = None
 
     def pause(self):
-        if self._home.backend.name == "local":
-            pid = self._home.controller()["reconciler"]
+        if self._platform.backend.name == "local":
+            pid = self._platform.controller()["reconciler"]
         else:
             with contextlib.closing(docker.from_env()) as engine:
                 (container,) = engine.containers.list(filters={"name": "funker_reconciler"})

@@ -21,7 +21,7 @@ from tests.swarm import kept_controller
 from tests.waiting import WAIT_TIMEOUT_S
 
 
-class Home:
+class Platform:
     """The tools of a user: a directory for sources, the command line and an HTTP client."""
 
     url: str
@@ -31,67 +31,69 @@ class Home:
 
     write = Machine.write
 
-    def ask(
-        self, path: str, body: str | bytes | None = None, kind: str = "", *, token: str = ""
+    def request(
+        self, path: str, body: str | bytes | None = None, content_type: str = "", *, token: str = ""
     ) -> tuple[int, str]:
         """Send a request like curl, and return the answer's status and text.
 
         Without a `kind`, the body has curl's default content type.
         """
         data = body.encode() if isinstance(body, str) else body
-        headers = {"Content-Type": kind or "application/x-www-form-urlencoded"} if data else {}
+        headers = (
+            {"Content-Type": content_type or "application/x-www-form-urlencoded"} if data else {}
+        )
         if token:
             headers["Authorization"] = f"Bearer {token}"
         request = urllib.request.Request(self.url + path, data, headers)
         try:
-            with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
-                return answer.status, answer.read().decode()
+            with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
+                return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()
 
 
-class LocalHome(Home, Machine):
+class LocalPlatform(Platform, Machine):
     """A controller on this machine, only for the tests of one module."""
 
 
 @pytest.fixture(scope="module")
-def local_home() -> Iterator[LocalHome]:
+def local_platform() -> Iterator[LocalPlatform]:
     """A local controller, which `funker.call` in this process also finds."""
-    with _local() as home:
-        yield home
+    with _local() as platform:
+        yield platform
 
 
 @pytest.fixture(
     scope="module",
     params=["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])],
 )
-def home(request: pytest.FixtureRequest) -> Iterator[Home]:
+def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
     """Each backend in turn."""
-    with {"local": _local, "swarm": _swarm}[request.param]() as home:
-        yield home
+    with {"local": _local, "swarm": _swarm}[request.param]() as platform:
+        yield platform
 
 
 @contextlib.contextmanager
-def _local() -> Iterator[LocalHome]:
-    place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))  # a short path for sockets
-    home = LocalHome(place / "state", place)
+def _local() -> Iterator[LocalPlatform]:
+    directory = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))  # a short path for sockets
+    platform = LocalPlatform(directory / "state", directory)
     port = free_port()
-    home.url = f"http://127.0.0.1:{port}"
+    platform.url = f"http://127.0.0.1:{port}"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("FUNKER_STATE_DIR", str(home.root))
-        patch.setenv("FUNKER_ROUTER", home.state.router_endpoint)
+        patch.setenv("FUNKER_STATE_DIR", str(platform.root))
+        patch.setenv("FUNKER_ROUTER", platform.state.router_endpoint)
         try:
-            home.backend.up({"FUNKER_HTTP": str(port)})
-            yield home
-            home.down()
-            assert home.is_clear(), home.processes()
+            platform.backend.up({"FUNKER_HTTP": str(port)})
+            yield platform
+            platform.down()
+            assert platform.is_clear(), platform.processes()
         finally:
-            home.kill_all()
-            remove_tree(place)
+            platform.kill_all()
+            remove_tree(directory)
 
 
 @contextlib.contextmanager
-def _swarm() -> Iterator[Home]:
+def _swarm() -> Iterator[Platform]:
     from funker.backends.swarm.backend import Swarm
     from funker.backends.swarm.engine.client import connect
 
@@ -99,15 +101,15 @@ def _swarm() -> Iterator[Home]:
         pytest.skip(reason)
     if "FUNKER_LAB_DIR" not in os.environ:
         pytest.skip("functions have the names that people give them, which others here may have")
-    home = Home()
-    home.funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
+    platform = Platform()
+    platform.funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
     with (
-        tempfile.TemporaryDirectory() as place,
+        tempfile.TemporaryDirectory() as directory,
         contextlib.closing(connect()) as engine,
         kept_controller.running(),
     ):
-        home.sources, home.backend = Path(place), Swarm(engine)
-        home.url = f"http://{home.backend.gateway()}"
-        yield home
-        if left := home.funker.ok("ls", "-q").stdout.split():
-            home.funker.ok("rm", "-y", *left)
+        platform.sources, platform.backend = Path(directory), Swarm(engine)
+        platform.url = f"http://{platform.backend.gateway()}"
+        yield platform
+        if remaining := platform.funker.ok("ls", "-q").stdout.split():
+            platform.funker.ok("rm", "-y", *remaining)

@@ -17,7 +17,7 @@ import pytest
 from funker.backends.local.backend import Local
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.protocol.status import FunctionStatus, RouterStatus
-from tests.journeys.conftest import Home, LocalHome
+from tests.journeys.conftest import LocalPlatform, Platform
 from tests.journeys.website import Website
 from tests.ports import free_port
 from tests.waiting import until
@@ -36,9 +36,9 @@ CATALOGUE = random.Random(1).randbytes(20_000_000)
 
 
 class Hosting(Protocol):
-    home: Home
+    platform: Platform
 
-    def offer(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
+    def deploy_arguments(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
         """Return the words for `funker deploy` that name the app, its port and its ledger."""
 
     def kill_server(self, server: str) -> None:
@@ -48,13 +48,13 @@ class Hosting(Protocol):
         """Kill the router, and wait for another one."""
 
 
-class FromSource:
+class LocalHosting:
     """Functions are processes of this machine."""
 
-    def __init__(self, home: LocalHome) -> None:
-        self.home = home
+    def __init__(self, platform: LocalPlatform) -> None:
+        self.platform = platform
 
-    def offer(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
+    def deploy_arguments(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
         port = str(free_port())
         if app == "nginx":
             if not shutil.which("nginx"):
@@ -68,23 +68,23 @@ class FromSource:
         os.kill(int(server.partition(":")[2]), signal.SIGKILL)
 
     def kill_router(self) -> None:
-        before = self.home.controller()["router"]
+        before = self.platform.controller()["router"]
         os.kill(before, signal.SIGKILL)
         until(
-            lambda: self.home.controller().get("router", before) != before,
+            lambda: self.platform.controller().get("router", before) != before,
             "another router",
             within=60,
         )
 
 
-class FromImages:
+class SwarmHosting:
     """Functions are containers of a swarm, and each app has an ordinary image."""
 
-    def __init__(self, home: Home) -> None:
-        self.home = home
+    def __init__(self, platform: Platform) -> None:
+        self.platform = platform
         self._docker = docker.from_env(timeout=120)
 
-    def offer(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
+    def deploy_arguments(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
         base = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
         tag = f"websites/{source.name}:1"  # deploys may run side by side
         self._docker.images.build(path=str(source), tag=tag, buildargs={"BASE": base}, rm=True)
@@ -100,8 +100,8 @@ class FromImages:
 
     def kill_router(self) -> None:
         def running() -> set[str]:
-            found = self._docker.containers.list(filters={"name": "funker_router"})
-            return {container.id for container in found}
+            containers = self._docker.containers.list(filters={"name": "funker_router"})
+            return {container.id for container in containers}
 
         before = running()
         for container in before:
@@ -109,30 +109,32 @@ class FromImages:
         until(lambda: running() - before, "another router", within=60)
 
 
-def hosting(home: Home) -> Hosting:
-    return FromSource(home) if isinstance(home.backend, Local) else FromImages(home)
+def hosting(platform: Platform) -> Hosting:
+    return LocalHosting(platform) if isinstance(platform.backend, Local) else SwarmHosting(platform)
 
 
 def deploy(hosting: Hosting, app: str, name: str, *options: str) -> Website:
-    home = hosting.home
-    source, orders = home.sources / name, home.sources / "orders"
+    platform = hosting.platform
+    source, orders = platform.sources / name, platform.sources / "orders"
     if not source.exists():
         shutil.copytree(APPS / app, source)
         (source / "catalogue.bin").write_bytes(CATALOGUE)
     orders.mkdir(exist_ok=True)
     orders.chmod(0o777)
-    host, _, port = home.url.removeprefix("http://").partition(":")
+    host, _, port = platform.url.removeprefix("http://").partition(":")
     site = Website(name, (host, int(port)), orders / f"{name}.orders")
     site.ledger.touch()
     site.ledger.chmod(0o666)
-    words = hosting.offer(source, app, site.ledger)
-    home.funker.ok("deploy", *words, "--public", "--http-host", site.host, *options)
+    arguments = hosting.deploy_arguments(source, app, site.ledger)
+    platform.funker.ok("deploy", *arguments, "--public", "--http-host", site.host, *options)
     return site
 
 
-def until_status(home: Home, name: str, condition: Callable[[FunctionStatus], bool]) -> None:
+def until_status(
+    platform: Platform, name: str, condition: Callable[[FunctionStatus], bool]
+) -> None:
     """Wait until the router's status of a function fulfils the condition."""
-    with home.backend.controller() as controller:
-        for told in controller.watch("status"):
-            if condition(RouterStatus.from_json(told).functions[name]):
+    with platform.backend.controller() as controller:
+        for status in controller.watch("status"):
+            if condition(RouterStatus.from_json(status).functions[name]):
                 return

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import NamedTuple, Self
 from urllib.parse import urlsplit
 
-from tests.command_line import COMMAND_TIMEOUT
-from tests.journeys.conftest import Home
+from tests.command_line import COMMAND_TIMEOUT_S
+from tests.journeys.conftest import Platform
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples/sandbox"
 
@@ -28,7 +28,7 @@ def send(method: str, url: str, body: bytes | None = None, content_type: str = "
     """Send a request without a token."""
     parts = urlsplit(url)
     headers = {"Content-Type": content_type} if content_type else {}
-    with closing(http.client.HTTPConnection(parts.netloc, timeout=COMMAND_TIMEOUT)) as connection:
+    with closing(http.client.HTTPConnection(parts.netloc, timeout=COMMAND_TIMEOUT_S)) as connection:
         connection.request(method, url.partition(parts.netloc)[2], body, headers)
         response = connection.getresponse()
         return Response(response.status, response.read(), response.headers)
@@ -46,22 +46,22 @@ class Sandbox:
 
     def __init__(
         self,
-        home: Home,
+        platform: Platform,
         name: str,
         *options: str,
         with_sessions: bool = False,
         with_packages: bool = False,
     ) -> None:
-        self.home = home
+        self.platform = platform
         self.name = name
         #: SESSION_DIRECTORY, as the function sees it.
         self.storage = Path("/var/tmp")
         if with_sessions:
             options += self._storage_options()
-        source = copy_example(home.sources / name, with_packages=with_packages)
+        source = copy_example(platform.sources / name, with_packages=with_packages)
         self._deploy = ("deploy", source, "--no-internet", *options)
         self.deploy()
-        key = home.funker.ok("mcp", name, "--json").json
+        key = platform.funker.ok("mcp", name, "--json").json
         self._key_name = key["name"]
         self.token = key["token"]
 
@@ -69,27 +69,27 @@ class Sandbox:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.home.funker.ok("keys", "rm", self._key_name)
+        self.platform.funker.ok("keys", "rm", self._key_name)
 
     def deploy(self, *options: str) -> None:
-        done = self.home.funker.ok(*self._deploy, *options, timeout=10 * COMMAND_TIMEOUT)
+        done = self.platform.funker.ok(*self._deploy, *options, timeout=10 * COMMAND_TIMEOUT_S)
         self.deploy_output = done.stderr
 
     def run(self, code: str, **arguments: object) -> dict:
         body = json.dumps({"code": code, **arguments})
         path = f"/function/{self.name}"
-        status, text = self.home.ask(path, body, "application/json", token=self.token)
+        status, text = self.platform.request(path, body, "application/json", token=self.token)
         assert status == 200, text
         return json.loads(text)
 
-    def ask_mcp(self, method: str, **params: object) -> dict:
+    def mcp_request(self, method: str, **params: object) -> dict:
         message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
-        status, text = self.home.ask("/mcp", message, "application/json", token=self.token)
+        status, text = self.platform.request("/mcp", message, "application/json", token=self.token)
         assert status == 200, text
         return json.loads(text)["result"]
 
     def call_tool(self, code: str, **arguments: object) -> dict:
-        return self.ask_mcp("tools/call", name=self.name, arguments={"code": code, **arguments})
+        return self.mcp_request("tools/call", name=self.name, arguments={"code": code, **arguments})
 
     def new_session(self) -> tuple[str, str]:
         """Return the handle and the upload URL of a new session."""
@@ -100,11 +100,16 @@ class Sandbox:
         return self.storage / "funker-sandbox" / hashlib.sha256(handle.encode()).hexdigest()
 
     def _storage_options(self) -> tuple[str, ...]:
-        if self.home.backend.name == "local":
-            self.storage = self.home.sources / f"{self.name}-sessions"
+        if self.platform.backend.name == "local":
+            self.storage = self.platform.sources / f"{self.name}-sessions"
             self.storage.mkdir()
             options = ("--writable", str(self.storage))
         else:
             mount = f"source=sandbox-{secrets.token_hex(4)},target={self.storage}"
-            options = ("--mount", mount, "-e", f"SANDBOX_URL={self.home.url}/function/{self.name}")
+            options = (
+                "--mount",
+                mount,
+                "-e",
+                f"SANDBOX_URL={self.platform.url}/function/{self.name}",
+            )
         return (*options, "-e", f"SESSION_DIRECTORY={self.storage}")

@@ -18,7 +18,7 @@ import pytest
 
 from funker.names.canaries import canary_of
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
-from tests.journeys.access import APP, SETTINGS, TRUST_THE_TESTS, App, Reconciler
+from tests.journeys.access import APP, SETTINGS, TRUSTED_PROXIES, App, Reconciler
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 DIAGONAL = {
@@ -38,39 +38,41 @@ _numbers = itertools.count(1)
 
 
 @pytest.fixture(scope="module")
-def token(home):
-    home.funker.ok("up", env=TRUST_THE_TESTS)
-    created = home.funker.ok("keys", "create", "tester", "--call", "*", "-o", "json").json
+def token(platform):
+    platform.funker.ok("up", env=TRUSTED_PROXIES)
+    created = platform.funker.ok("keys", "create", "tester", "--call", "*", "-o", "json").json
     yield created["token"]
-    home.funker.ok("keys", "rm", "tester")
+    platform.funker.ok("keys", "rm", "tester")
 
 
 @pytest.fixture
-def reconciler(home):
-    reconciler = Reconciler(home)
+def reconciler(platform):
+    reconciler = Reconciler(platform)
     yield reconciler
     reconciler.resume()
 
 
 @pytest.fixture
-def new_app(home, token, reconciler):
+def new_app(platform, token, reconciler):
     apps = []
 
     def create(setting="public"):
-        apps.append(App(home.funker, home.url, f"{setting}-{next(_numbers)}", setting, token))
+        apps.append(
+            App(platform.funker, platform.url, f"{setting}-{next(_numbers)}", setting, token)
+        )
         return apps[-1]
 
     yield create
     reconciler.resume()
-    if names := {app.name for app in apps} & {*home.backend.deployed()}:
-        home.funker.ok("rm", "-y", *names)
+    if names := {app.name for app in apps} & {*platform.backend.deployed()}:
+        platform.funker.ok("rm", "-y", *names)
 
 
 class Change:
     """One app's way through a case. The apps of a case pause and resume the reconciler together."""
 
-    def __init__(self, home, app, direction, barriers):
-        self.home, self.app = home, app
+    def __init__(self, platform, app, direction, barriers):
+        self.platform, self.app = platform, app
         self.old, self.new = ("narrow", "wide") if direction == "widened" else ("wide", "narrow")
         #: Empty if the reconciler stays up.
         self._barriers = barriers
@@ -80,7 +82,7 @@ class Change:
         for barrier in self._barriers[:1]:
             barrier.wait(2 * WAIT_TIMEOUT_S)
         yield
-        self.app.until_requested(5)
+        self.app.until_more_requests(5)
         for barrier in self._barriers[1:]:
             barrier.wait(2 * WAIT_TIMEOUT_S)
 
@@ -131,14 +133,14 @@ class Change:
 
 def deploy(change):
     change.start_with(change.old)
-    with change.app.requested():
+    with change.app.under_load():
         change.run(lambda: change.app.deploy(2, change.new, START_S="1"), before=1, after=2)
     change.assert_no_request_failed()
 
 
 def project_deploy(change):
     app = change.app
-    place = change.home.sources / app.name
+    place = change.platform.sources / app.name
     place.mkdir()
 
     def deploy_project(version, access):
@@ -148,7 +150,7 @@ def project_deploy(change):
         return app.funker("deploy", cwd=place)
 
     assert (done := deploy_project(1, change.old)).code == 0, done
-    with app.requested():
+    with app.under_load():
         change.run(lambda: deploy_project(2, change.new), before=1, after=2)
     change.assert_no_request_failed()
 
@@ -156,7 +158,7 @@ def project_deploy(change):
 def failed_deploy(change):
     app = change.app
     change.start_with(change.old)
-    with app.requested():
+    with app.under_load():
         with change.reconciler_as_in_the_case():
             done = app.deploy(2, change.new, FAULT="no start")
         assert done.code == (125 if change.is_refused else 1), done
@@ -168,7 +170,7 @@ def failed_deploy(change):
 def rollback(change):
     app = change.app
     change.start_with(change.new, change.old)
-    with app.requested():
+    with app.under_load():
         done = change.run(lambda: app.funker("rollback", app.name), before=2, after=1)
     assert (f"version 1 opens {app.name} again" in done.stderr) == (change.new == "wide")
 
@@ -176,7 +178,7 @@ def rollback(change):
 def automatic_rollback(change):
     app = change.app
     # On a swarm, the process also has to outlive its container's first health check.
-    lifetime_s = 3 if change.home.backend.name == "local" else 8
+    lifetime_s = 3 if change.platform.backend.name == "local" else 8
     change.start_with(change.new, change.old, FAULT=f"crash after {lifetime_s}")
 
     def note():
@@ -184,9 +186,9 @@ def automatic_rollback(change):
         (row,) = [row for row in rows if row["name"] == app.name]
         return next((each["says"] for each in row["troubles"] if each["kind"] == "rollback"), "")
 
-    with app.requested():
+    with app.under_load():
         with change.reconciler_as_in_the_case():
-            app.until_requested(10)
+            app.until_more_requests(10)
         text = until(note, "the rollback", within=2 * WAIT_TIMEOUT_S)
         app.until_settled(1, is_wide=False)
     assert text.startswith("Rolled back from version 2 to 1: ")
@@ -201,7 +203,7 @@ def canary(change):
     app = change.app
     change.start_with(change.old)
     # Too slowly for a promotion, and for the gateway to reuse a lease of either version.
-    with app.requested(pause_s=0.6), change.canary("30%") as command:
+    with app.under_load(pause_s=0.6), change.canary("30%") as command:
         with change.reconciler_as_in_the_case():
             assert not app.request().is_wide
             done = app.funker.ok("rollback", app.name)
@@ -213,28 +215,28 @@ def canary(change):
 def promotion(change):
     app = change.app
     change.start_with(change.old)
-    with app.requested(), change.canary("70%") as command:
+    with app.under_load(), change.canary("70%") as command:
         with change.reconciler_as_in_the_case():
             pass
         _, stderr = command.communicate(timeout=3 * WAIT_TIMEOUT_S)
         assert command.returncode == 0, stderr
         app.until_settled(2, is_wide=change.new == "wide")
     change.assert_no_request_failed()
-    assert [version.number for version in change.home.backend.versions(app.name)] == [2, 1]
+    assert [version.number for version in change.platform.backend.versions(app.name)] == [2, 1]
 
 
 def abort(change):
     app = change.app
     change.start_with(change.old)
-    with app.requested(), change.canary("70%", FAULT="errors") as command:
+    with app.under_load(), change.canary("70%", FAULT="errors") as command:
         with change.reconciler_as_in_the_case():
             pass
         _, stderr = command.communicate(timeout=WAIT_TIMEOUT_S)
         assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
         assert (b"keeps its wider access" in stderr) == (change.old == "wide")
         app.until_settled(1, is_wide=change.old == "wide")
-    assert canary_of(app.name) not in change.home.backend.deployed()
-    assert [version.number for version in change.home.backend.versions(app.name)] == [3, 2, 1]
+    assert canary_of(app.name) not in change.platform.backend.deployed()
+    assert [version.number for version in change.platform.backend.versions(app.name)] == [3, 2, 1]
 
 
 CHANGES = (
@@ -256,7 +258,7 @@ def cases():
 
 @pytest.mark.parametrize(("change", "direction", "state", "settings"), [*cases()])
 def test_no_version_responds_to_what_its_own_settings_forbid(
-    home, new_app, reconciler, change, direction, state, settings
+    platform, new_app, reconciler, change, direction, state, settings
 ):
     how = signal.SIGKILL if change in WITH_RESTART else signal.SIGCONT
     actions = (reconciler.pause, lambda: reconciler.resume(how)) if state == "down" else ()
@@ -264,7 +266,7 @@ def test_no_version_responds_to_what_its_own_settings_forbid(
 
     def run(app):
         try:
-            change(Change(home, app, direction, barriers))
+            change(Change(platform, app, direction, barriers))
         except threading.BrokenBarrierError:
             pass  # another app has failed
         except BaseException:
@@ -279,13 +281,13 @@ def test_no_version_responds_to_what_its_own_settings_forbid(
 
 @pytest.mark.release(on="swarm")
 def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_gets_it(
-    home, new_app
+    platform, new_app
 ):
     apps = [new_app(setting) for setting in SETTINGS]
 
     def check(app):
         assert app.deploy(1, "wide", "--replicas", "0").code == 0
-        with ThreadPoolExecutor(1) as client, home.backend.controller() as router:
+        with ThreadPoolExecutor(1) as client, platform.backend.controller() as router:
             until(lambda: app.name in router.query("status")["functions"], "the function")
             waiting = client.submit(app.request)
             until(lambda: router.query("status")["functions"][app.name]["queued"], "the request")
@@ -303,15 +305,15 @@ def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_
 
 
 @pytest.mark.release(on="swarm")
-def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(home, new_app):
+def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "narrow").code == 0
-    with app.requested():
+    with app.under_load():
         with app.funker.started(*app.deploy_command(2, "wide", START_S="3")) as command:
-            until(lambda: RESTRICTED_ACCESS in home.backend.find(app.name).labels, "the write")
+            until(lambda: RESTRICTED_ACCESS in platform.backend.find(app.name).labels, "the write")
             command.kill()
         app.until_settled(2, is_wide=True)
-    assert RESTRICTED_ACCESS not in home.backend.find(app.name).labels
+    assert RESTRICTED_ACCESS not in platform.backend.find(app.name).labels
 
 
 @pytest.mark.release(on="swarm")
@@ -319,7 +321,7 @@ def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(home, new_
     ("interruption", "stays_closed"), [(signal.SIGKILL, True), (signal.SIGINT, False)]
 )
 def test_a_deploy_that_is_interrupted_after_it_has_narrowed_the_access(
-    home, new_app, interruption, stays_closed
+    platform, new_app, interruption, stays_closed
 ):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
@@ -335,29 +337,31 @@ def test_a_deploy_that_is_interrupted_after_it_has_narrowed_the_access(
         assert (planned.code, "and `--keep` keeps that" in planned.stderr) == (3, True), planned
         assert app.deploy(1, "wide").code == 0
     app.until_settled(1, is_wide=True)
-    assert [version.number for version in home.backend.versions(app.name)] == [1]
+    assert [version.number for version in platform.backend.versions(app.name)] == [1]
 
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("options", [("--check", "x=1"), ("--canary", "10%")], ids=str)
 def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
-    home, new_app, reconciler, options
+    platform, new_app, reconciler, options
 ):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
     reconciler.pause()
-    with home.backend.controller() as router:
+    with platform.backend.controller() as router:
         until(lambda: router.query("controller")["snapshot_age_s"] > 5, "an overdue report")
     done = app.deploy(2, "narrow", *options)
     assert (done.code, f"{app.name} is still open: it is public" in done.stderr) == (125, True)
-    assert canary_of(app.name) not in home.backend.deployed()
+    assert canary_of(app.name) not in platform.backend.deployed()
 
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("command", ["rollback {app} 1", "rm -y {app}--next"])
-def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, new_app, command):
+def test_a_command_that_removes_a_private_canary_says_what_becomes_public(
+    platform, new_app, command
+):
     app = new_app()
-    change = Change(home, app, "narrowed", barriers=())
+    change = Change(platform, app, "narrowed", barriers=())
     change.start_with("wide", "wide")
     with app.funker.started(*app.deploy_command(3, "narrow", "--canary", "10%")) as canary:
         until(lambda: not app.request().is_wide, "narrower access")
@@ -368,12 +372,12 @@ def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, 
 
 
 @pytest.mark.release(on="swarm")
-def test_a_canary_s_own_name_has_only_the_access_of_the_function(home, new_app):
+def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_app):
     apps = [new_app(setting) for setting in SETTINGS]
 
     def has_canary(app):
         """Whether the canary has its weight. Before that, its deploy would undo an abort."""
-        return any(record.is_canary for record in home.backend.rollouts(app.name))
+        return any(record.is_canary for record in platform.backend.rollouts(app.name))
 
     def check(app):
         name = canary_of(app.name)
@@ -392,10 +396,10 @@ def test_a_canary_s_own_name_has_only_the_access_of_the_function(home, new_app):
 
 
 @pytest.mark.release(on="swarm")
-def test_keep_does_not_open_what_a_canary_has_closed(home, new_app):
+def test_keep_does_not_open_what_a_canary_has_closed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
-    with app.requested():
+    with app.under_load():
         with app.funker.started(*app.deploy_command(2, "narrow", "--canary", "10%")) as canary:
             until(lambda: not app.request().is_wide, "narrower access")
             hint = "its canary has turned off `--public`"

@@ -11,7 +11,7 @@ import pytest
 from funker.backends.local.process import remove_tree
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.journeys import test_backup
-from tests.journeys.access import SETTINGS, TRUST_THE_TESTS, App
+from tests.journeys.access import SETTINGS, TRUSTED_PROXIES, App
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -24,13 +24,13 @@ def installation(request):
     """Yields the command, the gateway's address, and a function that destroys everything."""
     if request.param == "swarm":
         with test_backup.swarm(request.getfixturevalue("engine"), nodes=1) as (site, _, manager):
-            site.funker.ok("up", "--http", "8080", env=TRUST_THE_TESTS)
+            site.funker.ok("up", "--http", "8080", env=TRUSTED_PROXIES)
             yield site.funker, f"{site.host}:8080", lambda: test_backup.wipe(site, manager)
         return
     with MachineOfItsOwn() as machine:
         machine.environ["FUNKER_BACKEND"] = "local"
         address = f"127.0.0.1:{free_port()}"
-        machine.funker.ok("up", "--http", address, env=TRUST_THE_TESTS)
+        machine.funker.ok("up", "--http", address, env=TRUSTED_PROXIES)
 
         def destroy():
             machine.down()
@@ -61,7 +61,7 @@ def test_no_restored_version_responds_to_what_its_own_settings_forbid(
 
     with contextlib.ExitStack() as clients, ThreadPoolExecutor(len(changes)) as threads:
         for app in changes:
-            clients.enter_context(app.requested(pause_s=0.05 * len(changes)))
+            clients.enter_context(app.under_load(pause_s=0.05 * len(changes)))
         deploys = [
             threads.submit(app.deploy, 2, new, START_S="5") for app, (_, new) in changes.items()
         ]
@@ -76,7 +76,7 @@ def test_no_restored_version_responds_to_what_its_own_settings_forbid(
             # A deploy that had narrowed the access before the backup leaves the old version closed.
             if served.version == 2:
                 app.until_settled(2, is_wide=served.access == "wide")
-            app.until_requested(10)
+            app.until_more_requests(10)
 
 
 def _served(app):

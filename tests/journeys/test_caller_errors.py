@@ -12,7 +12,7 @@ import funker
 from tests import releases
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-pytestmark = pytest.mark.parametrize("home", ["local"], indirect=True)
+pytestmark = pytest.mark.parametrize("platform", ["local"], indirect=True)
 
 PYTHON = '''
     import funker
@@ -68,13 +68,13 @@ both = pytest.mark.parametrize("name", ["py", "js"])
 
 
 @pytest.fixture(scope="module", autouse=True)
-def functions(home):
-    javascript = home.sources / "js"
+def functions(platform):
+    javascript = platform.sources / "js"
     javascript.mkdir()
     (javascript / "handler.mjs").write_text(JAVASCRIPT)
     options = ("--public", "--hide-errors", "--isolation=process", "--idempotent", "--retries=3")
-    for source in (home.write(PYTHON, "py"), javascript):
-        home.funker.ok("deploy", source, *options, "--description=Find an order", "--max=2")
+    for source in (platform.write(PYTHON, "py"), javascript):
+        platform.funker.ok("deploy", source, *options, "--description=Find an order", "--max=2")
 
 
 def refusal(action):
@@ -84,16 +84,16 @@ def refusal(action):
 
 
 @both
-def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(home, name):
+def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(platform, name):
     with pytest.raises(urllib.error.HTTPError) as caught:
-        urllib.request.urlopen(f"{home.url}/function/{name}", timeout=WAIT_TIMEOUT_S)
+        urllib.request.urlopen(f"{platform.url}/function/{name}", timeout=WAIT_TIMEOUT_S)
     with caught.value as response:
         assert (response.code, response.headers["x-order"], json.load(response)) == (404, "7", BODY)
     assert refusal(lambda: funker.call(name)) == (404, "no such order")
     assert refusal(lambda: funker.call(name, do="step")) == (404, "no such order")
 
     def recorded():
-        calls = home.funker.ok("calls", name, "--json").json
+        calls = platform.funker.ok("calls", name, "--json").json
         return len(calls) == 3 and calls
 
     calls = until(recorded)
@@ -102,7 +102,7 @@ def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(home, na
 
 
 @both
-def test_a_stream_ends_with_the_error(home, name):
+def test_a_stream_ends_with_the_error(platform, name):
     chunks = iter(funker.stream(name, do="stream"))
     assert next(chunks) == "first"
     assert refusal(lambda: next(chunks)) == (404, "no such order")
@@ -110,43 +110,45 @@ def test_a_stream_ends_with_the_error(home, name):
 
 @both
 @pytest.mark.parametrize("do", ["refuse", "step"])
-def test_a_job_fails_without_retries(home, name, do):
+def test_a_job_fails_without_retries(platform, name, do):
     job = funker.function(name).later(retries=5).submit(do=do)
     assert refusal(lambda: job.result(WAIT_TIMEOUT_S)) == (404, "no such order")
-    status = home.funker.ok("jobs", "inspect", job.id, "--json").json
+    status = platform.funker.ok("jobs", "inspect", job.id, "--json").json
     assert (status["state"], status["attempt"]) == ("dead", 1)
 
 
 @both
-def test_a_parent_learns_the_status_of_its_child(home, name):
+def test_a_parent_learns_the_status_of_its_child(platform, name):
     assert funker.submit(name, do="child").result(WAIT_TIMEOUT_S) == 404
 
 
-def test_the_result_of_a_job_over_http_has_the_status(home):
-    with urllib.request.urlopen(f"{home.url}/async-function/py", b"{}", WAIT_TIMEOUT_S) as accepted:
-        status, text = home.ask(f"{accepted.headers['location']}/result?wait=30s")
+def test_the_result_of_a_job_over_http_has_the_status(platform):
+    with urllib.request.urlopen(
+        f"{platform.url}/async-function/py", b"{}", WAIT_TIMEOUT_S
+    ) as accepted:
+        status, text = platform.request(f"{accepted.headers['location']}/result?wait=30s")
     assert (status, json.loads(text)) == (404, BODY)
 
 
-def test_the_error_of_another_function_is_not_passed_on(home):
-    status, text = home.ask("/function/py?do=call")
+def test_the_error_of_another_function_is_not_passed_on(platform):
+    status, text = platform.request("/function/py?do=call")
     assert (status, "no such order" in text) == (500, False)
 
 
-def test_a_model_gets_a_tool_error(home):
-    token = home.funker.ok("mcp", "py", "--json").json["token"]
+def test_a_model_gets_a_tool_error(platform):
+    token = platform.funker.ok("mcp", "py", "--json").json["token"]
     params = {"name": "py", "arguments": {}}
     message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
 
     def result():
-        status, text = home.ask("/mcp", message, "application/json", token=token)
+        status, text = platform.request("/mcp", message, "application/json", token=token)
         return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
 
     answer = until(result)
     assert (answer["isError"], answer["content"][0]["text"]) == (True, "no such order")
 
 
-def test_a_released_client_gets_the_message(home, tmp_path):
+def test_a_released_client_gets_the_message(platform, tmp_path):
     code = (
         "import funker; assert not hasattr(funker, 'CallerError')\n"
         "for ask in (lambda: funker.call('py'), lambda: funker.submit('py').result()):\n"
@@ -158,8 +160,10 @@ def test_a_released_client_gets_the_message(home, tmp_path):
     assert output == "bad_request no such order\n" * 2
 
 
-def test_undeclared_fields_get_one_warning_from_all_processes_of_a_replica(home):
+def test_undeclared_fields_get_one_warning_from_all_processes_of_a_replica(platform):
     for _ in range(3):
         assert funker.call("py", do="leak") == {"id": 7, "cost": 1}
-    log = until(lambda: "got them: cost" in (text := str(home.funker.ok("logs", "py"))) and text)
+    log = until(
+        lambda: "got them: cost" in (text := str(platform.funker.ok("logs", "py"))) and text
+    )
     assert log.count("got them: cost") <= 2  # the function's replicas

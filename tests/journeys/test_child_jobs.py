@@ -81,38 +81,38 @@ languages = pytest.mark.parametrize("language", ["python", "javascript"])
 
 
 @pytest.fixture(scope="module")
-def home(local_home):
+def platform(local_platform):
     sources = {
-        "part": local_home.write(PART, "part"),
-        "python": local_home.write(PYTHON, "python"),
-        "javascript": local_home.sources / "javascript",
+        "part": local_platform.write(PART, "part"),
+        "python": local_platform.write(PYTHON, "python"),
+        "javascript": local_platform.sources / "javascript",
     }
     sources["javascript"].mkdir()
     (sources["javascript"] / "handler.mjs").write_text(JAVASCRIPT)
     for name, source in sources.items():
-        local_home.funker.ok("deploy", source, name, "--isolation", "none", "--replicas", "1")
-    return local_home
+        local_platform.funker.ok("deploy", source, name, "--isolation", "none", "--replicas", "1")
+    return local_platform
 
 
 @languages
 @pytest.mark.parametrize("do", ["settled", "gathered"])
-def test_a_parent_resumes_once_for_all_its_children(home, language, do) -> None:
+def test_a_parent_resumes_once_for_all_its_children(platform, language, do) -> None:
     job = funker.submit(language, do=do, count=6, nap=0.2)
     assert job.result(PATIENCE_S) == [*range(6)]
     assert job.status()["attempt"] <= 2
 
 
 @languages
-def test_a_failed_child_ends_a_wait_that_fails_fast(home, language) -> None:
+def test_a_failed_child_ends_a_wait_that_fails_fast(platform, language) -> None:
     assert funker.submit(language, do="fails").result(PATIENCE_S) == "caught"
 
 
-def test_a_promise_with_two_subscribers_resumes_the_job_for_either(home) -> None:
+def test_a_promise_with_two_subscribers_resumes_the_job_for_either(platform) -> None:
     assert funker.submit("javascript", do="shared", count=2, nap=0.5).result(PATIENCE_S) == 0
 
 
 @languages
-def test_a_parent_gets_results_that_exceed_one_response(home, language) -> None:
+def test_a_parent_gets_results_that_exceed_one_response(platform, language) -> None:
     job = funker.submit(language, do="gathered", count=101, size=250_000)
     assert job.result(PATIENCE_S) == [250_000] * 101
     listed = job.steps()
@@ -121,11 +121,11 @@ def test_a_parent_gets_results_that_exceed_one_response(home, language) -> None:
 
 
 @languages
-def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(home, language) -> None:
+def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(platform, language) -> None:
     funker.submit(language, do="values").result(PATIENCE_S)
 
     def log() -> str:
-        logs = home.funker.ok("logs", language)
+        logs = platform.funker.ok("logs", language)
         return logs.stdout + logs.stderr
 
     until(lambda: "the step 'slow' has a timeout of 777600s" in log(), "the warning")
@@ -133,7 +133,7 @@ def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(home, langu
     assert [log().count(f"each {name} becomes") for name in changes] == [1] * len(changes)
 
 
-def test_a_step_that_outlives_its_job_is_shown_as_run(home) -> None:
+def test_a_step_that_outlives_its_job_is_shown_as_run(platform) -> None:
     job = funker.submit("javascript", do="abandons")
     assert job.result(PATIENCE_S) == "declined"
 
@@ -145,28 +145,28 @@ def test_a_step_that_outlives_its_job_is_shown_as_run(home) -> None:
     until(lambda: charge() == "pay_1", "the late result")
 
 
-def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(home) -> None:
+def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(platform) -> None:
     def waiting(function: str) -> int:
         return funker.call("funker.jobs", do="count", function=function)["waiting"]
 
-    home.funker.ok("jobs", "cancel", "--function", "part", "-y")
+    platform.funker.ok("jobs", "cancel", "--function", "part", "-y")
     alone, with_children = (funker.submit("python", do="tree", count=1) for _ in range(2))
     until(lambda: (waiting("part"), waiting("python")) == (8, 6), "both trees")
     assert "cancelled_children" not in alone.cancel()
     assert with_children.cancel(children=True)["cancelled_children"] == 6
     assert (waiting("part"), waiting("python")) == (4, 2)
 
-    refused = home.funker("jobs", "cancel", "--function", "python")
+    refused = platform.funker("jobs", "cancel", "--function", "python")
     assert "Cancel 2 unfinished jobs of python" in refused.stderr
     assert waiting("python") == 2
-    cancelled = home.funker.ok("jobs", "cancel", "--function", "python", "--children", "-y")
+    cancelled = platform.funker.ok("jobs", "cancel", "--function", "python", "--children", "-y")
     assert cancelled.stdout.strip() == "2"
     assert (waiting("part"), waiting("python")) == (0, 0)
 
 
-def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(home) -> None:
-    source = home.write("def handle(): pass", "quick")
-    home.funker.ok("deploy", source, "--isolation", "none", "--replicas", "1")
+def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(platform) -> None:
+    source = platform.write("def handle(): pass", "quick")
+    platform.funker.ok("deploy", source, "--isolation", "none", "--replicas", "1")
     funker.submit("quick").result(PATIENCE_S)
     funker.call("funker.jobs", do="submit_many", jobs=[{"function": "quick", "value": {}}] * 500)
     cancelled = funker.call("funker.jobs", do="cancel_all", function="quick")["cancelled"]
@@ -174,14 +174,14 @@ def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(home) ->
     assert (counts["cancelled"], counts["done"]) == (cancelled, 501 - cancelled)
 
 
-def test_a_function_cancels_only_its_own_jobs_in_bulk(home) -> None:
+def test_a_function_cancels_only_its_own_jobs_in_bulk(platform) -> None:
     code = """
 import funker
 def handle():
     funker.function("part").later(delay="1d").submit()
     return funker.call("funker.jobs", do="cancel_all", function="part", children=True)
 """
-    home.funker.ok("deploy", home.write(code, "tenant"), "--isolation", "none")
+    platform.funker.ok("deploy", platform.write(code, "tenant"), "--isolation", "none")
     other = funker.function("part").later(delay="1d").submit()
     assert funker.call("tenant") == {"cancelled": 1, "cancelled_children": 0}
     assert other.status()["state"] == "waiting"

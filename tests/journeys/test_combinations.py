@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import funker
-from tests.journeys.conftest import LocalHome as Home
+from tests.journeys.conftest import LocalPlatform as Platform
 from tests.waiting import WAIT_TIMEOUT_S
 
 PYTHON = """
@@ -92,50 +92,50 @@ ROWS = [
 
 
 @pytest.fixture(scope="module")
-def home(local_home: Home) -> Home:
+def platform(local_platform: Platform) -> Platform:
     """The local backend. The tests in `tests/contract` run on all backends."""
-    return local_home
+    return local_platform
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _rows(home: Home) -> None:
+def _rows(platform: Platform) -> None:
     """Deploy a function for each row."""
-    home.deploy("def handle(value): return 2 * value", "double", isolation="process")
+    platform.deploy("def handle(value): return 2 * value", "double", isolation="process")
     for row in ROWS:
         language, _, isolation = row.partition("-")
         file, code, flags = LANGUAGES[language]
-        source = home.sources / row
+        source = platform.sources / row
         source.mkdir()
         (source / file).write_text(code)
         (source / file).chmod(0o755)
-        home.funker.ok(
+        platform.funker.ok(
             "deploy", source, "--public", "--isolation", isolation, "--subscribe", row, *flags
         )
 
 
-def by_python(_: Home, name: str, given: dict[str, Any]):
+def by_python(_: Platform, name: str, given: dict[str, Any]):
     return funker.function(name, deadline=WAIT_TIMEOUT_S)(**given)
 
 
-def by_command(home: Home, name: str, given: dict[str, Any]):
-    done = home.funker("call", name, *(f"{key}={value}" for key, value in given.items()))
+def by_command(platform: Platform, name: str, given: dict[str, Any]):
+    done = platform.funker("call", name, *(f"{key}={value}" for key, value in given.items()))
     if done.code:
         raise funker.FunctionError(done.stderr)
     return done.stdout
 
 
-def by_http(home: Home, name: str, given: dict[str, Any]):
-    status, answer = home.ask(f"/function/{name}", json.dumps(given), "application/json")
+def by_http(platform: Platform, name: str, given: dict[str, Any]):
+    status, answer = platform.request(f"/function/{name}", json.dumps(given), "application/json")
     if status != 200:
         raise funker.FunctionError(answer)
     return answer
 
 
-def by_job(_: Home, name: str, given: dict[str, Any]):
+def by_job(_: Platform, name: str, given: dict[str, Any]):
     return funker.submit(name, **given).result(WAIT_TIMEOUT_S)
 
 
-def by_event(_: Home, name: str, given: dict[str, Any]):
+def by_event(_: Platform, name: str, given: dict[str, Any]):
     """Publish an event. Each function subscribes to events with its own name as their type."""
     told = funker.call("funker.jobs", do="publish", events=[an_event(name, given)])
     return funker.Job(told[0]["jobs"][name]).result(WAIT_TIMEOUT_S)
@@ -167,14 +167,16 @@ ALWAYS = {("python-process", way) for way in WAYS} | {*zip(ROWS, WAYS * 2, stric
         for way in WAYS
     ],
 )
-def test_each_function_does_what_it_can(home: Home, row: str, way: Callable[..., Any]) -> None:
+def test_each_function_does_what_it_can(
+    platform: Platform, row: str, way: Callable[..., Any]
+) -> None:
     language = row.partition("-")[0]
     answers = {
-        act: str(way(home, row, {"act": act, "value": 7})).replace("\n", "").replace(" ", "")
+        act: str(way(platform, row, {"act": act, "value": 7})).replace("\n", "").replace(" ", "")
         for act, languages in ACTS.items()
         if language in languages
     }
     expected = {"answer": "7", "thread": "7", "call": "14", "gather": "[14,14,14]", "submit": "14"}
     assert answers == {act: expected[act] for act in answers}
     with pytest.raises(funker.CallError, match=r"KeyError|Error: x|status 3"):
-        way(home, row, {"act": "fail", "value": 7})
+        way(platform, row, {"act": "fail", "value": 7})

@@ -10,8 +10,8 @@ import pytest
 
 import funker
 import funker.testing
-from tests.journeys.conftest import LocalHome
-from tests.journeys.test_steps import ask, result, until_job
+from tests.journeys.conftest import LocalPlatform
+from tests.journeys.test_steps import call_jobs_api, result, until_job
 from tests.waiting import until
 
 PYTHON = """
@@ -180,15 +180,17 @@ def effects(ledger: Path) -> Counter[str]:
 
 
 @pytest.fixture(scope="module")
-def shop(local_home: LocalHome) -> LocalHome:
-    source = local_home.write("def handle(n): return 1 / n", "invert")
-    local_home.funker.ok("deploy", source, "--isolation", "none")
-    return local_home
+def shop(local_platform: LocalPlatform) -> LocalPlatform:
+    source = local_platform.write("def handle(n): return 1 / n", "invert")
+    local_platform.funker.ok("deploy", source, "--isolation", "none")
+    return local_platform
 
 
 @pytest.mark.parametrize("isolation", ["none", "process"])
 @pytest.mark.parametrize("file", ["handler.py", "handler.mjs"])
-def test_each_runtime_conforms(shop: LocalHome, file: str, isolation: str, tmp_path: Path) -> None:
+def test_each_runtime_conforms(
+    shop: LocalPlatform, file: str, isolation: str, tmp_path: Path
+) -> None:
     is_python = file == "handler.py"
     name = f"{file.replace('.', '-')}-{isolation}"
     (source := shop.sources / name).mkdir()
@@ -196,26 +198,26 @@ def test_each_runtime_conforms(shop: LocalHome, file: str, isolation: str, tmp_p
     writable = ("--writable", tmp_path) if isolation == "process" else ()
     options = ("--isolation", isolation, *writable, "-e", f"LEDGER={tmp_path}")
     shop.funker.ok("deploy", source, *options)
-    earlier_children = len(ask(shop, do="ls", function="invert"))
+    earlier_children = len(call_jobs_api(shop, do="ls", function="invert"))
     for do, case in CASES.items():
         if do == "cancel" and not is_python:  # a promise can't be cancelled
             continue
         value = {"do": do}
-        job = ask(shop, do="submit", function=name, value=value)["id"]
+        job = call_jobs_api(shop, do="submit", function=name, value=value)["id"]
         for wait, signal in case.signals:
             until(lambda job=job, wait=wait: is_suspended_at(shop, job, wait), f"the wait {wait}")
-            ask(shop, do="answer", id=job, name=signal, value=True)
+            call_jobs_api(shop, do="answer", id=job, name=signal, value=True)
         if do == "retry":
             assert "'fragile' has failed" in until_job(shop, job, state="dead")["error"]
-            ask(shop, do="retry", ids=[job])
+            call_jobs_api(shop, do="retry", ids=[job])
         assert result(shop, job) == case.value, do
         assert effects(tmp_path / do) == Counter(case.effects.split()), do
-    assert len(ask(shop, do="ls", function="invert")) == earlier_children + 3
+    assert len(call_jobs_api(shop, do="ls", function="invert")) == earlier_children + 3
 
 
-def is_suspended_at(shop: LocalHome, job: str, wait: str) -> bool:
-    names = [step["name"] for step in ask(shop, do="steps", id=job)]
-    return wait in names and bool(ask(shop, do="status", id=job)["awaits"])
+def is_suspended_at(shop: LocalPlatform, job: str, wait: str) -> bool:
+    names = [step["name"] for step in call_jobs_api(shop, do="steps", id=job)]
+    return wait in names and bool(call_jobs_api(shop, do="status", id=job)["awaits"])
 
 
 @pytest.mark.parametrize("do", [do for do in CASES if do != "retry"])  # that needs a person

@@ -11,41 +11,45 @@ import pytest
 from funker.images.files.selection import select_files
 from funker.images.languages.build_step import Tree
 from funker.images.languages.python_packages import packages
-from tests.journeys.conftest import LocalHome
+from tests.journeys.conftest import LocalPlatform
 
 JSON = "application/json"
 
 
 @pytest.fixture(scope="module")
-def home(local_home: LocalHome) -> LocalHome:
-    (local_home.sources / "js.mjs").write_text("export const handle = (given) => given")
-    python = local_home.write("def handle(x): return x", "py")
-    for source in (python, local_home.sources / "js.mjs"):
-        local_home.funker.ok("deploy", source, "--public", "--isolation=none", "--subscribe=paid")
-    return local_home
+def platform(local_platform: LocalPlatform) -> LocalPlatform:
+    (local_platform.sources / "js.mjs").write_text("export const handle = (given) => given")
+    python = local_platform.write("def handle(x): return x", "py")
+    for source in (python, local_platform.sources / "js.mjs"):
+        local_platform.funker.ok(
+            "deploy", source, "--public", "--isolation=none", "--subscribe=paid"
+        )
+    return local_platform
 
 
 @pytest.mark.parametrize("name", ["py", "js"])
-def test_an_invalid_body_is_the_client_s_mistake(home, name):
+def test_an_invalid_body_is_the_client_s_mistake(platform, name):
     for path, body in ((name, '{"x": 1,}'), (f"{name}?x=%ff", None)):
-        status, text = home.ask(f"/function/{path}", body, JSON)
+        status, text = platform.request(f"/function/{path}", body, JSON)
         assert (status, json.loads(text)["error"]) == (400, "bad_request")
-    (listed,) = [each for each in home.funker.ok("ls", "--json").json if each["name"] == name]
+    (listed,) = [each for each in platform.funker.ok("ls", "--json").json if each["name"] == name]
     assert listed["recent"]["errors"] == 0
 
 
-def test_long_ids_reach_javascript_with_their_digits(home):
+def test_long_ids_reach_javascript_with_their_digits(platform):
     sent = '{"id": [-653247040368672768], "a": "1234567890123456789", "b": 0.12345678901234567}'
-    got = json.loads(home.ask("/function/js", sent, JSON)[1])
+    got = json.loads(platform.request("/function/js", sent, JSON)[1])
     assert got == {**json.loads(sent), "id": ["-653247040368672768"]}
 
 
-def test_an_event_that_is_sent_again_runs_its_subscribers_once(home):
-    token = home.funker.ok("keys", "create", "shop", "--call=*,funker.jobs", "--json").json["token"]
+def test_an_event_that_is_sent_again_runs_its_subscribers_once(platform):
+    token = platform.funker.ok("keys", "create", "shop", "--call=*,funker.jobs", "--json").json[
+        "token"
+    ]
 
     def send(key: str, body: bytes):
         headers = {"Authorization": f"Bearer {token}", "Idempotency-Key": key, "Content-Type": JSON}
-        request = urllib.request.Request(f"{home.url}/events/paid", body, headers)
+        request = urllib.request.Request(f"{platform.url}/events/paid", body, headers)
         with urllib.request.urlopen(request) as answer:
             return json.load(answer)[0]["jobs"]["py"]
 
@@ -53,12 +57,14 @@ def test_an_event_that_is_sent_again_runs_its_subscribers_once(home):
     assert len({send("a", b"1"), send("a", b"2"), send("b", b"1")}) == 3
 
 
-def test_a_version_has_the_commit_of_its_git_address(home):
-    source = home.write("def handle(): return 1", "repository")
+def test_a_version_has_the_commit_of_its_git_address(platform):
+    source = platform.write("def handle(): return 1", "repository")
     script = "git init -qb main; git add .; git -c user.name=a -c user.email=a@b commit -qm a"
     commit = subprocess.check_output(f"{script}; git rev-parse HEAD", shell=True, cwd=source)
-    home.funker.ok("deploy", f"file://{source}@main", "fetched")
-    assert home.funker.ok("versions", "fetched", "--json").json[0]["commit"] == commit[:7].decode()
+    platform.funker.ok("deploy", f"file://{source}@main", "fetched")
+    assert (
+        platform.funker.ok("versions", "fetched", "--json").json[0]["commit"] == commit[:7].decode()
+    )
 
 
 @pytest.mark.parametrize(
@@ -94,7 +100,7 @@ def test_uv_gets_the_indexes_of_pip(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("schedule", ["*/5 * * * *", "@daily"])
-def test_a_schedule_without_quotes_gets_a_hint(home, tmp_path, schedule):
+def test_a_schedule_without_quotes_gets_a_hint(platform, tmp_path, schedule):
     text = f"functions:\n  f:\n    image: f\n    triggers:\n      schedule: {schedule}\n"
     (tmp_path / "funker.yaml").write_text(text)
-    assert "Quote values" in home.funker("config", cwd=tmp_path).stderr
+    assert "Quote values" in platform.funker("config", cwd=tmp_path).stderr

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -89,91 +89,91 @@ environments:
 WAYS = ("call", "await", "job", "http", "http later")
 
 
-def call(home: Home, name: str, way: str, **given: str):
+def call(platform: Platform, name: str, way: str, **given: str):
     words = [f"{key}={value}" for key, value in given.items()]
-    done = home.funker("call", name, f"way={way}", *words, "-o", "json")
+    done = platform.funker("call", name, f"way={way}", *words, "-o", "json")
     return json.loads(done.stdout) if done.code == 0 else done.stderr
 
 
 @pytest.fixture(scope="module")
-def shop(home: Home) -> Path:
+def shop(platform: Platform) -> Path:
     """The project's file. Three functions are deployed in both environments."""
-    home.write(WHERE, "where")
-    home.write(CART, "cart")
+    platform.write(WHERE, "where")
+    platform.write(CART, "cart")
     for source, handler, code in (
         ("page", "handler.mjs", JAVASCRIPT),
         ("script", "handler", PROGRAM),
     ):
-        (home.sources / source).mkdir()
-        (home.sources / source / handler).write_text(code)
-        (home.sources / source / handler).chmod(0o755)
-    file = home.sources / "funker.yaml"
+        (platform.sources / source).mkdir()
+        (platform.sources / source / handler).write_text(code)
+        (platform.sources / source / handler).chmod(0o755)
+    file = platform.sources / "funker.yaml"
     file.write_text(PROJECT)
-    deploy(home, file, "price", "mail", "cart")
+    deploy(platform, file, "price", "mail", "cart")
     return file
 
 
-def deploy(home: Home, file: Path, *names: str) -> None:
-    home.funker.ok("deploy", "-f", file, *names)
-    home.funker.ok("deploy", "-f", file, *names, "--environment", "staging")
+def deploy(platform: Platform, file: Path, *names: str) -> None:
+    platform.funker.ok("deploy", "-f", file, *names)
+    platform.funker.ok("deploy", "-f", file, *names, "--environment", "staging")
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_name_means_the_environment_s_own_function_however_it_is_said(home: Home) -> None:
+def test_a_name_means_the_environment_s_own_function_however_it_is_said(platform: Platform) -> None:
     for name, where in (("cart", "production"), ("cart-staging", "staging")):
-        assert {way: call(home, name, way) for way in WAYS} == dict.fromkeys(WAYS, where)
+        assert {way: call(platform, name, way) for way in WAYS} == dict.fromkeys(WAYS, where)
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("home", ["local"], indirect=True)
-def test_so_it_is_with_every_isolation_and_language(home: Home, shop: Path) -> None:
+@pytest.mark.parametrize("platform", ["local"], indirect=True)
+def test_so_it_is_with_every_isolation_and_language(platform: Platform, shop: Path) -> None:
     callers = ("basket", "till", "page", "script")
-    deploy(home, shop, *callers)
+    deploy(platform, shop, *callers)
     for suffix, where in (("", "production"), ("-staging", "staging")):
         answers = {
-            name: home.funker.ok("call", name + suffix, "way=call").stdout.strip()
+            name: platform.funker.ok("call", name + suffix, "way=call").stdout.strip()
             for name in callers
         }
         assert answers == dict.fromkeys(callers, where)
 
 
 @pytest.mark.usefixtures("shop")
-def test_events_stay_in_their_environment(home: Home) -> None:
+def test_events_stay_in_their_environment(platform: Platform) -> None:
     for way in ("event", "http event"):
-        assert {*call(home, "cart", way)} == {"mail"}
-        assert {*call(home, "cart-staging", way)} == {"mail-staging"}
+        assert {*call(platform, "cart", way)} == {"mail"}
+        assert {*call(platform, "cart-staging", way)} == {"mail-staging"}
     for way in ("event there", "http event there"):
-        assert {*call(home, "cart", way)} == {"mail-staging"}
-    assert home.funker.ok("publish", "orders.created", "-o", "name").stdout.count("\n") == 1
-    outside = home.funker.ok("publish", "orders.created", "--environment", "staging", "--json")
+        assert {*call(platform, "cart", way)} == {"mail-staging"}
+    assert platform.funker.ok("publish", "orders.created", "-o", "name").stdout.count("\n") == 1
+    outside = platform.funker.ok("publish", "orders.created", "--environment", "staging", "--json")
     assert [job["function"] for job in outside.json] == ["mail-staging"]
-    wrong = home.funker("publish", "orders.created", "--environment", "stagin")
+    wrong = platform.funker("publish", "orders.created", "--environment", "stagin")
     assert "there is no environment stagin" in wrong.stderr
 
 
 def test_what_an_environment_lacks_is_an_error_there_unless_it_is_shared(
-    home: Home, shop: Path
+    platform: Platform, shop: Path
 ) -> None:
-    home.funker.ok("rm", "-y", "price", "-f", shop, "--environment", "staging")
+    platform.funker.ok("rm", "-y", "price", "-f", shop, "--environment", "staging")
     for way in WAYS:
-        answer = call(home, "cart-staging", way)
+        answer = call(platform, "cart-staging", way)
         assert "the environment staging has no function price" in str(answer), way
-    assert call(home, "cart", "call") == "production"
+    assert call(platform, "cart", "call") == "production"
     shop.write_text(PROJECT + "    shared: [price]\n")
-    home.funker.ok("deploy", "-f", shop, "--environment", "staging", "cart")
+    platform.funker.ok("deploy", "-f", shop, "--environment", "staging", "cart")
     # The deploy replaces no replicas. The router hears of the change a moment later.
-    until(lambda: call(home, "cart-staging", "call") == "production")
-    assert {way: call(home, "cart-staging", way) for way in WAYS} == dict.fromkeys(
+    until(lambda: call(platform, "cart-staging", "call") == "production")
+    assert {way: call(platform, "cart-staging", way) for way in WAYS} == dict.fromkeys(
         WAYS, "production"
     )
 
 
-def test_an_environment_is_removed_as_a_whole(home: Home, shop: Path) -> None:
-    refused = home.funker("rm", "-f", shop, "--environment", "staging")
+def test_an_environment_is_removed_as_a_whole(platform: Platform, shop: Path) -> None:
+    refused = platform.funker("rm", "-f", shop, "--environment", "staging")
     assert (refused.code, "Confirm with -y" in refused.stderr) == (2, True)
-    home.funker.ok("rm", "-y", "-f", shop, "--environment", "staging")
-    left = {function.name for function in home.backend.functions()}
+    platform.funker.ok("rm", "-y", "-f", shop, "--environment", "staging")
+    left = {function.name for function in platform.backend.functions()}
     assert left >= {"price", "mail", "cart"}
     assert not [name for name in left if name.endswith("-staging")]
-    again = home.funker.ok("rm", "-y", "-f", shop, "--environment", "staging")
+    again = platform.funker.ok("rm", "-y", "-f", shop, "--environment", "staging")
     assert "staging has no functions" in again.stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.journeys.mirror import Mirror, visitor
+from tests.journeys.echo_app import EchoApp, continuous_requests
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -13,10 +13,10 @@ CHECKED = ("--public", "--health-path", "/healthz", "--health-interval", "500ms"
 
 
 @pytest.fixture
-def app(home):
-    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+def app(platform):
+    app = EchoApp(platform, f"app{len([*platform.sources.iterdir()])}")
     yield app
-    home.funker("rm", "-y", app.name)
+    platform.funker("rm", "-y", app.name)
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def app(home):
 )
 def test_a_sick_replica_is_replaced_without_a_failed_request(app, replicas):
     app.deploy(*CHECKED, "--replicas", str(replicas))
-    with visitor(app):
+    with continuous_requests(app):
         old = until(lambda: len(servers := app.servers()) == replicas and servers)
         sick = old.pop()
         (app.data / f"sick-{sick}").touch()
@@ -37,33 +37,33 @@ def test_a_sick_replica_is_replaced_without_a_failed_request(app, replicas):
 
 
 @pytest.mark.release
-def test_all_replicas_keep_serving_while_their_database_is_down(home, app):
+def test_all_replicas_keep_serving_while_their_database_is_down(platform, app):
     app.deploy(*CHECKED, "--replicas", "2", "-e", "STOP_S=0")
-    with visitor(app):
+    with continuous_requests(app):
         old = until(lambda: len(servers := app.servers()) == 2 and servers)
         (app.data / "database-down").touch()
         status = "Unhealthy: /healthz returns status 500"
-        until(lambda: status in home.funker.ok("ls").stdout)
+        until(lambda: status in platform.funker.ok("ls").stdout)
         until(lambda: len(app.events()) == 3, "the preflight")
         until(lambda: app.servers() == old)
         (app.data / "database-down").unlink()
-        until(lambda: "Unhealthy" not in home.funker.ok("ls").stdout)
+        until(lambda: "Unhealthy" not in platform.funker.ok("ls").stdout)
         until(lambda: "saved 1" in app.events(), "the end of the preflight")
         assert until(lambda: len(servers := app.servers()) == 2 and servers) == old
     assert app.events().count("serve 1") == 3
 
 
 @pytest.mark.release
-def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(home, app):
+def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(platform, app):
     options = ("--public", "--health-path", "/healthz", "-e", "STOP_S=0")
     for version in (1, 2):
         app.deploy(*options, "-e", "FUNKER_LOAD_TIMEOUT=8s", "-e", f"VERSION={version}")
     until(lambda: app.events().count("serve 2") - app.events().count("saved 2") == 1)
-    with visitor(app):
+    with continuous_requests(app):
         old = until(lambda: len(servers := app.servers()) == 1 and servers)
         (app.data / "database-down").touch()
-        assert home.funker("rollback", app.name).code != 0
+        assert platform.funker("rollback", app.name).code != 0
         assert app.servers() == old
     (app.data / "database-down").unlink()
-    home.funker.ok("rollback", app.name)
+    platform.funker.ok("rollback", app.name)
     assert app.servers().isdisjoint(old)

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.command_line import FUNKER
-from tests.journeys.conftest import Home
-from tests.journeys.test_steps import ask, result, until_job
+from tests.journeys.conftest import Platform
+from tests.journeys.test_steps import call_jobs_api, result, until_job
 from tests.waiting import until
 
 ORDER = """
@@ -26,41 +26,41 @@ def handle(request, **_):
 
 
 @pytest.fixture(scope="module")
-def shop(home: Home) -> Iterator[Home]:
-    home.funker.ok("deploy", home.write(ORDER, "order"), "--isolation", "process")
-    notify = home.write("def handle(state, **_): return state", "notify")
-    home.funker.ok("deploy", notify, "--isolation", "process")
-    yield home
-    for key in home.backend.keys():  # noqa: SIM118 - no dict
+def shop(platform: Platform) -> Iterator[Platform]:
+    platform.funker.ok("deploy", platform.write(ORDER, "order"), "--isolation", "process")
+    notify = platform.write("def handle(state, **_): return state", "notify")
+    platform.funker.ok("deploy", notify, "--isolation", "process")
+    yield platform
+    for key in platform.backend.keys():  # noqa: SIM118 - no dict
         if not key.name.startswith("funker"):
-            home.backend.remove_key(key.name)
+            platform.backend.remove_key(key.name)
 
 
-def token_of(home: Home, name: str, *options: str) -> str:
+def token_of(platform: Platform, name: str, *options: str) -> str:
     options = options or ("--call", "order,notify,funker.jobs")
-    return home.funker.ok("keys", "create", name, *options, "--json").json["token"]
+    return platform.funker.ok("keys", "create", name, *options, "--json").json["token"]
 
 
-def ask_as(home: Home, token: str, **fields) -> tuple[int, Any]:
+def ask_as(platform: Platform, token: str, **fields) -> tuple[int, Any]:
     body = json.dumps(fields)
-    status, text = home.ask("/function/funker.jobs", body, "application/json", token=token)
+    status, text = platform.request("/function/funker.jobs", body, "application/json", token=token)
     return status, json.loads(text)
 
 
-def waiting_order(home: Home, token: str, **options) -> str:
-    job = ask_as(home, token, do="submit", function="order", **options)[1]["id"]
-    until_job(home, job, awaits="approved")
+def waiting_order(platform: Platform, token: str, **options) -> str:
+    job = ask_as(platform, token, do="submit", function="order", **options)[1]["id"]
+    until_job(platform, job, awaits="approved")
     return job
 
 
-def approve(home: Home, job: str) -> str:
+def approve(platform: Platform, job: str) -> str:
     """Approve an order, and return the payment from before."""
-    ask(home, do="answer", id=job, name="approved", value=True)
-    return ask(home, do="steps", id=job)[0]["value"]
+    call_jobs_api(platform, do="answer", id=job, name="approved", value=True)
+    return call_jobs_api(platform, do="steps", id=job)[0]["value"]
 
 
 @pytest.mark.release(on="swarm")
-def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Home) -> None:
+def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Platform) -> None:
     old = token_of(shop, "till")
     job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
     between, new = (token_of(shop, "till", "--replace") for _ in range(2))
@@ -79,7 +79,7 @@ def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Home) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) -> None:
+def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform) -> None:
     removed, heir = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
     retried, handed_over = (waiting_order(shop, removed) for _ in range(2))
     warning = shop.funker.ok("keys", "rm", "kiosk").stderr
@@ -108,7 +108,7 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) ->
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("stdout", ["full disk", "closed pipe"])
-def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Home, stdout: str) -> None:
+def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Platform, stdout: str) -> None:
     old = token_of(shop, "till-2")
     if stdout == "full disk":
         writer = os.open("/dev/full", os.O_WRONLY)

@@ -20,8 +20,8 @@ import pytest
 
 from funker.gateway.api.tool_list import CACHE_TTL_S
 from funker.mcp import progress
-from tests.command_line import COMMAND_TIMEOUT
-from tests.journeys.conftest import LocalHome
+from tests.command_line import COMMAND_TIMEOUT_S
+from tests.journeys.conftest import LocalPlatform
 from tests.journeys.hosting import until_status
 from tests.pictures import data_url, picture
 from tests.ports import free_port
@@ -49,13 +49,15 @@ CLIENT = Path(__file__).with_name("model_client.py")
 
 
 @pytest.fixture(scope="module")
-def told(local_home: LocalHome) -> dict:
+def told(local_platform: LocalPlatform) -> dict:
     """What `funker mcp` says for all functions but `pay`."""
-    local_home.funker.ok("up", env={"FUNKER_GATEWAY_PROCESSES": "2"})
+    local_platform.funker.ok("up", env={"FUNKER_GATEWAY_PROCESSES": "2"})
     for name, code in FUNCTIONS.items():
         more = ("--tool", "reads") if name == "weather" else ()
-        local_home.funker.ok("deploy", local_home.write(code, name), "--isolation=process", *more)
-    return local_home.funker.ok("mcp", "weather", "mirror", "c*", "slow", "--json").json
+        local_platform.funker.ok(
+            "deploy", local_platform.write(code, name), "--isolation=process", *more
+        )
+    return local_platform.funker.ok("mcp", "weather", "mirror", "c*", "slow", "--json").json
 
 
 @pytest.fixture(scope="module", params=["2", pytest.param("1", marks=pytest.mark.release)])
@@ -87,7 +89,7 @@ def use(client: dict, way: str, told: dict, **calls: tuple[str, dict]) -> dict:
     command = [sys.executable, "-P", CLIENT, way, json.dumps(told)]
     sent = json.dumps(calls).encode()
     return json.loads(
-        subprocess.check_output(command, input=sent, env=client, timeout=COMMAND_TIMEOUT)
+        subprocess.check_output(command, input=sent, env=client, timeout=COMMAND_TIMEOUT_S)
     )
 
 
@@ -96,7 +98,7 @@ def image(data: bytes) -> dict:
 
 
 @pytest.mark.parametrize("way", ["http", "stdio"])
-def test_the_official_client_lists_and_calls_tools(local_home, told, client, way):
+def test_the_official_client_lists_and_calls_tools(local_platform, told, client, way):
     seen = use(
         client,
         way,
@@ -123,7 +125,7 @@ def test_the_official_client_lists_and_calls_tools(local_home, told, client, way
     ]
     assert seen["picture"]["content"] == [image(picture())]
     assert (seen["progress"]["parts"], seen["parts"]["content"][0]["text"]) == (["0", "1"], "01")
-    assert f"mcp:{told['name']}" in local_home.funker.ok("calls", "weather").stdout
+    assert f"mcp:{told['name']}" in local_platform.funker.ok("calls", "weather").stdout
 
 
 #: The same tool in each language. It returns its arguments and its caller, or `size` bytes.
@@ -158,17 +160,19 @@ sys.stdout.buffer.write(b"\\xff" * given.get("size", 0) or json.dumps(echo).enco
 
 
 @pytest.fixture(scope="module", params=ECHOES)
-def echo(request, local_home: LocalHome) -> dict:
+def echo(request, local_platform: LocalPlatform) -> dict:
     """What `funker mcp` says for the public function `reply`, in each language."""
     file, code = ECHOES[request.param]
-    source = local_home.sources / request.param
+    source = local_platform.sources / request.param
     source.mkdir(exist_ok=True)
     (source / file).write_text(code)
     (source / file).chmod(0o755)
     declared = [f"--parameter={parameter}" for parameter in ECHO_PARAMETERS]
     options = ("reply", "--isolation=process", "--public")
-    local_home.funker.ok("deploy", source, *options, *(declared if file != "handler.py" else ()))
-    return local_home.funker.ok("mcp", "reply", "--json").json
+    local_platform.funker.ok(
+        "deploy", source, *options, *(declared if file != "handler.py" else ())
+    )
+    return local_platform.funker.ok("mcp", "reply", "--json").json
 
 
 @pytest.mark.parametrize("way", ["http", "stdio"])
@@ -202,7 +206,7 @@ def test_arguments_and_results_are_the_same_in_each_language(echo, client, way):
     assert seen["huge"]["content"][0]["text"].startswith("(left out: ")
 
 
-def test_a_caller_cannot_choose_the_name_of_its_key(local_home, echo):
+def test_a_caller_cannot_choose_the_name_of_its_key(local_platform, echo):
     claims = {"X-Forwarded-User": "admin", "Funker-Call-Caller": "admin", "Caller": "admin"}
     for token, caller in (("", ""), ("funker_unknown", ""), (echo["token"], echo["name"])):
         connection = http.client.HTTPConnection(echo["url"].split("/")[2], timeout=60)
@@ -225,21 +229,21 @@ def test_a_caller_cannot_choose_the_name_of_its_key(local_home, echo):
     ],
     ids=["python", "optional", "javascript", "program"],
 )
-def test_a_file_arrives_as_its_bytes(local_home, tmp_path, file, code, options):
+def test_a_file_arrives_as_its_bytes(local_platform, tmp_path, file, code, options):
     (tmp_path / file).write_text(code)
     (tmp_path / file).chmod(0o755)
-    local_home.funker.ok("deploy", tmp_path, "words", "--isolation=process", *options)
-    told = local_home.funker.ok("mcp", "words", "--json").json
+    local_platform.funker.ok("deploy", tmp_path, "words", "--isolation=process", *options)
+    told = local_platform.funker.ok("mcp", "words", "--json").json
     assert "words" in answer(send(told, "tools/list"))[1]
     for text in ("one two three", data_url(b'{"a": 1, "b":2}', "application/json")):
         response = answer(send(told, "tools/call", name="words", arguments={"text": text}))[1]
         assert json.loads(response)["result"]["content"][0]["text"].strip() == "3"
 
 
-def test_a_large_result_of_a_long_call_reaches_the_official_client(local_home, client):
+def test_a_large_result_of_a_long_call_reaches_the_official_client(local_platform, client):
     code = "import time\ndef handle(): time.sleep(6); return b'\\xff' * 2_000_000"
-    local_home.funker.ok("deploy", local_home.write(code, "render"), "--isolation=process")
-    told = local_home.funker.ok("mcp", "render", "--json").json
+    local_platform.funker.ok("deploy", local_platform.write(code, "render"), "--isolation=process")
+    told = local_platform.funker.ok("mcp", "render", "--json").json
     seen = use(client, "http", told, whole=("render", {}), parts=("render", {}))
     assert len(base64.b64decode(seen["whole"]["content"][0]["resource"]["blob"])) == 2_000_000
     (content,) = seen["parts"]["content"]
@@ -249,7 +253,7 @@ def test_a_large_result_of_a_long_call_reaches_the_official_client(local_home, c
         assert content["type"] == "resource"
 
 
-def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, client):
+def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_platform, client):
     code = """
         import funker
         from pydantic import BaseModel
@@ -261,8 +265,8 @@ def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, cl
         def handle(request, page: Page, file: bytes | None = None, limit: int = 3):
             return [page.size, list(file or b""), limit, request.caller]
     """
-    local_home.funker.ok("deploy", local_home.write(code, "search"), "--isolation=process")
-    told = local_home.funker.ok("mcp", "search", "--json").json
+    local_platform.funker.ok("deploy", local_platform.write(code, "search"), "--isolation=process")
+    told = local_platform.funker.ok("mcp", "search", "--json").json
     right = {"page": {"size": None}, "file": data_url(b"\xff"), "limit": None}
     seen = use(
         client,
@@ -283,7 +287,7 @@ def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, cl
     assert error.endswith("Nothing was done. Correct the arguments.")
 
 
-def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_home, client):
+def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_platform, client):
     code = """
         import funker
         from pydantic import BaseModel
@@ -297,8 +301,8 @@ def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_h
                 raise funker.CallerError("no such account", status=404)
             return [{"name": name, "password_hash": "secret"}] * count
     """
-    local_home.funker.ok("deploy", local_home.write(code, "users"), "--isolation=process")
-    told = local_home.funker.ok("mcp", "users", "--json").json
+    local_platform.funker.ok("deploy", local_platform.write(code, "users"), "--isolation=process")
+    told = local_platform.funker.ok("mcp", "users", "--json").json
     seen = use(
         client,
         "http",
@@ -354,10 +358,10 @@ def test_many_parts_give_few_notifications_and_the_whole_result(told):
     assert "".join(map(str, range(3000))) in events
 
 
-def test_a_tool_continues_the_trace_of_its_call(local_home):
+def test_a_tool_continues_the_trace_of_its_call(local_platform):
     code = "import os\ndef handle(): return os.environ['TRACEPARENT']"
-    local_home.funker.ok("deploy", local_home.write(code, "traced"), "--isolation=process")
-    told = local_home.funker.ok("mcp", "traced", "--json").json
+    local_platform.funker.ok("deploy", local_platform.write(code, "traced"), "--isolation=process")
+    told = local_platform.funker.ok("mcp", "traced", "--json").json
     assert "traced" in answer(send(told, "tools/list"))[1]
     in_meta, in_header = (f"00-{digit * 32}-{digit * 16}-01" for digit in "12")
     for meta, expected in (({"traceparent": in_meta}, in_meta), ({"traceparent": 1}, in_header)):
@@ -411,21 +415,21 @@ server.run("streamable-http", **(options if is_new else {}))
 
 
 @pytest.mark.parametrize("endpoint", ["/mcp", "/api/tools"])
-def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_home, client, endpoint):
-    source = local_home.write("", "notes", server_py=NOTES_SERVER)
+def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_platform, client, endpoint):
+    source = local_platform.write("", "notes", server_py=NOTES_SERVER)
     command = (
         f"env PYTHONPATH={client['PYTHONPATH']} ENDPOINT={endpoint} {sys.executable} server.py"
     )
-    local_home.funker.ok("deploy", source, "--port", str(free_port()), "--command", command)
+    local_platform.funker.ok("deploy", source, "--port", str(free_port()), "--command", command)
     path = () if endpoint == "/mcp" else ("--path", endpoint)
-    told = local_home.funker.ok("mcp", "notes", *path, "--json").json
-    assert told["url"] == f"{local_home.url}/function/notes{endpoint}"
+    told = local_platform.funker.ok("mcp", "notes", *path, "--json").json
+    assert told["url"] == f"{local_platform.url}/function/notes{endpoint}"
     for way in ("http", "stdio"):
         seen = use(client, way, told, shout=("shout", {"text": "größe"}))
         assert seen["shout"]["content"][0]["text"] == "GRÖSSE"
-    assert local_home.ask(f"/function/notes{endpoint}", "{}")[0] == 401
-    assert "`funker mcp notes`" in local_home.funker.ok("mcp", "*").stderr
-    assert "--path" in local_home.funker("mcp", "*", "--path", "/mcp").stderr
+    assert local_platform.request(f"/function/notes{endpoint}", "{}")[0] == 401
+    assert "`funker mcp notes`" in local_platform.funker.ok("mcp", "*").stderr
+    assert "--path" in local_platform.funker("mcp", "*", "--path", "/mcp").stderr
 
 
 @pytest.mark.parametrize(
@@ -437,26 +441,26 @@ def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_home, client, endpoin
         (("--description=Lists files.",), "http://127.0.0.1:{port}/mcp"),
     ],
 )
-def test_the_url_of_a_web_app_follows_its_route(local_home, options, url):
+def test_the_url_of_a_web_app_follows_its_route(local_platform, options, url):
     server = ("--command", "sh -c 'exec python3 -m http.server $PORT'", "--port", str(free_port()))
-    source = local_home.write("", "shop")
-    local_home.funker.ok("deploy", source, *server, "--http-host=shop.example.com", *options)
-    port = local_home.url.rpartition(":")[2]
-    assert local_home.funker.ok("mcp", "shop", "--json").json["url"] == url.format(port=port)
+    source = local_platform.write("", "shop")
+    local_platform.funker.ok("deploy", source, *server, "--http-host=shop.example.com", *options)
+    port = local_platform.url.rpartition(":")[2]
+    assert local_platform.funker.ok("mcp", "shop", "--json").json["url"] == url.format(port=port)
 
 
 @pytest.mark.smoke
-def test_a_key_neither_sees_nor_calls_other_functions(local_home, told):
+def test_a_key_neither_sees_nor_calls_other_functions(local_platform, told):
     assert "Unknown tool: pay" in answer(send(told, "tools/call", name="pay"))[1]
     assert answer(send({**told, "token": "funker_wrong"}, "initialize"))[0] == 401
     for origin in ("https://example.com", "null"):
         assert answer(send(told, "tools/list", headers={"Origin": origin}))[0] == 403
-    assert local_home.ask("/mcp")[0] == 405
-    paths = json.loads(local_home.ask("/openapi.json", token=told["token"])[1])["paths"]
+    assert local_platform.request("/mcp")[0] == 405
+    paths = json.loads(local_platform.request("/openapi.json", token=told["token"])[1])["paths"]
     body = paths["/function/count"]["post"]["requestBody"]["content"]["application/json"]
     assert body["schema"]["properties"] == {"to": {"type": "integer"}}
     assert "/function/pay" not in paths
-    assert "funker mcp count mirror" in local_home.funker("mcp").stderr
+    assert "funker mcp count mirror" in local_platform.funker("mcp").stderr
 
 
 def test_a_long_call_shows_signs_of_life(told):
@@ -465,12 +469,12 @@ def test_a_long_call_shows_signs_of_life(told):
     assert events.index("slow is running") < events.index('"text": "done"')
 
 
-def test_a_client_that_cancels_or_leaves_ends_the_call(local_home, told):
+def test_a_client_that_cancels_or_leaves_ends_the_call(local_platform, told):
     """Each message has its own connection, so most pairs reach both gateway processes."""
     session = {"Mcp-Session-Id": "a"}
     for id in range(8):
         running = send(told, "tools/call", id, session, name="slow")
-        until_status(local_home, "slow", lambda slow: slow.inflight == 1)
+        until_status(local_platform, "slow", lambda slow: slow.inflight == 1)
         if id:
             assert (
                 answer(send(told, "notifications/cancelled", None, session, requestId=id))[0] == 202
@@ -478,17 +482,17 @@ def test_a_client_that_cancels_or_leaves_ends_the_call(local_home, told):
             status, events = answer(running)
             assert (status, events.strip(":\n")) == (200, "")
         running.close()
-        until_status(local_home, "slow", lambda slow: not slow.inflight)
+        until_status(local_platform, "slow", lambda slow: not slow.inflight)
 
 
-def test_a_program_is_a_tool_if_the_deploy_describes_it(local_home, told):
-    words = ("deploy", local_home.write("", "cat"), "--command", "cat")
-    local_home.funker.ok(*words)
-    assert "no tools: cat" in local_home.funker.ok("mcp", "cat").stderr
-    local_home.funker.ok(*words, "--description", "Repeats.", "--parameter", "times: int = 3")
+def test_a_program_is_a_tool_if_the_deploy_describes_it(local_platform, told):
+    words = ("deploy", local_platform.write("", "cat"), "--command", "cat")
+    local_platform.funker.ok(*words)
+    assert "no tools: cat" in local_platform.funker.ok("mcp", "cat").stderr
+    local_platform.funker.ok(*words, "--description", "Repeats.", "--parameter", "times: int = 3")
     result = json.loads(answer(send(told, "tools/call", name="cat", arguments={"times": 1}))[1])
     assert json.loads(result["result"]["content"][0]["text"]) == {"times": 1}
-    local_home.funker.ok(*words, "--keep", "--tool", "off")
+    local_platform.funker.ok(*words, "--keep", "--tool", "off")
     assert '"cat"' not in answer(send(told, "tools/list"))[1]
 
 
@@ -505,11 +509,11 @@ SCENARIOS = """server-initialize ping tools-list tools-call-simple-text tools-ca
 
 
 @pytest.mark.release
-def test_the_official_scenarios_for_a_server_of_tools_pass(local_home, told, tmp_path):
+def test_the_official_scenarios_for_a_server_of_tools_pass(local_platform, told, tmp_path):
     for name, line in OF_SCENARIOS.items():
-        source = local_home.write(f"import funker\ndef handle(): {line}", name)
-        local_home.funker.ok("deploy", source, "--isolation=none")
-    token = local_home.funker.ok("mcp", "test_*", "--json").json["token"]
+        source = local_platform.write(f"import funker\ndef handle(): {line}", name)
+        local_platform.funker.ok("deploy", source, "--isolation=none")
+    token = local_platform.funker.ok("mcp", "test_*", "--json").json["token"]
 
     class WithToken(http.server.BaseHTTPRequestHandler):
         """The scenarios can't send a token."""
@@ -540,7 +544,7 @@ def test_the_official_scenarios_for_a_server_of_tools_pass(local_home, told, tmp
 
 
 @pytest.mark.parametrize("component", ["reconciler", "jobs"])
-def test_a_known_tool_works_while_a_component_does_not_respond(local_home, told, component):
+def test_a_known_tool_works_while_a_component_does_not_respond(local_platform, told, component):
     params = {"name": "weather", "arguments": {"city": "Oslo"}}
     message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
     # One connection, so that both calls reach the same process of the gateway.
@@ -551,7 +555,7 @@ def test_a_known_tool_works_while_a_component_does_not_respond(local_home, told,
         return connection.getresponse().read().decode()
 
     assert "degrees" in call()
-    pid = local_home.controller()[component]
+    pid = local_platform.controller()[component]
     os.kill(pid, signal.SIGSTOP)
     try:
         time.sleep(CACHE_TTL_S + 0.1)

@@ -15,7 +15,7 @@ import psycopg
 import pytest
 
 from tests.command_line import FUNKER, Funker
-from tests.journeys.test_upgrade import machine, of_release, swarm, written
+from tests.journeys.test_upgrade import machine, run_release, swarm, write_handler
 from tests.journeys.waiting_workflows import ORDER, Order
 from tests.postgres import programs, server
 from tests.releases import WITHOUT_ROLLOUT_RECORDS, unpacked
@@ -60,7 +60,7 @@ def delayed_job(machine, **environ):
 
 def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, tmp_path):
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     funker = machine.funker.ok
     before("up")
     before("deploy", machine.write(ORDER, "order"), "--isolation", "process")
@@ -203,7 +203,7 @@ def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
         bridge = node["Status"]["Addr"].rpartition(".")[0] + ".254"
         url = f"postgresql://funker:{PASSWORD}@{postgres.listen(bridge, PASSWORD)}/postgres"
         funker("up")
-        funker("deploy", written(ORDER, tmp_path / "order"), "--isolation", "process")
+        funker("deploy", write_handler(ORDER, tmp_path / "order"), "--isolation", "process")
         order = Order(funker)
         ids = order.ids
 

@@ -86,16 +86,18 @@ def python(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def token(local_home):
+def token(local_platform):
     for name, code in {"scans": HANDLER, "secret": "def handle(): ...", **PRIVATE}.items():
         options = {"scans": ["--public"], "greet": ["--tool=off"]}.get(name, [])
-        local_home.funker.ok("deploy", local_home.write(code, name), "--isolation=none", *options)
+        local_platform.funker.ok(
+            "deploy", local_platform.write(code, name), "--isolation=none", *options
+        )
     grants = [f"--call={name}" for name in PRIVATE]
-    return local_home.funker.ok("keys", "create", "app", *grants, "--json").json["token"]
+    return local_platform.funker.ok("keys", "create", "app", *grants, "--json").json["token"]
 
 
-def fetch(home, token=""):
-    status, text = home.ask("/openapi.json", token=token)
+def fetch(platform, token=""):
+    status, text = platform.request("/openapi.json", token=token)
     assert status == 200
     return json.loads(text)
 
@@ -111,21 +113,21 @@ def functions_in(described):
     return {path[10:] for path in described["paths"] if re.fullmatch(r"/function/\w+", path)}
 
 
-def test_a_reader_sees_the_functions_that_it_may_call(local_home, token):
+def test_a_reader_sees_the_functions_that_it_may_call(local_platform, token):
     for stranger in ("", "funker_unknown"):
-        described = fetch(local_home, stranger)
+        described = fetch(local_platform, stranger)
         assert functions_in(described) == {"scans"}
         platform_schemas = document(())["components"]["schemas"]
         assert described["components"]["schemas"].keys() - platform_schemas == {"Scan"}
-    described = fetch(local_home, token)
+    described = fetch(local_platform, token)
     assert functions_in(described) == {"scans", *PRIVATE}
-    assert described["servers"] == [{"url": local_home.url}]
+    assert described["servers"] == [{"url": local_platform.url}]
 
 
-def test_a_hint_names_no_function_that_the_client_may_not_call(local_home, token):
+def test_a_hint_names_no_function_that_the_client_may_not_call(local_platform, token):
     def hint(name, token=""):
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        request = urllib.request.Request(f"{local_home.url}/function/{name}x", headers=headers)
+        request = urllib.request.Request(f"{local_platform.url}/function/{name}x", headers=headers)
         with pytest.raises(urllib.error.HTTPError) as caught:
             urllib.request.urlopen(request)
         with caught.value as response:
@@ -137,18 +139,18 @@ def test_a_hint_names_no_function_that_the_client_may_not_call(local_home, token
     assert hint(private, token) == f"did you mean {private!r}?"
 
 
-def test_the_url_of_the_server_is_that_of_a_trusted_proxy(local_home):
+def test_the_url_of_the_server_is_that_of_a_trusted_proxy(local_platform):
     headers = {"X-Forwarded-Host": "example.com", "X-Forwarded-Proto": "https"}
-    request = urllib.request.Request(f"{local_home.url}/openapi.json", headers=headers)
+    request = urllib.request.Request(f"{local_platform.url}/openapi.json", headers=headers)
     with urllib.request.urlopen(request) as response:
         assert json.load(response)["servers"] == [{"url": "https://example.com"}]
 
 
 def test_the_guides_client_uploads_a_file_and_gets_a_model_and_a_404(
-    local_home, token, python, tmp_path
+    local_platform, token, python, tmp_path
 ):
-    generate(python, tmp_path, fetch(local_home))
-    program = PROGRAM.replace("http://127.0.0.1:8080", local_home.url) + (
+    generate(python, tmp_path, fetch(local_platform))
+    program = PROGRAM.replace("http://127.0.0.1:8080", local_platform.url) + (
         "print(type(scans.sync(client=client, body=ScansBody('ada', file))).__name__)\n"
         "print(int(scans.sync_detailed(client=client, body=ScansBody('bob', file)).status_code))"
     )
@@ -156,9 +158,11 @@ def test_the_guides_client_uploads_a_file_and_gets_a_model_and_a_404(
     assert printed == [*pages.Run(0, PROGRAM).output.splitlines(), "Scan", "404"]
 
 
-def test_a_client_with_a_token_sends_models_queries_and_bytes(local_home, token, python, tmp_path):
-    generate(python, tmp_path, fetch(local_home, token))
-    python(tmp_path, "-c", USE_PRIVATE, local_home.url, token)
+def test_a_client_with_a_token_sends_models_queries_and_bytes(
+    local_platform, token, python, tmp_path
+):
+    generate(python, tmp_path, fetch(local_platform, token))
+    python(tmp_path, "-c", USE_PRIVATE, local_platform.url, token)
 
 
 def test_the_generator_understands_each_style_of_handler(python, tmp_path, monkeypatch):

@@ -24,7 +24,7 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
 from funker.spec.environments import EnvironmentLabel
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -91,14 +91,14 @@ def handle(sql="SELECT name FROM sqlite_schema ORDER BY name"):
 
 
 class Shop:
-    def __init__(self, home: Home) -> None:
-        self.home, self.directory = home, home.sources
+    def __init__(self, platform: Platform) -> None:
+        self.platform, self.directory = platform, platform.sources
         self.key = self.directory / "previews.key"
         self.registry = "127.0.0.1:1"  # the local backend needs none
-        self.builder = {"FUNKER_BACKEND": home.backend.name}
+        self.builder = {"FUNKER_BACKEND": platform.backend.name}
 
     def run(self, *words, **options):
-        return self.home.funker.ok(*words, cwd=self.directory, **options)
+        return self.platform.funker.ok(*words, cwd=self.directory, **options)
 
     def deploy(self, branch, **variables):
         words = ("--key", self.key, "--registry", self.registry)
@@ -110,12 +110,12 @@ class Shop:
         return {*self.run("ls", "-q").stdout.split()}
 
     def page(self, host: str) -> str:
-        request = urllib.request.Request(self.home.url, headers={"Host": host})
+        request = urllib.request.Request(self.platform.url, headers={"Host": host})
         with urllib.request.urlopen(request, timeout=60) as answer:
             return answer.read().decode()
 
     def shell(self, script: str, cwd: Path, **variables: str) -> str:
-        environ = {**getattr(self.home, "environ", os.environ), **self.builder, **variables}
+        environ = {**getattr(self.platform, "environ", os.environ), **self.builder, **variables}
         environ["PATH"] = f"{Path(sys.executable).parent}:{environ['PATH']}"
         done = subprocess.run(
             ["bash", "-ec", script], cwd=cwd, env=environ, capture_output=True, text=True
@@ -125,25 +125,25 @@ class Shop:
 
 
 @pytest.fixture(scope="module")
-def empty_shop(home: Home) -> Iterator[Shop]:
+def empty_shop(platform: Platform) -> Iterator[Shop]:
     """The project's sources, secrets, database and key. No environment is deployed."""
-    shop, options = Shop(home), ["--remote-deploy", "--preview-host", "preview.example.com"]
-    if home.backend.name == "swarm":
+    shop, options = Shop(platform), ["--remote-deploy", "--preview-host", "preview.example.com"]
+    if platform.backend.name == "swarm":
         options += ["--publish", str(free_port())]
         with closing(docker.from_env()) as engine:
             labels = dict(label.split("=", 1) for label in engine.info()["Labels"])
         lab = {**os.environ, "FUNKER_LAB_DIR": labels["funker.lab"]}
         started = subprocess.check_output([CI.parents[1] / "scripts/lab", "registry"], env=lab)
         shop.registry = started.decode().strip()
-    home.funker.ok("up", *options)
-    (home.sources / "funker.yaml").write_text(PROJECT)
-    home.write("", "web", app_py=WEB)
-    home.write(IN_DATABASE + PAY, "pay")
-    home.write(IN_DATABASE + "def handle(): run('DROP TABLE IF EXISTS %s')", "drop")
+    platform.funker.ok("up", *options)
+    (platform.sources / "funker.yaml").write_text(PROJECT)
+    platform.write("", "web", app_py=WEB)
+    platform.write(IN_DATABASE + PAY, "pay")
+    platform.write(IN_DATABASE + "def handle(): run('DROP TABLE IF EXISTS %s')", "drop")
     other = ["--isolation", "none", "--public", "--replicas", "1"]
-    if home.backend.name == "swarm":  # or each function of a preview would push the base image
+    if platform.backend.name == "swarm":  # or each function of a preview would push the base image
         other += ["--registry", shop.registry]
-    home.funker.ok("deploy", home.write(DATABASE, "database"), *other)
+    platform.funker.ok("deploy", platform.write(DATABASE, "database"), *other)
     for name, value in (("stripe", b"real"), ("shop-preview-stripe", b"for tests")):
         shop.run("secret", "create", name, "-", stdin=value)
     shop.key.write_text(shop.run("keys", "create", "previews", "--call", PREVIEW).stdout)
@@ -156,7 +156,7 @@ def empty_shop(home: Home) -> Iterator[Shop]:
 @pytest.fixture(scope="module")
 def shop(empty_shop: Shop) -> Shop:
     """The shop with production, staging, and a function of somebody else."""
-    mail = empty_shop.home.write("def handle(): return 'sent'", "send-mail")
+    mail = empty_shop.platform.write("def handle(): return 'sent'", "send-mail")
     empty_shop.run("deploy", mail, "--isolation", "none", "--subscribe", "order.made")
     empty_shop.run("deploy")
     empty_shop.run("deploy", "--environment", "staging")
@@ -201,7 +201,7 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
         (("do=job", "name=pay-staging"), "may not call pay-staging"),
         (("do=event", "name=staging"), "the events of preview/1 can't leave that preview"),
     ):
-        assert why in shop.home.funker("call", "pay-1", *wrong).stderr
+        assert why in shop.platform.funker("call", "pay-1", *wrong).stderr
     published = shop.run("publish", "order.made", "--environment", "shop/preview/2", "--json").json
     assert "pay-2" in str(published) and "pay-1" not in str(published)  # noqa: PT018
     schedules = shop.run("call", "funker.jobs", "do=schedules").json
@@ -213,7 +213,7 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     with ThreadPoolExecutor() as threads:
         third = threads.submit(shop.deploy, 3)
         words = ("rm", "--key", shop.key, "--environment", "shop/preview/1")
-        assert shop.home.funker.ok(*words, cwd=tmp_path).stdout.split() == [
+        assert shop.platform.funker.ok(*words, cwd=tmp_path).stdout.split() == [
             "drop-1",
             "pay-1",
             "web-1",
@@ -225,7 +225,9 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     shop.deploy(2, LIFE="20s")
     assert "shop/preview/2 expires in" in shop.run("ls").stderr
     until(
-        lambda: "web-2" not in {f.name for f in shop.home.backend.functions()}, "the end", within=60
+        lambda: "web-2" not in {f.name for f in shop.platform.backend.functions()},
+        "the end",
+        within=60,
     )
     until(
         lambda: shop.names() == before | {"web-3", "pay-3", "drop-3"},
@@ -262,7 +264,7 @@ def of_branch(branch):
 
 @pytest.mark.release(on="swarm")
 def test_the_key_can_do_nothing_else(shop: Shop):
-    environ = getattr(shop.home, "environ", os.environ)
+    environ = getattr(shop.platform, "environ", os.environ)
     ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
     refused = [
         (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),

@@ -37,8 +37,8 @@ class Migration(migrations.Migration):
 """
 
 
-def site_of(home, name: str) -> Website:
-    host, _, port = home.url.removeprefix("http://").partition(":")
+def site_of(platform, name: str) -> Website:
+    host, _, port = platform.url.removeprefix("http://").partition(":")
     return Website(name, (host, int(port)), Path(os.devnull))
 
 
@@ -47,9 +47,9 @@ def gitea(tmp_path: Path) -> str:
     return conda_program("gitea", GITEA, tmp_path)
 
 
-def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_home, gitea, tmp_path):
-    funker, site = local_home.funker, site_of(local_home, "forge")
-    source = shutil.copytree(APPS / "gitea", local_home.sources / "forge")
+def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_platform, gitea, tmp_path):
+    funker, site = local_platform.funker, site_of(local_platform, "forge")
+    source = shutil.copytree(APPS / "gitea", local_platform.sources / "forge")
     data, clone = tmp_path / "data", tmp_path / "clone"
     data.mkdir()
     authority = f"forge.localhost:{site.address[1]}"
@@ -94,33 +94,35 @@ def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_home, gitea, tm
     for version in (2, 3):
         updated = deploy(version, "--update-order", "stop-first", "--release-command", migrate)
         assert updated.code == 0, updated
-        assert b"Version %d" % version in site.ask("GET", "/", **login).body
+        assert b"Version %d" % version in site.request("GET", "/", **login).body
         git("commit", "--allow-empty", "-m", f"commit {version}")
         assert git(*push).returncode != 0, "Gitea's password alone doesn't open the app"
         pushed = git(*header, *push)
         assert pushed.returncode == 0, pushed.stderr
-    commits = json.loads(site.ask("GET", "/api/v1/repos/ada/shop/commits?sha=main", **login).body)
+    commits = json.loads(
+        site.request("GET", "/api/v1/repos/ada/shop/commits?sha=main", **login).body
+    )
     assert [commit["commit"]["message"] for commit in commits] == ["commit 3\n", "commit 2\n"]
 
 
-def test_django_migrates_before_it_serves_and_a_failed_migration_stops_the_deploy(home):
-    site = site_of(home, "books")
-    source = shutil.copytree(APPS / "django", home.sources / "books")
-    migrations, data = source / "books/migrations", home.sources / "books-data"
+def test_django_migrates_before_it_serves_and_a_failed_migration_stops_the_deploy(platform):
+    site = site_of(platform, "books")
+    source = shutil.copytree(APPS / "django", platform.sources / "books")
+    migrations, data = source / "books/migrations", platform.sources / "books-data"
     migrations.mkdir(parents=True)
     for package in (migrations, migrations.parent):
         (package / "__init__.py").touch()
     data.mkdir()
     data.chmod(0o777)
     storage = ("-e", "DATA=/data", "--mount", f"type=bind,source={data},target=/data")
-    if isinstance(home.backend, Local):
+    if isinstance(platform.backend, Local):
         storage = ("-e", f"DATA={data}")
 
     def deploy(version: int, sql: str):
         dependencies = [("books", f"{version - 1:04}")] if version > 1 else []
         text = MIGRATION.format(dependencies=dependencies, sql=sql)
         (migrations / f"{version:04}.py").write_text(text)
-        return home.funker(
+        return platform.funker(
             *("deploy", source, "--public", "--port", "8000", "--http-host", site.host, *storage),
             *("--command", "sh -c 'exec gunicorn manage:app --bind 127.0.0.1:$PORT'"),
             *("--release-command", "python3 manage.py migrate", "-e", f"VERSION={version}"),
@@ -130,23 +132,23 @@ def test_django_migrates_before_it_serves_and_a_failed_migration_stops_the_deplo
 
     first = deploy(1, "CREATE TABLE book (title TEXT)")
     assert first.code == 0, first
-    until(lambda: site.ask("GET", "/").body == b"1: title")
+    until(lambda: site.request("GET", "/").body == b"1: title")
     second = deploy(2, "ALTER TABLE book ADD price INTEGER")
     assert (second.code, "Applying books.0002... OK" in second.stderr) == (0, True), second
-    assert site.ask("GET", "/").body == b"2: title price"
+    assert site.request("GET", "/").body == b"2: title price"
     failed = deploy(3, "ALTER TABLE shelf ADD size INTEGER")
     assert (failed.code, "no such table: shelf" in failed.stderr) == (1, True), failed
-    assert site.ask("GET", "/").body == b"2: title price"
+    assert site.request("GET", "/").body == b"2: title price"
 
 
-def test_nicegui_works_on_two_replicas_while_one_is_replaced(local_home, chromium):
-    source = shutil.copytree(APPS / "nicegui", local_home.sources / "counter")
-    local_home.funker.ok(
+def test_nicegui_works_on_two_replicas_while_one_is_replaced(local_platform, chromium):
+    source = shutil.copytree(APPS / "nicegui", local_platform.sources / "counter")
+    local_platform.funker.ok(
         *("deploy", source, "--public", "--port", str(free_port()), "--sticky", "--replicas", "2"),
         *("--command", "python3 main.py"),
         timeout=INSTALL_TIMEOUT_S,
     )
-    url = local_home.url.replace("127.0.0.1", "counter.localhost")
+    url = local_platform.url.replace("127.0.0.1", "counter.localhost")
     pages: dict[str, Page] = {}
 
     def add_one(page: Page) -> None:

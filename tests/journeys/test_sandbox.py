@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import Sandbox
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -124,8 +124,8 @@ export const handle = () => new Promise((tell) => {
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Iterator[Sandbox]:
-    with Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4") as deployed:
+def sandbox(platform: Platform) -> Iterator[Sandbox]:
+    with Sandbox(platform, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4") as deployed:
         yield deployed
 
 
@@ -179,7 +179,7 @@ def test_a_tool_call_has_its_files_in_either_form(sandbox, files):
 
 def test_strict_providers_accept_the_schema(sandbox):
     assert "as an MCP tool" not in sandbox.deploy_output
-    (tool,) = sandbox.ask_mcp("tools/list")["tools"]
+    (tool,) = sandbox.mcp_request("tools/list")["tools"]
     assert tool["inputSchema"]["properties"]["files"]["items"]["required"] == ["name", "content"]
 
 
@@ -189,8 +189,8 @@ def test_an_exception_or_a_timeout_is_a_tool_error_with_the_output(sandbox, code
     assert (result["isError"], result["structuredContent"]["output"]) == (True, "1\n")
 
 
-def test_the_body_of_a_request_may_be_the_code(home: Home, run):
-    _, text = home.ask("/function/sandbox", "print(1)", "text/plain")
+def test_the_body_of_a_request_may_be_the_code(platform: Platform, run):
+    _, text = platform.request("/function/sandbox", "print(1)", "text/plain")
     assert json.loads(text) == {"output": "1\n"}
 
 
@@ -204,15 +204,15 @@ def test_the_body_of_a_request_may_be_the_code(home: Home, run):
         ({"code": "1", "files": [{"name": "a"}]}, "`files`"),
     ],
 )
-def test_a_wrong_argument_is_the_callers_error(home: Home, run, arguments, named):
-    status, text = home.ask("/function/sandbox", json.dumps(arguments), "application/json")
+def test_a_wrong_argument_is_the_callers_error(platform: Platform, run, arguments, named):
+    status, text = platform.request("/function/sandbox", json.dumps(arguments), "application/json")
     assert (status, named in text) == (400, True)
-    failed = home.funker("call", "sandbox", "-d", json.dumps(arguments))
+    failed = platform.funker("call", "sandbox", "-d", json.dumps(arguments))
     assert (failed.code, named in failed.stderr) == (1, True)
 
 
-def test_sessions_need_a_directory(home: Home, run):
-    result = home.funker.ok("call", "sandbox", "code=pass", "session=new").json
+def test_sessions_need_a_directory(platform: Platform, run):
+    result = platform.funker.ok("call", "sandbox", "code=pass", "session=new").json
     assert "deployed without SESSION_DIRECTORY" in result["error"]
 
 
@@ -223,21 +223,21 @@ def test_an_attempt_ends_with_a_clear_error(run, code):
 
 
 @pytest.mark.parametrize("isolation", ["process", "container"])
-def test_a_function_without_internet_has_no_socket_token_or_key(home: Home, isolation):
+def test_a_function_without_internet_has_no_socket_token_or_key(platform: Platform, isolation):
     for file, code in OFFLINE.items():
-        source = home.sources / f"{isolation}-{file.partition('.')[2]}"
+        source = platform.sources / f"{isolation}-{file.partition('.')[2]}"
         source.mkdir()
         (source / file).write_text(code)
-        home.funker.ok("deploy", source, "--no-internet", "--isolation", isolation)
+        platform.funker.ok("deploy", source, "--no-internet", "--isolation", isolation)
     keys = ["/run/secrets/*key*"]
-    if home.backend.name == "local":
-        keys = [str(home.state.function_key(f"{isolation}-py"))]
-    assert home.funker.ok("call", f"{isolation}-py", f"keys={json.dumps(keys)}").json == {
+    if platform.backend.name == "local":
+        keys = [str(platform.state.function_key(f"{isolation}-py"))]
+    assert platform.funker.ok("call", f"{isolation}-py", f"keys={json.dumps(keys)}").json == {
         "socket": "[Errno 101] Network is unreachable",
         "call": "a function with `--no-internet` can't call other",
         "keys": ["[Errno 13] Permission denied"],
         "token": None,
     }
-    assert home.funker.ok("call", f"{isolation}-mjs").json == ["ENETUNREACH", None]
-    refused = home.funker("deploy", source, "--no-internet", "--isolation", "none")
+    assert platform.funker.ok("call", f"{isolation}-mjs").json == ["ENETUNREACH", None]
+    refused = platform.funker("deploy", source, "--no-internet", "--isolation", "none")
     assert "need their sockets" in refused.stderr

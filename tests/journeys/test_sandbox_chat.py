@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import EXAMPLE, Sandbox, send
 
 # Beside all other tests, installing pandas and matplotlib takes over 5 minutes.
@@ -77,8 +77,8 @@ class Chat:
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Iterator[Sandbox]:
-    with Sandbox(home, "sandbox", with_sessions=True, with_packages=True) as deployed:
+def sandbox(platform: Platform) -> Iterator[Sandbox]:
+    with Sandbox(platform, "sandbox", with_sessions=True, with_packages=True) as deployed:
         yield deployed
 
 
@@ -94,7 +94,7 @@ def client_environment(tmp_path_factory) -> dict[str, str]:
 
 @contextlib.contextmanager
 def connect(sandbox: Sandbox, environment: dict[str, str]) -> Iterator[Chat]:
-    settings = json.dumps({"url": f"{sandbox.home.url}/mcp", "token": sandbox.token})
+    settings = json.dumps({"url": f"{sandbox.platform.url}/mcp", "token": sandbox.token})
     command = [sys.executable, "-P", HERE / "sandbox_chat_client.py", settings]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, env=environment, encoding="utf-8", **pipes) as client:

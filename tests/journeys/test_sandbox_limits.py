@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import Sandbox, send
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -88,8 +88,8 @@ CHANGES = (
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Iterator[Sandbox]:
-    with Sandbox(home, "limited", with_sessions=True) as deployed:
+def sandbox(platform: Platform) -> Iterator[Sandbox]:
+    with Sandbox(platform, "limited", with_sessions=True) as deployed:
         yield deployed
 
 

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.journeys.conftest import Home, LocalHome
+from tests.journeys.conftest import LocalPlatform, Platform
 from tests.journeys.hosting import until_status
 from tests.journeys.sandbox import Sandbox, send
 
@@ -23,8 +23,8 @@ DAY_S = 24 * 3600
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Iterator[Sandbox]:
-    with Sandbox(home, "analyst", "--replicas=2", "--slots=2", with_sessions=True) as deployed:
+def sandbox(platform: Platform) -> Iterator[Sandbox]:
+    with Sandbox(platform, "analyst", "--replicas=2", "--slots=2", with_sessions=True) as deployed:
         yield deployed
 
 
@@ -73,11 +73,11 @@ def test_a_run_that_is_stopped_changes_nothing(sandbox):
     assert sandbox.run(LIST, session=handle)["value"] == "['a']"
 
 
-def test_a_run_that_is_cancelled_changes_nothing(sandbox, home: Home):
+def test_a_run_that_is_cancelled_changes_nothing(sandbox, platform: Platform):
     handle, _ = sandbox.new_session()
     code = "code=import time; open('a', 'w').close(); time.sleep(15)"
-    assert home.funker("call", "analyst", code, f"session={handle}", "--deadline=2s").code
-    until_status(home, "analyst", lambda status: not status.inflight)
+    assert platform.funker("call", "analyst", code, f"session={handle}", "--deadline=2s").code
+    until_status(platform, "analyst", lambda status: not status.inflight)
     assert sandbox.run(LIST, session=handle)["value"] == "[]"
 
 
@@ -170,7 +170,7 @@ def test_a_wrong_request_gets_a_client_error(sandbox, method, name, status):
     assert send(method, url + name, b"a").status == status
 
 
-def test_without_a_token_no_code_runs_and_no_session_starts(sandbox, home: Home):
+def test_without_a_token_no_code_runs_and_no_session_starts(sandbox, platform: Platform):
     handle, _ = sandbox.new_session()
     call = json.dumps({"code": "open('ran', 'w').close()", "session": handle})
     statuses = {
@@ -182,15 +182,15 @@ def test_without_a_token_no_code_runs_and_no_session_starts(sandbox, home: Home)
         f"/files/{handle}/": 400,
     }
     for path, status in statuses.items():
-        assert home.ask(f"/function/analyst{path}", call, "application/json")[0] == status
+        assert platform.request(f"/function/analyst{path}", call, "application/json")[0] == status
     assert sandbox.run(LIST, session=handle)["value"] == "[]"
 
 
-def test_a_download_cant_become_a_call_through_the_callback_of_a_job(sandbox, home: Home):
+def test_a_download_cant_become_a_call_through_the_callback_of_a_job(sandbox, platform: Platform):
     handle, url = sandbox.new_session()
     call = json.dumps({"code": "open('ran', 'w').close()", "session": handle})
     send("PUT", f"{url}call.json", call.encode())
-    job_url = f"{home.url}/async-function/analyst/files/{handle}/call.json"
+    job_url = f"{platform.url}/async-function/analyst/files/{handle}/call.json"
     request = urllib.request.Request(job_url, b"", {"X-Callback-Url": "analyst"})
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(request)
@@ -198,18 +198,18 @@ def test_a_download_cant_become_a_call_through_the_callback_of_a_job(sandbox, ho
         assert response.status in (401, 403)
 
 
-def test_a_session_outlives_a_deploy_and_scaling_to_zero(home: Home):
-    with Sandbox(home, "sleeper", with_sessions=True) as sandbox:
+def test_a_session_outlives_a_deploy_and_scaling_to_zero(platform: Platform):
+    with Sandbox(platform, "sleeper", with_sessions=True) as sandbox:
         url = sandbox.run("open('a', 'w').write('kept')", session="new")["downloads"]["a"]
     sandbox.deploy("--min=0", "--idle=2s", "-e", "VERSION=2")
-    until_status(home, "sleeper", lambda status: not status.free + status.busy + status.leaving)
+    until_status(platform, "sleeper", lambda status: not status.free + status.busy + status.leaving)
     assert send("GET", url).body == b"kept"
 
 
 @pytest.fixture(scope="module")
-def small(local_home: LocalHome) -> Sandbox:
+def small(local_platform: LocalPlatform) -> Sandbox:
     """A sandbox whose storage the tests can change."""
-    return Sandbox(local_home, "small", "-e", "MAX_SESSIONS=2", with_sessions=True)
+    return Sandbox(local_platform, "small", "-e", "MAX_SESSIONS=2", with_sessions=True)
 
 
 def age(sandbox: Sandbox, handle: str, seconds: float) -> None:

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import funker
-from tests.command_line import COMMAND_TIMEOUT
+from tests.command_line import COMMAND_TIMEOUT_S
 from tests.docs import pages
 
 pytestmark = pytest.mark.release
@@ -19,7 +19,7 @@ GUIDE = (pages.ROOT / "docs/guides/models.md").read_text("utf-8")
 
 
 @pytest.fixture(scope="module")
-def printed(local_home, tmp_path_factory):
+def printed(local_platform, tmp_path_factory):
     """Follows the guide, and returns what its program has printed."""
     directory = tmp_path_factory.mktemp("reader")
     packages = tmp_path_factory.mktemp("packages")
@@ -32,7 +32,9 @@ def printed(local_home, tmp_path_factory):
             (directory / step.path).write_text(step.text)
         elif step.command.startswith("funker "):
             *words, source = step.command.split()[1:]
-            done = local_home.funker.ok(*words, directory / source, timeout=10 * COMMAND_TIMEOUT)
+            done = local_platform.funker.ok(
+                *words, directory / source, timeout=10 * COMMAND_TIMEOUT_S
+            )
             assert "warning" not in done.stderr
         else:  # installs beside the environment of the tests
             pip = f"{sys.executable} -m uv pip install --target {packages}"
@@ -45,11 +47,13 @@ def test_similar_sentences_get_similar_vectors(printed):
     assert printed.strip() == SECTION.steps[-1].output == "True"
 
 
-def test_a_burst_gets_binary_vectors_from_no_more_replicas_than_the_maximum(local_home, printed):
+def test_a_burst_gets_binary_vectors_from_no_more_replicas_than_the_maximum(
+    local_platform, printed
+):
     results = [*funker.function("embed").map([{"texts": [f"Call {n}"] * 16} for n in range(64)])]
     assert {len(result) for result in results} == {16 * 384 * 4}
     assert len({*results}) == 64
-    calls = local_home.funker.ok("calls", "embed", "--json").json
+    calls = local_platform.funker.ok("calls", "embed", "--json").json
     assert 1 <= len({call["replica"] for call in calls}) <= 2
 
 

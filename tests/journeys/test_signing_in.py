@@ -12,7 +12,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.integration.dashboard.conftest import axe  # noqa: F401
-from tests.journeys.conftest import LocalHome
+from tests.journeys.conftest import LocalPlatform
 from tests.waiting import until
 
 APP = """
@@ -46,26 +46,26 @@ HEADERS = """() => fetch("/headers", {headers: {authorization: "Own 1", "x-forwa
 
 
 @pytest.fixture(scope="module")
-def tool(local_home: LocalHome) -> str:
+def tool(local_platform: LocalPlatform) -> str:
     """The address of a private app. A private `wiki` and a public `blog` share its domain."""
-    source = local_home.write("", "tool", app_py=APP)
+    source = local_platform.write("", "tool", app_py=APP)
     server = f"sh -c 'exec {sys.executable} -m uvicorn app:app --port $PORT --lifespan off'"
     for name, *more in (["tool"], ["wiki", "--idempotent"], ["blog", "--public"]):
         options = ("--port", "3000", "--command", server, "--http-host", f"{name}.apps.localhost")
-        local_home.funker.ok("deploy", source, name, *options, *more)
-    return local_home.url.replace("127.0.0.1", "tool.apps.localhost")
+        local_platform.funker.ok("deploy", source, name, *options, *more)
+    return local_platform.url.replace("127.0.0.1", "tool.apps.localhost")
 
 
-def invited(home: LocalHome, page: Page, name: str) -> str:
-    (link,) = home.funker.ok("invite", name, "--call", "tool").stdout.split()
+def invited(platform: LocalPlatform, page: Page, name: str) -> str:
+    (link,) = platform.funker.ok("invite", name, "--call", "tool").stdout.split()
     page.goto(link)
     page.get_by_role("button", name="Open").click()
     expect(page.locator("#who")).to_have_text(name)
     return link
 
 
-def test_an_invitation_opens_one_app_once(local_home, tool, page: Page):
-    link = invited(local_home, page, "ada")
+def test_an_invitation_opens_one_app_once(local_platform, tool, page: Page):
+    link = invited(local_platform, page, "ada")
     assert page.url == f"{tool}/"
     got = page.evaluate(HEADERS)
     assert (got["x-forwarded-user"], got["authorization"], got["cookie"]) == (
@@ -81,7 +81,7 @@ def test_an_invitation_opens_one_app_once(local_home, tool, page: Page):
         ("tool", {"Cookie": f"__Host-funker={cookie['value'].replace('.', '.9', 1)}"}),
         ("tool", {"Authorization": f"Bearer {cookie['value'].partition('.')[0]}"}),
     ):
-        request = urllib.request.Request(local_home.url, None, headers)
+        request = urllib.request.Request(local_platform.url, None, headers)
         request.add_header("Host", f"{host}.apps.localhost")
         with pytest.raises(urllib.error.HTTPError, match=r"40[13]") as refused:
             urllib.request.urlopen(request)
@@ -93,12 +93,14 @@ def test_an_invitation_opens_one_app_once(local_home, tool, page: Page):
     page.goto(link)
     page.get_by_role("button", name="Open").click()
     expect(page.get_by_role("alert")).to_contain_text("This link has been used")
-    invited(local_home, page, "ada")
+    invited(local_platform, page, "ada")
 
 
-def test_a_token_leads_to_the_wanted_address(local_home, tool, page: Page, axe):  # noqa: F811
+def test_a_token_leads_to_the_wanted_address(local_platform, tool, page: Page, axe):  # noqa: F811
     other, right = (
-        local_home.funker.ok("keys", "create", f"of-{app}", "--call", app, "--json").json["token"]
+        local_platform.funker.ok("keys", "create", f"of-{app}", "--call", app, "--json").json[
+            "token"
+        ]
         for app in ("tool", "wiki")
     )
     wanted = tool.replace("tool", "wiki") + "/a?b=c#d"
@@ -119,23 +121,23 @@ def test_a_token_leads_to_the_wanted_address(local_home, tool, page: Page, axe):
     assert page.url == wanted
 
 
-def test_funker_open_signs_in_without_a_click(local_home, tool, page: Page):
-    page.goto(local_home.funker.ok("open", "tool", "--no-browser").stdout)
+def test_funker_open_signs_in_without_a_click(local_platform, tool, page: Page):
+    page.goto(local_platform.funker.ok("open", "tool", "--no-browser").stdout)
     expect(page.locator("#who")).to_contain_text("page-")
 
 
-def test_a_session_ends_with_its_key_while_a_page_is_open(local_home, tool, page: Page):
-    invited(local_home, page, "bob")
+def test_a_session_ends_with_its_key_while_a_page_is_open(local_platform, tool, page: Page):
+    invited(local_platform, page, "bob")
     assert page.evaluate(CONNECT, tool) == "bob"
-    local_home.funker.ok("keys", "rm", "bob")
+    local_platform.funker.ok("keys", "rm", "bob")
     expect(page).to_have_title("closed")
     assert page.evaluate(HEADERS) == 401
     page.get_by_role("button", name="Send").click()
     expect(page.get_by_text("the form wasn't sent")).to_be_visible()
 
 
-def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_home, tool, page: Page):
-    invited(local_home, page, "eve")
+def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_platform, tool, page: Page):
+    invited(local_platform, page, "eve")
     page.goto(f"{tool.replace('tool', 'blog')}/?to={tool}")
     expect(page.locator("#who")).to_have_text("nobody")
     assert page.evaluate(CONNECT, tool) == "refused"
@@ -146,20 +148,20 @@ def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_home, tool
     expect(page.locator("#who")).to_have_text("eve")
 
 
-def test_only_the_command_line_invites(local_home, tool):
-    made = local_home.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
+def test_only_the_command_line_invites(local_platform, tool):
+    made = local_platform.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
     for body in (
         f'{{"do": "invite_to_app", "lasts": 60, "credential": "{"a" * 64}"}}',
         f'{{"do": "invite", "token": "app:{"a" * 64}"}}',
     ):
-        told = local_home.ask(
+        told = local_platform.request(
             "/function/funker.page", body, "application/json", token=made["token"]
         )
         assert told[0] == 403, told
 
 
-def test_an_installed_app_can_sign_out_and_be_invited_again(local_home, page: Page):
-    source = local_home.write(
+def test_an_installed_app_can_sign_out_and_be_invited_again(local_platform, page: Page):
+    source = local_platform.write(
         "",
         "pwa",
         index_html='<h1>the app</h1><script>navigator.serviceWorker.register("/sw.js")</script>',
@@ -171,11 +173,11 @@ def test_an_installed_app_can_sign_out_and_be_invited_again(local_home, page: Pa
         """,
     )
     server = "sh -c 'exec python3 -m http.server -b 127.0.0.1 $PORT'"
-    local_home.funker.ok("deploy", source, "--port", "3000", "--command", server)
-    url = local_home.url.replace("127.0.0.1", "pwa.localhost")
+    local_platform.funker.ok("deploy", source, "--port", "3000", "--command", server)
+    url = local_platform.url.replace("127.0.0.1", "pwa.localhost")
 
     def accept_invitation() -> None:
-        page.goto(local_home.funker.ok("invite", "guest", "--call", "pwa").stdout.strip())
+        page.goto(local_platform.funker.ok("invite", "guest", "--call", "pwa").stdout.strip())
         page.get_by_role("button", name="Open").click()
         expect(page.get_by_role("heading")).to_have_text("the app")
         page.evaluate("navigator.serviceWorker.ready")

@@ -14,7 +14,7 @@ from funker.client.call_encoding import decode_result, encode_value
 from funker.client.jobs import decode_job_result
 from funker.client.transport.base import invoke
 from funker.jobs.queue.store import Store
-from tests.journeys.conftest import Home, LocalHome
+from tests.journeys.conftest import LocalPlatform, Platform
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Each run of a step's function submits a job, which outlives any replica on any backend.
@@ -123,97 +123,100 @@ export default async (_, {step, sleep, waitFor}) => {
 """
 
 
-def deploy(home: Home, name: str, *options: str, isolation: str = "process") -> None:
-    if "effects" not in home.funker.ok("ls", "-q").stdout.split():
-        home.funker.ok("deploy", home.write("def handle(key): pass", "effects"))
-    home.funker.ok(
-        "deploy", home.write(HANDLERS, "steps"), name, "--isolation", isolation, *options
+def deploy(platform: Platform, name: str, *options: str, isolation: str = "process") -> None:
+    if "effects" not in platform.funker.ok("ls", "-q").stdout.split():
+        platform.funker.ok("deploy", platform.write("def handle(key): pass", "effects"))
+    platform.funker.ok(
+        "deploy", platform.write(HANDLERS, "steps"), name, "--isolation", isolation, *options
     )
 
 
-def ask(home: Home, **fields):
+def call_jobs_api(platform: Platform, **fields):
     content_type, body = encode_value(fields)
-    with home.backend.transport() as transport:
+    with platform.backend.transport() as transport:
         return decode_result(
             invoke(transport, "funker.jobs", body, content_type, deadline=WAIT_TIMEOUT_S)
         )
 
 
-def submit(home: Home, function: str, do: str = "", **options) -> str:
+def submit(platform: Platform, function: str, do: str = "", **options) -> str:
     value = {"do": do} if do else {}
-    return ask(home, do="submit", function=function, value=value, **options)["id"]
+    return call_jobs_api(platform, do="submit", function=function, value=value, **options)["id"]
 
 
-def until_job(home: Home, job: str, **expected) -> dict[str, Any]:
+def until_job(platform: Platform, job: str, **expected) -> dict[str, Any]:
     give_up = time.monotonic() + WAIT_TIMEOUT_S
-    while not expected.items() <= (status := ask(home, do="status", id=job)).items():
+    while not expected.items() <= (status := call_jobs_api(platform, do="status", id=job)).items():
         assert time.monotonic() < give_up, status
         time.sleep(0.05)
     return status
 
 
-def result(home: Home, job: str):
-    found = ask(home, do="result", id=job, wait=60)
+def result(platform: Platform, job: str):
+    found = call_jobs_api(platform, do="result", id=job, wait=60)
     assert found["state"] == "done", found
     return decode_job_result(found)
 
 
-def effects(home: Home, job: str) -> Counter[str]:
+def effects(platform: Platform, job: str) -> Counter[str]:
     """Count how often each step of a job has run."""
-    listed = ask(home, do="ls", function="effects", limit=1000)
-    keys = (ask(home, do="inspect", id=each["id"])["input"]["value"]["key"] for each in listed)
+    listed = call_jobs_api(platform, do="ls", function="effects", limit=1000)
+    keys = (
+        call_jobs_api(platform, do="inspect", id=each["id"])["input"]["value"]["key"]
+        for each in listed
+    )
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
 
 @pytest.mark.smoke
-def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
-    deploy(home, "order")
-    job = submit(home, "order", "order", idempotency_key="order-17")
-    until_job(home, job, awaits="approved")
-    assert "waiting: waits for approved" in home.funker.ok("jobs", "ls").stdout
-    assert "in 13d" in home.funker.ok("jobs", "steps", "order-17").stdout
-    deploy(home, "order", "-e", "VERSION=2")
-    home.funker.ok("jobs", "signal", "order-17", "approved", "true")
-    assert result(home, "order-17") == ["paid", "thanks"]
-    assert effects(home, job) == {"charge": 1, "thanks": 1}
+def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(platform: Platform) -> None:
+    deploy(platform, "order")
+    job = submit(platform, "order", "order", idempotency_key="order-17")
+    until_job(platform, job, awaits="approved")
+    assert "waiting: waits for approved" in platform.funker.ok("jobs", "ls").stdout
+    assert "in 13d" in platform.funker.ok("jobs", "steps", "order-17").stdout
+    deploy(platform, "order", "-e", "VERSION=2")
+    platform.funker.ok("jobs", "signal", "order-17", "approved", "true")
+    assert result(platform, "order-17") == ["paid", "thanks"]
+    assert effects(platform, job) == {"charge": 1, "thanks": 1}
     assert (
         "no longer accepts signals"
-        in home.funker("jobs", "signal", job, "approved", "false").stderr
+        in platform.funker("jobs", "signal", job, "approved", "false").stderr
     )
 
-    lost, goes_on = submit(home, "order", "within"), submit(home, "order", "between")
-    assert "the step 'charge' may have run" in until_job(home, lost, state="lost")["error"]
-    home.funker.ok("jobs", "signal", lost, "charge", "found in the bank")
-    home.funker.ok("jobs", "retry", lost)
-    assert (result(home, lost), effects(home, lost)) == ("found in the bank", {"charge": 1})
-    assert result(home, goes_on) == "thanked"
-    assert effects(home, goes_on) == {"charge": 1, "thanks": 1}
+    lost, goes_on = submit(platform, "order", "within"), submit(platform, "order", "between")
+    assert "the step 'charge' may have run" in until_job(platform, lost, state="lost")["error"]
+    platform.funker.ok("jobs", "signal", lost, "charge", "found in the bank")
+    platform.funker.ok("jobs", "retry", lost)
+    assert (result(platform, lost), effects(platform, lost)) == ("found in the bank", {"charge": 1})
+    assert result(platform, goes_on) == "thanked"
+    assert effects(platform, goes_on) == {"charge": 1, "thanks": 1}
 
 
 @pytest.fixture(scope="module")
-def shop(local_home: LocalHome) -> LocalHome:
-    deploy(local_home, "shop")
-    return local_home
+def shop(local_platform: LocalPlatform) -> LocalPlatform:
+    deploy(local_platform, "shop")
+    return local_platform
 
 
 @pytest.mark.parametrize("isolation", ["container", "none"])
-def test_each_isolation_has_steps(shop: LocalHome, isolation: str) -> None:
+def test_each_isolation_has_steps(shop: LocalPlatform, isolation: str) -> None:
     deploy(shop, isolation, isolation=isolation)
     jobs = [submit(shop, isolation, "order") for _ in range(2)]
     for job, approved in zip(jobs, (True, False), strict=True):
         until_job(shop, job, awaits="approved")
-        ask(shop, do="answer", id=job, name="approved", value=approved)
+        call_jobs_api(shop, do="answer", id=job, name="approved", value=approved)
     assert [result(shop, job) for job in jobs] == [["paid", "thanks"], "refunded"]
     assert effects(shop, jobs[1]) == {"charge": 1, "refund": 1}
 
 
-def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalHome) -> None:
+def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalPlatform) -> None:
     deploy(shop, "renamed")
     job = submit(shop, "renamed", "order")
     until_job(shop, job, awaits="approved")
     until(lambda: "1 job waits for a signal" in shop.funker.ok("ls").stdout, "the note")
     deploy(shop, "renamed", "-e", "CHARGE=charge card")
-    ask(shop, do="answer", id=job, name="approved", value=True)
+    call_jobs_api(shop, do="answer", id=job, name="approved", value=True)
     error = until_job(shop, job, state="dead")["error"]
     assert "'charge card' is new, but the job has already done 'charge'" in error
     shop.funker.ok("rollback", "renamed")
@@ -222,7 +225,7 @@ def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalHome) ->
     assert effects(shop, job) == {"charge": 1, "thanks": 1}
 
 
-def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalHome) -> None:
+def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalPlatform) -> None:
     again = submit(shop, "shop", "within", idempotent=True)
     declined = submit(shop, "shop", "declined", retries=1)
     assert (result(shop, again), effects(shop, again)) == ("paid", {"charge": 2})
@@ -239,14 +242,15 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalH
     ],
 )
 def test_branches_go_on_while_one_sleeps(
-    shop: LocalHome, handler: str, isolation: str, expected: list[Any]
+    shop: LocalPlatform, handler: str, isolation: str, expected: list[Any]
 ) -> None:
     name = f"{handler}-{isolation}"
     deploy(shop, name, "--handler", f"handler:{handler}", isolation=isolation)
     asleep, short = (
-        ask(shop, do="submit", function=name, value={"nap": nap})["id"] for nap in ("1d", 0.3)
+        call_jobs_api(shop, do="submit", function=name, value={"nap": nap})["id"]
+        for nap in ("1d", 0.3)
     )
-    ask(shop, do="answer", id=short, name="approved", value="early")
+    call_jobs_api(shop, do="answer", id=short, name="approved", value="early")
     assert result(shop, short) == expected
     assert effects(shop, short) == {f"part {number}": 1 for number in range(4)}
 
@@ -256,15 +260,15 @@ def test_branches_go_on_while_one_sleeps(
     assert effects(shop, asleep) == others
 
 
-def test_javascript_has_steps(shop: LocalHome) -> None:
+def test_javascript_has_steps(shop: LocalPlatform) -> None:
     source = shop.sources / "script"
     source.mkdir()
     (source / "handler.mjs").write_text(JAVASCRIPT)
     shop.funker.ok("deploy", source, "--isolation", "process")
     job = submit(shop, "script")
     until_job(shop, job, awaits="approved")
-    first = ask(shop, do="steps", id=job)[0]["value"]
-    ask(shop, do="answer", id=job, name="approved", value=1)
+    first = call_jobs_api(shop, do="steps", id=job)[0]["value"]
+    call_jobs_api(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
     assert result(shop, job) == expected | {"early": "StepFailed"}
     until(lambda: "each Map becomes {}" in str(shop.funker.ok("logs", "script")), "the warning")
@@ -284,7 +288,7 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     ],
 )
 def test_a_handler_that_catches_everything_waits_for_each_approval(
-    shop: LocalHome, handler: str, options: str
+    shop: LocalPlatform, handler: str, options: str
 ) -> None:
     name = f"{handler}{options}".replace(" ", "").replace("--", "-").replace("_", "-")
     if handler == "javascript":
@@ -297,25 +301,29 @@ def test_a_handler_that_catches_everything_waits_for_each_approval(
         shop.funker.ok("deploy", source, name, "--handler", f"handler:{handler}", *options.split())
     job = submit(shop, name)
     for _ in range(2):
-        awaited = until(lambda: ask(shop, do="status", id=job)["awaits"], "the job's pause")
-        assert "pay" not in [step["name"] for step in ask(shop, do="steps", id=job)]
-        ask(shop, do="answer", id=job, name=awaited, value=True)
+        awaited = until(
+            lambda: call_jobs_api(shop, do="status", id=job)["awaits"], "the job's pause"
+        )
+        assert "pay" not in [step["name"] for step in call_jobs_api(shop, do="steps", id=job)]
+        call_jobs_api(shop, do="answer", id=job, name=awaited, value=True)
     assert result(shop, job) == "paid"
 
 
-def test_a_key_comes_before_the_first_digits_of_another_jobs_id(shop: LocalHome) -> None:
+def test_a_key_comes_before_the_first_digits_of_another_jobs_id(shop: LocalPlatform) -> None:
     other = submit(shop, "shop", "order", delay="1h")
     keyed = submit(shop, "shop", "order", delay="1h", idempotency_key=other[:8])
     assert shop.funker.ok("jobs", "inspect", other[:8]).json["id"] == keyed
     assert shop.funker.ok("jobs", "inspect", other[:9]).json["id"] == other
 
 
-def test_a_call_cannot_wait(shop: LocalHome) -> None:
+def test_a_call_cannot_wait(shop: LocalPlatform) -> None:
     said = shop.funker("call", "shop", "do=order")
     assert "only a job can wait" in said.stderr
 
 
-def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: LocalHome) -> None:
+def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(
+    shop: LocalPlatform,
+) -> None:
     job = submit(shop, "shop", "order")
     until_job(shop, job, awaits="approved")
     token = shop.funker.ok("keys", "create", "ann", "--call", "funker.jobs", "--json").json["token"]
@@ -324,7 +332,9 @@ def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: L
         ({"do": "answer"}, "no job"),
     ):
         body = json.dumps({"id": job, "name": "approved", **fields})
-        assert text in shop.ask("/function/funker.jobs", body, "application/json", token=token)[1]
+        assert (
+            text in shop.request("/function/funker.jobs", body, "application/json", token=token)[1]
+        )
 
 
 WEBHOOK = """
@@ -336,7 +346,7 @@ def handle(job, name):
 
 
 def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
-    shop: LocalHome,
+    shop: LocalPlatform,
 ) -> None:
     def send(job: str, name: str):
         return shop.funker("call", "webhook", f"job={job}", f"name={name}")
@@ -354,7 +364,7 @@ def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
     token = shop.funker.ok("keys", "create", "bank", "--call", grants, "--json").json["token"]
     for do in ("status", "steps", "cancel"):
         body = json.dumps({"do": do, "id": job})
-        _, text = shop.ask("/function/funker.jobs", body, "application/json", token=token)[:2]
+        _, text = shop.request("/function/funker.jobs", body, "application/json", token=token)[:2]
         assert "no job" in text
 
     assert send("paid-7", "approved").stdout.strip() == "true"
@@ -362,52 +372,52 @@ def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
     assert effects(shop, job) == {"charge": 1, "thanks": 1}
 
 
-def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalHome) -> None:
+def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalPlatform) -> None:
     job = submit(shop, "shop", "between", idempotent=True)
     result(shop, job)
-    latest = ask(shop, do="ls", function="effects", limit=1)[0]["id"]
+    latest = call_jobs_api(shop, do="ls", function="effects", limit=1)[0]["id"]
     store = Store(str(next(shop.root.rglob("jobs.db"))))
     assert store.get(latest).parent
     store.close()
 
 
-def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalHome) -> None:
+def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalPlatform) -> None:
     first = submit(shop, "shop", "order", debounce="page", delay="1h")
     with ThreadPoolExecutor() as threads:
-        told = threads.submit(ask, shop, do="result", id=first, wait=60)
+        told = threads.submit(call_jobs_api, shop, do="result", id=first, wait=60)
         shop.funker.ok("submit", "shop", "do=order", "--debounce", "other", "--delay", "1h")
         submit(shop, "shop", "order", debounce="page", delay="1h")
         assert told.result(30)["state"] == "cancelled"
 
 
 def test_debouncing_cancels_jobs_that_wait_for_a_replica_but_not_a_running_one(
-    shop: LocalHome,
+    shop: LocalPlatform,
 ) -> None:
     deploy(shop, "index", "--replicas", "1", "--slots", "1")
     running = submit(shop, "index", "report", debounce="page")
     until_job(shop, running, says="40 % page 12")
     queued = submit(shop, "index", "declined", debounce="page")
-    assert ask(shop, do="status", id=queued)["state"] == "waiting"
+    assert call_jobs_api(shop, do="status", id=queued)["state"] == "waiting"
     last = submit(shop, "index", "declined", debounce="page")
     until_job(shop, queued, state="cancelled")
-    assert ask(shop, do="status", id=running)["state"] == "running"
-    ask(shop, do="cancel", id=running)
+    assert call_jobs_api(shop, do="status", id=running)["state"] == "running"
+    call_jobs_api(shop, do="cancel", id=running)
     assert result(shop, last) == "ZeroDivisionError"
     assert effects(shop, queued) == {}
 
 
-def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:
+def test_shares_take_turns_and_progress_shows(shop: LocalPlatform) -> None:
     deploy(shop, "reports", "--slots", "4")
     many = [submit(shop, "reports", "report", share="big") for _ in range(20)]
     assert result(shop, submit(shop, "reports", "declined", share="small")) == "ZeroDivisionError"
     until_job(shop, many[0], says="40 % page 12")
     assert "running: 40 % page 12" in shop.funker.ok("jobs", "ls", "reports").stdout
     until_job(shop, many[2], says="waits for its turn in big")
-    ask(shop, do="cancel", id=many[0])
+    call_jobs_api(shop, do="cancel", id=many[0])
     until_job(shop, many[2], state="running")
-    ask(shop, do="cancel_waiting", functions=["reports"])
+    call_jobs_api(shop, do="cancel_waiting", functions=["reports"])
     for job in many[1:3]:
-        ask(shop, do="cancel", id=job)
+        call_jobs_api(shop, do="cancel", id=job)
 
 
 #: By file, a handler with the same cases in each language. Effects are lines in the file `ledger`.
@@ -456,7 +466,7 @@ export default async ({do: what, ledger}, {step, progress}) => {
 
 @pytest.mark.parametrize("file", PARITY)
 def test_function_retries_unstorable_results_and_progress_in_each_language(
-    shop: LocalHome, file: str, tmp_path
+    shop: LocalPlatform, file: str, tmp_path
 ) -> None:
     name = file.replace(".", "-")
     (source := shop.sources / name).mkdir()
@@ -465,7 +475,7 @@ def test_function_retries_unstorable_results_and_progress_in_each_language(
 
     def start(do: str) -> str:
         value = {"do": do, "ledger": str(tmp_path / do)}
-        return ask(shop, do="submit", function=name, value=value)["id"]
+        return call_jobs_api(shop, do="submit", function=name, value=value)["id"]
 
     unstorable = start("unstorable")
     assert "the step 'work' has run, but" in until_job(shop, unstorable, state="lost")["error"]
@@ -477,4 +487,4 @@ def test_function_retries_unstorable_results_and_progress_in_each_language(
 
     reporting = start("progress")
     until_job(shop, reporting, says="20 % transcode")
-    ask(shop, do="cancel", id=reporting)
+    call_jobs_api(shop, do="cancel", id=reporting)

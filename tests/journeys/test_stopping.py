@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.backends.local.backend import Local
-from tests.journeys.mirror import Mirror
+from tests.journeys.echo_app import EchoApp
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -20,7 +20,7 @@ STOP_FIRST = ("--update-order", "stop-first")
 
 
 def command(*words):
-    return lambda app: app.home.funker.ok(*(word.format(app.name) for word in words))
+    return lambda app: app.platform.funker.ok(*(word.format(app.name) for word in words))
 
 
 #: By occasion: the app's options, what stops a replica, and how many servers must then have saved.
@@ -35,23 +35,23 @@ OCCASIONS = {
 
 
 @pytest.fixture
-def app(home):
-    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+def app(platform):
+    app = EchoApp(platform, f"app{len([*platform.sources.iterdir()])}")
     yield app
-    home.funker("rm", "-y", app.name)
+    platform.funker("rm", "-y", app.name)
 
 
 def stop_on(occasion, app):
     options, stop, stopped = OCCASIONS[occasion]
     try:
         app.deploy(*SLOW, *options)
-        until(lambda: app.ask("GET", "/").status == 200)
+        until(lambda: app.request("GET", "/").status == 200)
         stop(app)
         until(lambda: app.events().count("saved 1") >= stopped, occasion)
         if occasion == "stop-first":
             assert app.events() == ["serve 1", "saved 1", "serve 1"]
     finally:
-        app.home.funker("rm", "-y", app.name)
+        app.platform.funker("rm", "-y", app.name)
     until(lambda: app.events().count("saved 1") == app.events().count("serve 1"), occasion)
 
 
@@ -66,35 +66,35 @@ def stop_on(occasion, app):
         ),
     ],
 )
-def test_a_server_that_needs_eight_seconds_always_gets_them(home, occasions):
-    apps = [Mirror(home, f"slow-{occasion}") for occasion in occasions]
+def test_a_server_that_needs_eight_seconds_always_gets_them(platform, occasions):
+    apps = [EchoApp(platform, f"slow-{occasion}") for occasion in occasions]
     with ThreadPoolExecutor(len(apps)) as threads:
         list(threads.map(stop_on, occasions, apps))
 
 
 @pytest.mark.release
-def test_a_server_gets_its_time_when_the_local_controller_stops(home, app):
+def test_a_server_gets_its_time_when_the_local_controller_stops(platform, app):
     """This is the local backend's node drain. See `tests/swarm/test_drained_node.py`."""
-    if not isinstance(home.backend, Local):
+    if not isinstance(platform.backend, Local):
         pytest.skip("a swarm's replicas outlive the controller")
     app.deploy(*SLOW)
-    home.funker.ok("down", "-y")
+    platform.funker.ok("down", "-y")
     events = app.events()
-    home.funker.ok("up", "--backend", "local")
+    platform.funker.ok("up", "--backend", "local")
     assert events == ["serve 1", "saved 1"]
 
 
 @pytest.mark.release
-def test_stop_first_waits_for_a_server_that_needs_more_than_a_minute(home, app):
+def test_stop_first_waits_for_a_server_that_needs_more_than_a_minute(platform, app):
     app.deploy("--public", *STOP_FIRST, "--stop-timeout", "90s", "-e", "STOP_S=70")
     app.deploy("--public", *STOP_FIRST, "-e", "STOP_S=0")
     assert app.events() == ["serve 1", "saved 1", "serve 1"]
-    assert app.ask("GET", "/").status == 200
+    assert app.request("GET", "/").status == 200
 
 
 @contextlib.contextmanager
 def download(app, seconds):
-    until(lambda: app.ask("GET", "/").status == 200)
+    until(lambda: app.request("GET", "/").status == 200)
     with contextlib.closing(app.connection()) as connection:
         connection.request("GET", f"/download/{seconds}", headers={"Host": app.host})
         yield connection.getresponse()
@@ -111,13 +111,17 @@ def test_a_download_outlasts_the_timeout_and_a_deploy(app):
     until(lambda: "saved 1" in app.events())
 
 
-def test_the_drain_timeout_ends_a_download_before_the_server_stops(home, app):
+def test_the_drain_timeout_ends_a_download_before_the_server_stops(platform, app):
     app.deploy("--public", "--drain-timeout", "1s", "-e", "STOP_S=3")
-    with download(app, 600) as response, home.funker.started("scale", f"{app.name}=0") as scale:
+    with download(app, 600) as response, platform.funker.started("scale", f"{app.name}=0") as scale:
         with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
             response.read()
         assert "saved 1" not in app.events()
         assert scale.wait(60) == 0
     until(lambda: "saved 1" in app.events())
-    if isinstance(home.backend, Local):  # a swarm drops the logs of the replicas that it removes
-        assert "drain timeout of 1 s" in "".join(line.text for line in home.backend.logs(app.name))
+    if isinstance(
+        platform.backend, Local
+    ):  # a swarm drops the logs of the replicas that it removes
+        assert "drain timeout of 1 s" in "".join(
+            line.text for line in platform.backend.logs(app.name)
+        )

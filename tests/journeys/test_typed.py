@@ -42,45 +42,48 @@ RESULT = {"on": "2030-01-01", "urgent": True, "mail": None}
 
 
 @pytest.fixture(scope="module")
-def remind(home):
-    source = home.write(TYPED, "remind", models_py=MODELS)
-    deployed = home.funker.ok("deploy", source, "--public", "--isolation=process")
+def remind(platform):
+    source = platform.write(TYPED, "remind", models_py=MODELS)
+    deployed = platform.funker.ok("deploy", source, "--public", "--isolation=process")
     assert "warning" not in deployed.stderr
     yield "remind"
-    home.funker.ok("rm", "-y", "remind")
+    platform.funker.ok("rm", "-y", "remind")
 
 
 @pytest.fixture(scope="module")
-def tools(home, remind):
-    access = home.funker.ok("mcp", remind, "--json").json
+def tools(platform, remind):
+    access = platform.funker.ok("mcp", remind, "--json").json
 
     def ask(method, **params):
         message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
-        status, text = home.ask("/mcp", message, "application/json", token=access["token"])
+        status, text = platform.request("/mcp", message, "application/json", token=access["token"])
         return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
 
     until(lambda: ask("tools/list"))
     yield ask
-    home.funker.ok("keys", "rm", access["name"])
+    platform.funker.ok("keys", "rm", access["name"])
 
 
-def failures_of(home, name):
-    (function,) = (each for each in home.funker.ok("ls", "--json").json if each["name"] == name)
+def failures_of(platform, name):
+    (function,) = (each for each in platform.funker.ok("ls", "--json").json if each["name"] == name)
     return [problem for problem in function["troubles"] if problem["kind"] == "errors"]
 
 
-def test_calls_requests_and_jobs_get_the_same_values(home, remind):
-    assert home.funker.ok("call", remind, *WORDS).json == RESULT
-    assert json.loads(home.ask(f"/function/remind?{'&'.join(WORDS)}&utm_source=a")[1]) == RESULT
-    assert json.loads(home.ask("/function/remind", "&".join(WORDS))[1]) == RESULT
-    job = home.funker.ok("submit", remind, *WORDS).stdout.strip()
-    assert home.funker.ok("jobs", "result", job).json == RESULT
+def test_calls_requests_and_jobs_get_the_same_values(platform, remind):
+    assert platform.funker.ok("call", remind, *WORDS).json == RESULT
+    assert (
+        json.loads(platform.request(f"/function/remind?{'&'.join(WORDS)}&utm_source=a")[1])
+        == RESULT
+    )
+    assert json.loads(platform.request("/function/remind", "&".join(WORDS))[1]) == RESULT
+    job = platform.funker.ok("submit", remind, *WORDS).stdout.strip()
+    assert platform.funker.ok("jobs", "result", job).json == RESULT
 
 
-def test_a_subscriber_gets_the_same_values(home, remind):
+def test_a_subscriber_gets_the_same_values(platform, remind):
     expected = "subscriber got datetime.date(2030, 1, 2) Level.HIGH"
-    home.funker.ok("publish", "reminder.due", *WORDS)
-    until(lambda: expected in str(home.funker.ok("logs", remind)))
+    platform.funker.ok("publish", "reminder.due", *WORDS)
+    until(lambda: expected in str(platform.funker.ok("logs", remind)))
 
 
 def test_a_tool_has_the_schema_of_an_imported_model(tools):
@@ -95,15 +98,15 @@ def test_a_tool_has_the_schema_of_an_imported_model(tools):
     assert "due: Input should be a valid date" in refused["content"][0]["text"]
 
 
-def test_invalid_arguments_are_no_failure_of_a_typed_function(home, remind):
+def test_invalid_arguments_are_no_failure_of_a_typed_function(platform, remind):
     for _ in range(4):
-        status, text = home.ask("/function/remind?level=medium")
+        status, text = platform.request("/function/remind?level=medium")
         assert (status, json.loads(text)["error"]) == (400, "bad_request")
         assert "due is missing; level: " in json.loads(text)["message"]
-    job = home.funker.ok("submit", remind, "level=medium", "--retries", "5").stdout.strip()
-    assert "due is missing" in home.funker("jobs", "result", job).stderr
-    assert home.funker.ok("jobs", "inspect", job, "--json").json["attempt"] == 1
-    assert not failures_of(home, remind)
+    job = platform.funker.ok("submit", remind, "level=medium", "--retries", "5").stdout.strip()
+    assert "due is missing" in platform.funker("jobs", "result", job).stderr
+    assert platform.funker.ok("jobs", "inspect", job, "--json").json["attempt"] == 1
+    assert not failures_of(platform, remind)
 
 
 @pytest.mark.parametrize(
@@ -114,33 +117,36 @@ def test_invalid_arguments_are_no_failure_of_a_typed_function(home, remind):
         pytest.param("container", marks=pytest.mark.release(on="swarm")),
     ],
 )
-def test_an_undecorated_handler_keeps_its_error_but_the_caller_is_at_fault(home, isolation):
+def test_an_undecorated_handler_keeps_its_error_but_the_caller_is_at_fault(platform, isolation):
     code = (
         "import datetime as dt\ndef handle(code: str, due: dt.date = 0): return [code, dt.date.min]"
     )
-    deployed = home.funker.ok(
-        "deploy", home.write(code, "plain"), "--public", "--isolation", isolation
+    deployed = platform.funker.ok(
+        "deploy", platform.write(code, "plain"), "--public", "--isolation", isolation
     )
     try:
         assert "declares `due: dt.date`" in deployed.stderr
         assert "@funker.typed" in deployed.stderr
-        assert home.ask("/function/plain?code=1.10&utm_source=a") == (200, '["1.10","0001-01-01"]')
+        assert platform.request("/function/plain?code=1.10&utm_source=a") == (
+            200,
+            '["1.10","0001-01-01"]',
+        )
         for _ in range(3):
-            status, text = home.ask("/function/plain")
+            status, text = platform.request("/function/plain")
             assert (status, json.loads(text)["error"]) == (400, "function_error")
             assert "'code'" in json.loads(text)["message"]
-        called = home.funker("call", "plain")
+        called = platform.funker("call", "plain")
         assert called.code == 1
         assert "function_error: TypeError: handle() missing 1 required" in called.stderr
-        outcomes = [call["outcome"] for call in home.funker.ok("calls", "plain", "--json").json]
+        outcomes = [call["outcome"] for call in platform.funker.ok("calls", "plain", "--json").json]
         assert "function_error" not in outcomes
-        assert not failures_of(home, "plain")
+        assert not failures_of(platform, "plain")
     finally:
-        home.funker.ok("rm", "-y", "plain")
+        platform.funker.ok("rm", "-y", "plain")
 
 
-@pytest.mark.parametrize("home", ["local"], indirect=True)
-def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one(home):
+@pytest.mark.parametrize("platform", ["local"], indirect=True)
+def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one(platform):
     code = """
         import os
         from typing import Literal
@@ -155,10 +161,10 @@ def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one
         def handle(kind: Literal[tuple(KINDS)]) -> Mail:
             return {"sender": kind}
     """
-    source = home.write(code, "post", models_py=MODELS)
-    deployed = home.funker.ok("deploy", source, "--isolation=none")
+    source = platform.write(code, "post", models_py=MODELS)
+    deployed = platform.funker.ok("deploy", source, "--isolation=none")
     assert "may be incomplete" in deployed.stderr
-    signature = home.funker.ok("inspect", "post", "--json").json[0]["signature"]
+    signature = platform.funker.ok("inspect", "post", "--json").json[0]["signature"]
     assert signature["result_schema"]["$ref"] == "#/$defs/Mail"
-    assert home.funker.ok("call", "post", "kind=post").json == {"from": "post"}
-    home.funker.ok("rm", "-y", "post")
+    assert platform.funker.ok("call", "post", "kind=post").json == {"from": "post"}
+    platform.funker.ok("rm", "-y", "post")

@@ -17,7 +17,7 @@ import pytest
 
 from funker.spec.canary import weight_of
 from tests.cluster import another_lab
-from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
+from tests.command_line import COMMAND_TIMEOUT_S, Finished, Funker
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.journeys.access import App
 from tests.journeys.waiting_workflows import ORDER, Order
@@ -57,14 +57,14 @@ def code(release: Path) -> str:
     return f"{release}:{release}/runtime/python"
 
 
-def of_release(release: Path, environ: Mapping[str, str], *words: str | Path) -> Finished:
+def run_release(release: Path, environ: Mapping[str, str], *words: str | Path) -> Finished:
     """Run a command of an old release."""
     done = subprocess.run(
         [sys.executable, "-m", "funker.cli.main", *map(str, words)],
         cwd=release,
         env={**environ, "PYTHONPATH": code(release)},
         capture_output=True,
-        timeout=COMMAND_TIMEOUT,
+        timeout=COMMAND_TIMEOUT_S,
         check=False,
     )
     out, err = done.stdout.decode(), done.stderr.decode()
@@ -74,7 +74,7 @@ def of_release(release: Path, environ: Mapping[str, str], *words: str | Path) ->
 
 def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(of_release, release, environ)
+    before = partial(run_release, release, environ)
     before("up")
     flags = ("--isolation", "process", "-e", "GREETING=hello", "--min", "0", "--schedule", "@daily")
     before("deploy", machine.write(SOURCE, "greet"), *flags)
@@ -114,7 +114,7 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
 
 def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(of_release, unpacked(PREVIOUS, tmp_path), environ)
+    before = partial(run_release, unpacked(PREVIOUS, tmp_path), environ)
     before("up")
     before("deploy", machine.write(WITH_STEPS, "order"), "--isolation", "process")
     waiting, sleeping = (before("submit", "order", f"nap={s}").stdout.strip() for s in (0, 15))
@@ -133,7 +133,7 @@ def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) ->
 
 def test_workflows_that_wait_for_children_go_on(machine: Machine, tmp_path: Path) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     before("up")
     before("deploy", machine.write(ORDER, "order"), "--isolation", "process")
     order = Order(before)
@@ -149,13 +149,13 @@ def swarm() -> Iterator[Mapping[str, str]]:
     if reason := os.environ.get("FUNKER_NO_ENGINE", ""):
         pytest.skip(reason)
     with (
-        contextlib.closing(docker.from_env(timeout=COMMAND_TIMEOUT)) as engine,
+        contextlib.closing(docker.from_env(timeout=COMMAND_TIMEOUT_S)) as engine,
         another_lab(engine, nodes=1) as cluster,
     ):
         yield {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
 
 
-def written(handler: str, directory: Path) -> Path:
+def write_handler(handler: str, directory: Path) -> Path:
     directory.mkdir()
     (directory / "handler.py").write_text(handler)
     return directory
@@ -165,9 +165,9 @@ def written(handler: str, directory: Path) -> Path:
 def test_a_job_of_a_swarm_that_waits_between_steps_goes_on(
     swarm: Mapping[str, str], tmp_path: Path
 ) -> None:
-    before, funker = partial(of_release, unpacked(PREVIOUS, tmp_path), swarm), Funker(swarm)
+    before, funker = partial(run_release, unpacked(PREVIOUS, tmp_path), swarm), Funker(swarm)
     before("up")
-    before("deploy", written(WITH_STEPS, tmp_path / "order"), "--isolation", "process")
+    before("deploy", write_handler(WITH_STEPS, tmp_path / "order"), "--isolation", "process")
     job = before("submit", "order", "nap=0").stdout.strip()
     until(lambda: "approval" in before("jobs", "steps", job).stdout, "the wait")
     charged_by = time.time()
@@ -186,9 +186,9 @@ def test_a_job_of_a_swarm_that_waits_between_steps_goes_on(
 def test_functions_and_jobs_of_a_swarm_go_on(
     commit: str, swarm: Mapping[str, str], tmp_path: Path
 ) -> None:
-    before, funker = partial(of_release, unpacked(commit, tmp_path), swarm), Funker(swarm)
+    before, funker = partial(run_release, unpacked(commit, tmp_path), swarm), Funker(swarm)
     before("up")
-    source = written(SOURCE, tmp_path / "greet")
+    source = write_handler(SOURCE, tmp_path / "greet")
     before("deploy", source, "--isolation", "process", "-e", "GREETING=hello")
     waiting = [
         before("submit", "greet", f"x={number}", "--delay", "90s").stdout.strip()
@@ -213,7 +213,7 @@ def start_canary(funker, machine, stack):
 
 def test_a_canary_that_the_last_release_has_started_ends(machine: Machine, tmp_path: Path) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     before("up")
     with contextlib.ExitStack() as stack:
         command = start_canary(before, machine, stack)
@@ -230,7 +230,7 @@ def test_commands_work_with_a_controller_that_stores_no_rollouts(
 ) -> None:
     port = free_port()
     environ = {**machine.environ, "FUNKER_BACKEND": "local"}
-    of_release(unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ, "up", "--http", str(port))
+    run_release(unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ, "up", "--http", str(port))
     with contextlib.ExitStack() as stack:
         command = start_canary(machine.funker.ok, machine, stack)
         until(lambda: [machine.call("greet") for _ in range(10)] and command.done(), "a decision")
@@ -238,7 +238,7 @@ def test_commands_work_with_a_controller_that_stores_no_rollouts(
 
     app = App(machine.funker, f"127.0.0.1:{port}", "app", "public", token="")
     assert app.deploy(1, "narrow").code == 0
-    with app.requested():
+    with app.under_load():
         for version, access in ((2, "wide"), (3, "narrow")):
             assert (done := app.deploy(version, access, START_S="1")).code == 0, done
             assert app.request().is_wide == (access == "wide")

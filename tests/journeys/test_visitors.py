@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.journeys.conftest import LocalHome
+from tests.journeys.conftest import LocalPlatform
 from tests.journeys.hosting import until_status
 from tests.ports import free_port
 
@@ -39,27 +39,27 @@ def go(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def deploy(local_home: LocalHome, go: Path) -> Callable[..., str]:
+def deploy(local_platform: LocalPlatform, go: Path) -> Callable[..., str]:
     def run(name: str, *options: str) -> str:
         """Deploy the app, and return the address that the command prints."""
-        source = local_home.write("", name, app_py=APP, index_html=INDEX)
+        source = local_platform.write("", name, app_py=APP, index_html=INDEX)
         (source / "docs").mkdir()
         (source / "docs" / "index.html").write_text("<title>docs</title>")
         server = ("--port", str(free_port()), "--command", "python3 app.py", "-e", f"GO={go}")
-        told = local_home.funker.ok("deploy", "--public", source, *server, *options).stderr
+        told = local_platform.funker.ok("deploy", "--public", source, *server, *options).stderr
         return re.findall(r"http://\S+", told)[0]
 
     return run
 
 
-def test_a_page_shows_the_start_and_then_the_app(local_home, deploy, go, page: Page):
+def test_a_page_shows_the_start_and_then_the_app(local_platform, deploy, go, page: Page):
     url = deploy("nap", "--min", "0", "--idle", "1s")
     assert url.startswith("http://nap.localhost:")
     monitor = urllib.request.Request(
-        f"{local_home.url}/function/nap/", None, {"User-Agent": "Gatus"}
+        f"{local_platform.url}/function/nap/", None, {"User-Agent": "Gatus"}
     )
     for words in ("This may take a moment|This takes about", r"This takes about \d+ s"):
-        until_status(local_home, "nap", lambda nap: not nap.replicas and not nap.wanted)
+        until_status(local_platform, "nap", lambda nap: not nap.replicas and not nap.wanted)
         go.unlink()
         page.goto("about:blank")
         assert page.goto(f"{url}/?a=b#part", wait_until="commit").status == 503
@@ -70,7 +70,7 @@ def test_a_page_shows_the_start_and_then_the_app(local_home, deploy, go, page: P
         expect(page).to_have_title("shop")
         assert page.url == f"{url}/?a=b#part"
 
-    until_status(local_home, "nap", lambda nap: not nap.replicas and not nap.wanted)
+    until_status(local_platform, "nap", lambda nap: not nap.replicas and not nap.wanted)
     go.unlink()
     page.goto(url, wait_until="commit")
     expect(page.get_by_role("status")).to_be_visible()
@@ -84,30 +84,32 @@ def test_a_page_shows_the_start_and_then_the_app(local_home, deploy, go, page: P
     expect(page.get_by_role("status")).to_be_hidden()
 
 
-def test_links_redirects_and_downloads_work_below_function(local_home, deploy, page: Page):
+def test_links_redirects_and_downloads_work_below_function(local_platform, deploy, page: Page):
     deploy("files")
-    page.goto(f"{local_home.url}/function/files")
+    page.goto(f"{local_platform.url}/function/files")
     with page.expect_download() as download:
         page.get_by_role("link", name="Save").click()
     assert download.value.path().read_text() == "beside the code"
     page.get_by_role("link", name="Docs").click()
-    expect(page).to_have_url(f"{local_home.url}/function/files/docs/")
+    expect(page).to_have_url(f"{local_platform.url}/function/files/docs/")
     expect(page).to_have_title("docs")
 
 
-def test_a_program_is_redirected_below_function_right_after_the_deploy(local_home, deploy):
+def test_a_program_is_redirected_below_function_right_after_the_deploy(local_platform, deploy):
     deploy("fresh")
-    with urllib.request.urlopen(f"{local_home.url}/function/fresh/docs") as answer:
-        assert answer.url == f"{local_home.url}/function/fresh/docs/"
+    with urllib.request.urlopen(f"{local_platform.url}/function/fresh/docs") as answer:
+        assert answer.url == f"{local_platform.url}/function/fresh/docs/"
 
 
-def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(local_home, deploy, page: Page):
+def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(
+    local_platform, deploy, page: Page
+):
     site = deploy("site")
-    source = local_home.write("def handle(x): return 2 * x", "double")
-    local_home.funker.ok("deploy", source, "--isolation", "none", "--allow-origin", f"{site}/")
-    told = local_home.funker.ok("keys", "create", "site", "--call", "double").stderr
+    source = local_platform.write("def handle(x): return 2 * x", "double")
+    local_platform.funker.ok("deploy", source, "--isolation", "none", "--allow-origin", f"{site}/")
+    told = local_platform.funker.ok("keys", "create", "site", "--call", "double").stderr
     url, token = (
-        f"{local_home.url}/function/double?x=21",
+        f"{local_platform.url}/function/double?x=21",
         "Bearer " + re.findall(r"funker_\S+", told)[0],
     )
     page.goto(site)

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.protocol.status import RouterStatus
-from tests.journeys.conftest import Home
-from tests.journeys.mirror import Mirror
+from tests.journeys.conftest import Platform
+from tests.journeys.echo_app import EchoApp
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -20,36 +20,36 @@ MONITOR = {"User_Agent": "Uptime-Kuma/2.0"}
 
 
 @pytest.fixture(scope="module")
-def private(home: Home) -> Iterator[Mirror]:
-    app = Mirror(home, "tool")
+def private(platform: Platform) -> Iterator[EchoApp]:
+    app = EchoApp(platform, "tool")
     app.deploy(
         *("--http-host", "www.tool.test", "--http-redirect", "--public-path", "/hooks"),
         *("--sticky", "--replicas", "2"),
     )
-    until(lambda: app.ask("GET", "/hooks").status == 200)
+    until(lambda: app.request("GET", "/hooks").status == 200)
     yield app
-    home.funker.ok("rm", "-y", app.name)
+    platform.funker.ok("rm", "-y", app.name)
 
 
 @pytest.fixture(scope="module")
-def bearer(home: Home, private: Mirror) -> Iterator[str]:
-    token = home.funker.ok("keys", "create", "ada", "--call", "tool", "--json").json["token"]
-    until(lambda: private.ask("GET", "/", Authorization=f"Bearer {token}").status == 200)
+def bearer(platform: Platform, private: EchoApp) -> Iterator[str]:
+    token = platform.funker.ok("keys", "create", "ada", "--call", "tool", "--json").json["token"]
+    until(lambda: private.request("GET", "/", Authorization=f"Bearer {token}").status == 200)
     yield f"Bearer {token}"
-    home.funker.ok("keys", "rm", "ada")
+    platform.funker.ok("keys", "rm", "ada")
 
 
 @pytest.fixture
-def app(home: Home) -> Iterator[Mirror]:
-    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+def app(platform: Platform) -> Iterator[EchoApp]:
+    app = EchoApp(platform, f"app{len([*platform.sources.iterdir()])}")
     yield app
-    home.funker("rm", "-y", app.name)
+    platform.funker("rm", "-y", app.name)
 
 
 @pytest.mark.smoke
 def test_a_public_path_needs_no_token_and_has_no_user(private, bearer):
-    assert private.seen("/hooks/push", "POST", Authorization="Own 1")["headers"]["authorization"]
-    headers = private.seen("/hooks", Authorization=bearer, X_Forwarded_User="root")["headers"]
+    assert private.echo("/hooks/push", "POST", Authorization="Own 1")["headers"]["authorization"]
+    headers = private.echo("/hooks", Authorization=bearer, X_Forwarded_User="root")["headers"]
     assert not {"authorization", "x-forwarded-user"} & headers.keys()
 
 
@@ -58,31 +58,31 @@ def test_a_public_path_needs_no_token_and_has_no_user(private, bearer):
     ["/", "/hooksecret", "/HOOKS", "/hooks/../admin", "/hooks/%2e%2e/admin", "/hooks/..;/admin"],
 )
 def test_other_paths_stay_private(private, path):
-    assert private.ask("GET", path).status == 401
+    assert private.request("GET", path).status == 401
 
 
-def test_a_public_path_opens_no_jobs(home, private):
-    assert home.ask("/async-function/tool/hooks", "{}")[0] == 401
+def test_a_public_path_opens_no_jobs(platform, private):
+    assert platform.request("/async-function/tool/hooks", "{}")[0] == 401
 
 
 def test_the_second_header_leaves_authorization_to_the_app(private, bearer):
-    headers = private.seen(Funker_Authorization=bearer, Authorization="AWS4 key")["headers"]
+    headers = private.echo(Funker_Authorization=bearer, Authorization="AWS4 key")["headers"]
     assert (headers["authorization"], headers["x-forwarded-user"]) == ("AWS4 key", "ada")
     assert "funker-authorization" not in headers
-    assert private.ask("GET", "/", Funker_Authorization="Bearer funker_wrong").status == 403
-    assert b"Funker-Authorization" in private.ask("GET", "/", Authorization="Bearer own").body
+    assert private.request("GET", "/", Funker_Authorization="Bearer funker_wrong").status == 403
+    assert b"Funker-Authorization" in private.request("GET", "/", Authorization="Bearer own").body
 
 
-def test_other_host_names_redirect_to_the_first(home, private):
-    response = private.ask("POST", "/a?b=c", Host="www.tool.test:8080")
+def test_other_host_names_redirect_to_the_first(platform, private):
+    response = private.request("POST", "/a?b=c", Host="www.tool.test:8080")
     assert (response.status, response.headers["location"]) == (308, "http://tool.test:8080/a?b=c")
-    rival = Mirror(home, "rival").try_deploy("--http-host", "www.tool.test")
+    rival = EchoApp(platform, "rival").try_deploy("--http-host", "www.tool.test")
     assert (rival.code, "belongs to tool" in rival.stderr) == (2, True), rival
 
 
-def test_a_sticky_session_stays_on_its_replica_until_that_is_gone(home, private):
+def test_a_sticky_session_stays_on_its_replica_until_that_is_gone(platform, private):
     def new_session() -> tuple[str, str]:
-        response = private.ask("GET", "/hooks")
+        response = private.request("GET", "/hooks")
         return json.loads(response.body)["server"], response.headers["set-cookie"].split(";")[0]
 
     cookies = {}
@@ -93,16 +93,16 @@ def test_a_sticky_session_stays_on_its_replica_until_that_is_gone(home, private)
             return len(cookies) == 2
 
         until(has_both_replicas)
-        assert "set-cookie" not in private.ask("GET", "/hooks/shared.css").headers
+        assert "set-cookie" not in private.request("GET", "/hooks/shared.css").headers
         for server, cookie in cookies.items():
-            seen = threads.map(lambda _, c=cookie: private.seen("/hooks", Cookie=c), range(40))
+            seen = threads.map(lambda _, c=cookie: private.echo("/hooks", Cookie=c), range(40))
             assert {request["server"] for request in seen} == {server}
-            assert "set-cookie" not in private.ask("GET", "/hooks", Cookie=cookie).headers
+            assert "set-cookie" not in private.request("GET", "/hooks", Cookie=cookie).headers
 
-    home.funker.ok("scale", "tool=1")
+    platform.funker.ok("scale", "tool=1")
 
     def moved() -> list[str]:
-        responses = [private.ask("GET", "/hooks", Cookie=cookie) for cookie in cookies.values()]
+        responses = [private.request("GET", "/hooks", Cookie=cookie) for cookie in cookies.values()]
         assert [response.status for response in responses] == [200, 200]
         return [r.headers["set-cookie"] for r in responses if "set-cookie" in r.headers]
 
@@ -115,38 +115,38 @@ def test_a_sticky_session_stays_on_its_replica_until_that_is_gone(home, private)
     [("LIST", "/a"), ("VERSION-CONTROL", "/a"), ("OPTIONS", "*"), ("GET", "/a?"), ("GET", "/a//b")],
 )
 def test_methods_and_targets_pass_unchanged(private, bearer, method, target):
-    seen = private.seen(target, method, Authorization=bearer)
+    seen = private.echo(target, method, Authorization=bearer)
     assert (seen["method"], seen["target"]) == (method, target)
 
 
 @pytest.mark.smoke
-def test_calls_show_method_path_and_status_and_a_500_has_failed(home, private):
-    assert private.ask("POST", "/hooks/broken?token=secret").status == 500
-    (call,) = until(lambda: home.funker.ok("calls", "tool", "--failed", "--json").json)[:1]
+def test_calls_show_method_path_and_status_and_a_500_has_failed(platform, private):
+    assert private.request("POST", "/hooks/broken?token=secret").status == 500
+    (call,) = until(lambda: platform.funker.ok("calls", "tool", "--failed", "--json").json)[:1]
     assert (call["method"], call["path"], call["status"]) == ("POST", "/hooks/broken", 500)
     assert call["outcome"] == "server_error"
-    table = home.funker.ok("calls", "tool", "--failed").stdout
+    table = platform.funker.ok("calls", "tool", "--failed").stdout
     assert table.splitlines()[1].split()[2:6] == ["server_error", "500", "POST", "/hooks/broken"]
     assert "secret" not in json.dumps(call)
-    until(lambda: "no stock" in home.funker.ok("logs", "tool", "--call", call["id"]).stdout)
+    until(lambda: "no stock" in platform.funker.ok("logs", "tool", "--call", call["id"]).stdout)
 
 
 def test_an_app_that_knows_its_base_path_gets_the_whole_path(app):
     app.deploy("--public", "--http-path", "/wiki", "--keep-prefix", "--http-host", "alias.test")
-    until(lambda: app.ask("GET", "/wiki/").status == 200)
+    until(lambda: app.request("GET", "/wiki/").status == 200)
     for host in (app.host, "alias.test"):
-        seen = app.seen("/wiki/page?a=1", Host=host)
+        seen = app.echo("/wiki/page?a=1", Host=host)
         assert seen["target"] == "/wiki/page?a=1"
         assert "x-forwarded-prefix" not in seen["headers"]
-    assert app.ask("GET", "/wiki/").headers["location"] == "/login"
+    assert app.request("GET", "/wiki/").headers["location"] == "/login"
 
 
-def test_keep_repeats_the_command_and_validates_new_options_with_the_old_ones(home, app):
+def test_keep_repeats_the_command_and_validates_new_options_with_the_old_ones(platform, app):
     app.deploy("--public", "--http-host", "alias.test")
-    home.funker.ok("deploy", app.source, "--keep", "--sticky", "--http-path", "/store")
-    until(lambda: "set-cookie" in app.ask("GET", "/store/").headers)
-    home.funker.ok("deploy", app.source, "--keep", "--http-host", "new.test")
-    assert home.backend.find(app.name).spec.http_host == "new.test"
+    platform.funker.ok("deploy", app.source, "--keep", "--sticky", "--http-path", "/store")
+    until(lambda: "set-cookie" in app.request("GET", "/store/").headers)
+    platform.funker.ok("deploy", app.source, "--keep", "--http-host", "new.test")
+    assert platform.backend.find(app.name).spec.http_host == "new.test"
 
 
 def test_traffic_moves_only_when_the_health_path_succeeds(app):
@@ -154,40 +154,40 @@ def test_traffic_moves_only_when_the_health_path_succeeds(app):
     checked = ("--public", "--health-path", "/ready", "-e", "VERSION=2")
     failed = app.try_deploy(*checked, "-e", "FUNKER_LOAD_TIMEOUT=20s")
     assert (failed.code, "/ready returns status 404" in failed.stderr) == (1, True), failed.stderr
-    assert app.seen()["version"] == "1"
+    assert app.echo()["version"] == "1"
     (app.data / "ready").touch()
     app.deploy(*checked)
-    assert app.seen()["version"] == "2"
+    assert app.echo()["version"] == "2"
 
 
-def test_an_awake_app_answers_a_monitor_and_still_falls_asleep(home, app):
+def test_an_awake_app_answers_a_monitor_and_still_falls_asleep(platform, app):
     app.deploy("--public", "--min", "0", "--idle", "5s")
 
     def monitor_reaches_app() -> bool:
-        app.ask("GET", "/")  # keeps the app awake
-        return app.ask("GET", "/broken", **MONITOR).status == 500
+        app.request("GET", "/")  # keeps the app awake
+        return app.request("GET", "/broken", **MONITOR).status == 500
 
     until(monitor_reaches_app)
-    until(lambda: app.ask("GET", "/broken", **MONITOR).body.endswith(b"is asleep\n"))
+    until(lambda: app.request("GET", "/broken", **MONITOR).body.endswith(b"is asleep\n"))
     starts = len(app.events())
     for _ in range(20):
-        assert app.ask("GET", "/", **MONITOR).status == 200
-    with home.backend.controller() as controller:
+        assert app.request("GET", "/", **MONITOR).status == 200
+    with platform.backend.controller() as controller:
         assert not RouterStatus.from_json(controller.query("status")).functions[app.name].wanted
     assert len(app.events()) == starts
 
 
-def test_identity_headers_of_a_trusted_proxy_pass_only_by_opt_in(local_home):
-    app = Mirror(local_home, "behind")
+def test_identity_headers_of_a_trusted_proxy_pass_only_by_opt_in(local_platform):
+    app = EchoApp(local_platform, "behind")
     identity = {"X_Forwarded_User": "ada", "X_Forwarded_Email": "ada@example.com"}
     app.deploy("--public")
-    assert not {"x-forwarded-user", "x-forwarded-email"} & app.seen(**identity)["headers"].keys()
+    assert not {"x-forwarded-user", "x-forwarded-email"} & app.echo(**identity)["headers"].keys()
     app.deploy("--public", "--forward-identity")
     expected = {("x-forwarded-user", "ada"), ("x-forwarded-email", "ada@example.com")}
-    until(lambda: expected <= app.seen(**identity)["headers"].items())
+    until(lambda: expected <= app.echo(**identity)["headers"].items())
 
 
-def test_a_server_that_speaks_no_http_fails_its_deploy_with_the_alternative(local_home):
+def test_a_server_that_speaks_no_http_fails_its_deploy_with_the_alternative(local_platform):
     server = """
         import os, socket
 
@@ -197,8 +197,10 @@ def test_a_server_that_speaks_no_http_fails_its_deploy_with_the_alternative(loca
                 connection.recv(1000)
                 connection.sendall(bytes([0, 0, 0, 4, 0, 0, 0, 0, 0]))
     """
-    source = local_home.write("", "grpc", server_py=textwrap.dedent(server))
-    failed = local_home.funker("deploy", source, "--port", "5051", "--command", "python3 server.py")
+    source = local_platform.write("", "grpc", server_py=textwrap.dedent(server))
+    failed = local_platform.funker(
+        "deploy", source, "--port", "5051", "--command", "python3 server.py"
+    )
     assert failed.code == 1, failed
     assert "doesn't respond with HTTP/1" in failed.stderr
     assert "gRPC" in failed.stderr

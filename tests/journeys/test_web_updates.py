@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from funker.backends.local.backend import Local
-from tests.journeys.conftest import Home
-from tests.journeys.mirror import Mirror, visitor
+from tests.journeys.conftest import Platform
+from tests.journeys.echo_app import EchoApp, continuous_requests
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -22,38 +22,38 @@ MIGRATE = ("--release-command", "python3 app.py migrate")
 
 
 @pytest.fixture
-def app(home: Home) -> Iterator[Mirror]:
-    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+def app(platform: Platform) -> Iterator[EchoApp]:
+    app = EchoApp(platform, f"app{len([*platform.sources.iterdir()])}")
     yield app
-    home.funker("rm", "-y", app.name)
+    platform.funker("rm", "-y", app.name)
 
 
-def test_a_locked_app_is_told_about_stop_first_and_then_updates(home, app):
+def test_a_locked_app_is_told_about_stop_first_and_then_updates(platform, app):
     app.deploy(*LOCKING, "--max", "1")
     failed = app.try_deploy(*LOCKING, "--max", "1", "-e", "VERSION=2")
     assert (failed.code, "--update-order stop-first" in failed.stderr) == (1, True), failed
     assert "--limit-pids" not in failed.stderr
-    with visitor(app):
+    with continuous_requests(app):
         app.deploy(*STOP_FIRST, "-e", "VERSION=2")
-        assert app.seen()["version"] == "2"
-        home.funker.ok("rollback", app.name)  # to a version without the option
-        assert app.seen()["version"] == "1"
+        assert app.echo()["version"] == "2"
+        platform.funker.ok("rollback", app.name)  # to a version without the option
+        assert app.echo()["version"] == "1"
     assert app.events() == ["serve 1", "serve 2", "serve 1"]
 
 
-def test_requests_wait_for_the_old_version_if_the_new_one_fails(home, app):
+def test_requests_wait_for_the_old_version_if_the_new_one_fails(platform, app):
     app.deploy(*STOP_FIRST)
-    assert home.backend.find(app.name).spec.scale.max == 1
-    with visitor(app):
+    assert platform.backend.find(app.name).spec.scale.max == 1
+    with continuous_requests(app):
         failed = app.try_deploy(*STOP_FIRST, "-e", "VERSION=2", "-e", "BROKEN=1")
         assert (failed.code, "this version can't start" in failed.stderr) == (1, True), failed
-        assert app.seen()["version"] == "1"
+        assert app.echo()["version"] == "1"
 
 
 def test_an_open_event_stream_does_not_hold_up_a_stop_first_update(app):
     patient = (*STOP_FIRST, "--timeout", "1h")  # the old replica would wait this long
     app.deploy(*patient)
-    until(lambda: app.ask("GET", "/").status == 200)
+    until(lambda: app.request("GET", "/").status == 200)
     with contextlib.closing(app.connection()) as connection:
         connection.request("GET", "/events", headers={"Host": app.host})
         assert connection.getresponse().readline() == b"data: tick\n"
@@ -61,44 +61,44 @@ def test_an_open_event_stream_does_not_hold_up_a_stop_first_update(app):
     assert app.events() == ["serve 1", "serve 2"]
 
 
-def test_a_new_secret_restarts_a_stop_first_app_without_a_second_replica(home, app):
-    home.funker.ok("secret", "create", "db", "-", stdin=b"old")
+def test_a_new_secret_restarts_a_stop_first_app_without_a_second_replica(platform, app):
+    platform.funker.ok("secret", "create", "db", "-", stdin=b"old")
     app.deploy(*STOP_FIRST, "--secret", "db")
-    with visitor(app):
-        home.funker.ok("secret", "create", "--replace", "db", "-", stdin=b"new")
+    with continuous_requests(app):
+        platform.funker.ok("secret", "create", "--replace", "db", "-", stdin=b"new")
     assert len(app.events()) > 1
 
 
 @pytest.mark.smoke
-def test_a_release_command_runs_once_for_each_image_before_it_serves(home, app):
+def test_a_release_command_runs_once_for_each_image_before_it_serves(platform, app):
     assert "migrating to 1" in app.deploy("--public", *MIGRATE).stderr
     assert app.events()[:2] == ["migrate 1", "serve 1"]
     app.deploy("--public", *MIGRATE, "-e", "VERSION=2")  # the same image
     app.edit()
     app.deploy("--public", *MIGRATE, "-e", "VERSION=3")
-    home.funker.ok("rollback", app.name)
+    platform.funker.ok("rollback", app.name)
     events = app.events()
     assert [event for event in events if "migrate" in event] == ["migrate 1", "migrate 3"]
     assert events.index("migrate 3") < events.index("serve 3")
 
 
 @pytest.mark.parametrize("options", [("--public",), STOP_FIRST], ids=["start-first", "stop-first"])
-def test_a_failed_release_command_leaves_the_old_version_serving(home, app, options):
+def test_a_failed_release_command_leaves_the_old_version_serving(platform, app, options):
     app.deploy(*options, *MIGRATE)
     app.edit()
-    with visitor(app):
+    with continuous_requests(app):
         failed = app.try_deploy(*options, *MIGRATE, "-e", "VERSION=2", "-e", "MIGRATION_STATUS=3")
         assert failed.code == 1, failed
         assert "exited with status 3" in failed.stderr
-        assert app.seen()["version"] == "1"
+        assert app.echo()["version"] == "1"
         assert "serve 2" not in app.events()
-        assert not home.backend.find(app.name).pinned
+        assert not platform.backend.find(app.name).pinned
         app.deploy(*options, *MIGRATE, "-e", "VERSION=2")
-        assert app.seen()["version"] == "2"
-    assert not home.backend.find(app.name).pinned
+        assert app.echo()["version"] == "2"
+    assert not platform.backend.find(app.name).pinned
 
 
-def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(home, app):
+def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(platform, app):
     def write_project(version: int) -> None:
         env = {"DATA": str(app.data), "VERSION": str(version)}
         settings = {
@@ -108,18 +108,18 @@ def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(home, a
             "env": env,
         }
         settings |= {"update_order": "stop-first", "release_command": MIGRATE[1]}
-        if not isinstance(home.backend, Local):
+        if not isinstance(platform.backend, Local):
             env["DATA"] = "/data"
             settings["mounts"] = [f"type=bind,source={app.data},target=/data"]
         file.write_text(json.dumps({"name": app.name, "functions": {app.name: settings}}))
 
-    file = home.sources / f"{app.name}.yaml"
+    file = platform.sources / f"{app.name}.yaml"
     write_project(1)
-    home.funker.ok("deploy", "--file", file)
+    platform.funker.ok("deploy", "--file", file)
     write_project(2)
     app.edit()
     (app.data / "hold").touch()
-    with home.funker.started("deploy", "--file", file) as deploy:
+    with platform.funker.started("deploy", "--file", file) as deploy:
         try:
             until(lambda: "migrate 2" in app.events(), within=120)
             deploy.terminate()
@@ -130,10 +130,10 @@ def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(home, a
     assert app.events()[-1] == "serve 2"
 
 
-def test_a_failed_release_command_creates_no_function(home, app):
+def test_a_failed_release_command_creates_no_function(platform, app):
     failed = app.try_deploy("--release-command", "echo one && no-such-program")
     assert (failed.code, "status 127" in failed.stderr) == (1, True), failed
-    assert app.name not in home.backend.deployed()
+    assert app.name not in platform.backend.deployed()
 
 
 def test_a_release_command_runs_once_before_the_checks(app):

@@ -10,7 +10,7 @@ import ipaddress
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.hosting import CATALOGUE, COMMANDS, deploy, hosting
 from tests.journeys.website import STEP_TIMEOUT_S, Website
 
@@ -21,8 +21,8 @@ shops = pytest.mark.parametrize("site", ["python", "node"], indirect=True)
 
 
 @pytest.fixture(scope="module")
-def site(home: Home, request: pytest.FixtureRequest) -> Website:
-    return deploy(hosting(home), request.param, request.param, "-e", "RELEASE=1")
+def site(platform: Platform, request: pytest.FixtureRequest) -> Website:
+    return deploy(hosting(platform), request.param, request.param, "-e", "RELEASE=1")
 
 
 # Pages and files
@@ -30,32 +30,32 @@ def site(home: Home, request: pytest.FixtureRequest) -> Website:
 
 @shops
 def test_the_app_knows_its_own_name_and_its_visitor(site: Website) -> None:
-    host, visitor = site.ask("GET", "/visit").body.decode().split()
+    host, visitor = site.request("GET", "/visit").body.decode().split()
     assert host == site.host
     assert ipaddress.ip_address(visitor)
 
 
 @shops
 def test_a_login_keeps_its_session(site: Website) -> None:
-    done = site.ask("POST", "/login", b"user=ada&password=secret")
+    done = site.request("POST", "/login", b"user=ada&password=secret")
     assert (done.status, done.headers["Location"]) == (303, "/me")
     cookies = [cookie.partition(";")[0] for cookie in done.headers.get_all("Set-Cookie", [])]
     assert cookies == ["session=ada-1234", "theme=dark"]
-    assert site.ask("GET", "/me", Cookie="; ".join(cookies)).body == b"ada"
+    assert site.request("GET", "/me", Cookie="; ".join(cookies)).body == b"ada"
 
 
 @all_apps
 def test_the_app_checks_passwords_itself(site: Website) -> None:
-    refused = site.ask("GET", "/me")
+    refused = site.request("GET", "/me")
     assert refused.status == 401
     assert refused.headers["WWW-Authenticate"].startswith("Basic realm=")
-    assert site.ask("GET", "/me", Authorization="Basic YWRhOndyb25n").status == 401
-    assert site.ask("GET", "/me", Authorization="Basic YWRhOnNlY3JldA==").body == b"ada"
+    assert site.request("GET", "/me", Authorization="Basic YWRhOndyb25n").status == 401
+    assert site.request("GET", "/me", Authorization="Basic YWRhOnNlY3JldA==").body == b"ada"
 
 
 @all_apps
 def test_a_redirect_leads_where_the_app_says(site: Website) -> None:
-    moved = site.ask("GET", "/old")
+    moved = site.request("GET", "/old")
     assert (moved.status, moved.headers["Location"]) == (301, "/new?from=old#top")
 
 
@@ -63,7 +63,9 @@ def test_a_redirect_leads_where_the_app_says(site: Website) -> None:
 @pytest.mark.parametrize("has_length", [True, False])
 def test_a_large_upload_arrives_whole(site: Website, has_length: bool) -> None:
     body = CATALOGUE if has_length else iter([CATALOGUE[:1000], CATALOGUE[1000:]])
-    assert site.ask("PUT", "/upload", body).body.decode() == hashlib.sha256(CATALOGUE).hexdigest()
+    assert (
+        site.request("PUT", "/upload", body).body.decode() == hashlib.sha256(CATALOGUE).hexdigest()
+    )
 
 
 @shops
@@ -81,21 +83,21 @@ def test_a_client_may_ask_before_it_uploads(site: Website) -> None:
 def test_a_client_may_offer_another_protocol(site: Website) -> None:
     """As Java's does, which would like HTTP/2."""
     offer = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2_Settings": "AAMA"}
-    answer = site.ask("PUT", "/upload", b"apples", **offer)
+    answer = site.request("PUT", "/upload", b"apples", **offer)
     assert answer.body.decode() == hashlib.sha256(b"apples").hexdigest()
 
 
 @all_apps
 def test_a_broken_download_can_go_on(site: Website) -> None:
-    assert site.ask("GET", "/catalogue.bin").body == CATALOGUE
-    rest = site.ask("GET", "/catalogue.bin", Range="bytes=1000000-")
+    assert site.request("GET", "/catalogue.bin").body == CATALOGUE
+    rest = site.request("GET", "/catalogue.bin", Range="bytes=1000000-")
     assert (rest.status, rest.body) == (206, CATALOGUE[1_000_000:])
     assert rest.headers["Content-Range"] == f"bytes 1000000-{len(CATALOGUE) - 1}/{len(CATALOGUE)}"
 
 
 @all_apps
 def test_head_tells_the_length_of_a_file(site: Website) -> None:
-    told = site.ask("HEAD", "/catalogue.bin")
+    told = site.request("HEAD", "/catalogue.bin")
     assert (told.status, told.headers["Content-Length"]) == (200, str(len(CATALOGUE)))
 
 
@@ -111,7 +113,7 @@ def test_events_arrive_at_once(site: Website) -> None:
     assert stream.readline() == b"data: welcome\n"
     for news in (b"apples", b"pears"):
         assert stream.readline() == b"\n"
-        site.ask("POST", "/events", news)
+        site.request("POST", "/events", news)
         assert stream.readline() == b"data: %s\n" % news
     connection.close()
 
@@ -203,5 +205,5 @@ def test_no_request_hides_in_another(site: Website, framing: str) -> None:
         assert connection.recv(1 << 16).startswith(b"HTTP/1.1 ")
         # A hidden request would come before these, or get one of their answers.
         for _ in range(3):
-            assert site.ask("GET", "/").body == b"release 1"
+            assert site.request("GET", "/").body == b"release 1"
     assert "hidden" not in site.orders()

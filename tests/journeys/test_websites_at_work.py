@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
-from tests.journeys.website import STEP_TIMEOUT_S, Customers, Website
+from tests.journeys.website import STEP_TIMEOUT_S, Clients, Website
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -19,14 +19,14 @@ SLOTS = 8
 
 
 @pytest.fixture(scope="module")
-def host(home: Home) -> Hosting:
-    return hosting(home)
+def host(platform: Platform) -> Hosting:
+    return hosting(platform)
 
 
 @pytest.fixture(scope="module", params=["python", pytest.param("node", marks=pytest.mark.release)])
 def site(host: Hosting, request: pytest.FixtureRequest) -> Iterator[Website]:
     yield release(host, request.param, 1)
-    host.home.funker.ok("rm", "-y", request.param)
+    host.platform.funker.ok("rm", "-y", request.param)
 
 
 @pytest.fixture
@@ -34,27 +34,27 @@ def nap(host: Hosting) -> Iterator[Website]:
     """A shop that soon falls asleep."""
     short = ("--min", "0", "--idle", "1s", "--timeout", "2s")
     site = deploy(host, "python", "nap", *short, "-e", "RELEASE=1")
-    until_status(host.home, "nap", lambda nap: nap.running == 0)
+    until_status(host.platform, "nap", lambda nap: nap.running == 0)
     yield site
-    host.home.funker.ok("rm", "-y", "nap")
+    host.platform.funker.ok("rm", "-y", "nap")
 
 
 def release(host: Hosting, app: str, number: int) -> Website:
     return deploy(host, app, app, "-e", f"RELEASE={number}", "--slots", str(SLOTS), "--max", "3")
 
 
-def assert_served_once(site: Website, customers: Customers) -> None:
+def assert_served_once(site: Website, clients: Clients) -> None:
     """Check that each order was answered, and reached the shop once."""
-    assert customers.failed() == {}
+    assert clients.failed() == {}
     received = site.orders()
-    assert {o: received.get(o) for o in customers.outcomes if len(received.get(o, ())) != 1} == {}
+    assert {o: received.get(o) for o in clients.outcomes if len(received.get(o, ())) != 1} == {}
 
 
 @pytest.mark.smoke
-def test_a_request_wakes_a_sleeping_app(home: Home, nap: Website) -> None:
-    assert nap.ask("GET", "/").body == b"release 1"
-    until_status(home, "nap", lambda nap: nap.running == 0)
-    assert nap.ask("PUT", "/upload", CATALOGUE).status == 200
+def test_a_request_wakes_a_sleeping_app(platform: Platform, nap: Website) -> None:
+    assert nap.request("GET", "/").body == b"release 1"
+    until_status(platform, "nap", lambda nap: nap.running == 0)
+    assert nap.request("PUT", "/upload", CATALOGUE).status == 200
 
 
 def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(nap: Website) -> None:
@@ -66,46 +66,46 @@ def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(nap: Website
 
 
 def test_scaling_loses_no_request(host: Hosting, site: Website) -> None:
-    with site.busy() as customers:
+    with site.under_load() as clients:
         for replicas in (3, 1, 0, 2):
-            host.home.funker.ok("scale", f"{site.name}={replicas}")
+            host.platform.funker.ok("scale", f"{site.name}={replicas}")
             if replicas:
-                customers.until_served()
-        host.home.funker.ok("scale", f"{site.name}=auto")
-    assert_served_once(site, customers)
+                clients.until_served()
+        host.platform.funker.ok("scale", f"{site.name}=auto")
+    assert_served_once(site, clients)
 
 
 @pytest.mark.smoke
 def test_more_open_requests_get_more_replicas(host: Hosting, site: Website) -> None:
-    with site.closed(2 * SLOTS + 1) as orders:
-        until_status(host.home, site.name, lambda status: (status.running or 0) > 2)
+    with site.held_orders(2 * SLOTS + 1) as orders:
+        until_status(host.platform, site.name, lambda status: (status.running or 0) > 2)
     assert {order.result()[1] for order in orders} == {"200"}
 
 
 def test_a_new_version_replaces_the_old_one_without_a_lost_request(
     host: Hosting, site: Website
 ) -> None:
-    with site.busy() as customers:
+    with site.under_load() as clients:
         for number in (2, 1):
             release(host, site.name, number)
-            assert site.ask("GET", "/").body == b"release %d" % number
-    assert_served_once(site, customers)
+            assert site.request("GET", "/").body == b"release %d" % number
+    assert_served_once(site, clients)
 
 
 def test_a_router_that_dies_loses_no_request(host: Hosting, site: Website) -> None:
-    with site.busy() as customers:
+    with site.under_load() as clients:
         host.kill_router()
-    assert_served_once(site, customers)
+    assert_served_once(site, clients)
 
 
 def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: Website) -> None:
-    host.home.funker.ok("scale", f"{site.name}=2")
+    host.platform.funker.ok("scale", f"{site.name}=2")
 
     def slow() -> dict[str, list[str]]:
         return {name: at for name, at in site.orders().items() if name.startswith("slow")}
 
     before = slow()
-    with site.busy() as customers, site.closed(SLOTS) as orders:
+    with site.under_load() as clients, site.held_orders(SLOTS) as orders:
         until(lambda: len(slow()) == len(before) + SLOTS, "slow orders in the shop", within=60)
         opened = {name: at for name, at in slow().items() if name not in before}
         (victim, *_) = next(iter(opened.values()))
@@ -118,8 +118,8 @@ def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: We
     assert {order: at for order, at in received.items() if len(at) > 1} == {}
     # Some orders were on their way to the server, which may not have read them. If the server died
     # between an answer's head and its body, the gateway can only cut the answer off.
-    assert {how.partition("(")[0] for how in customers.failed().values()} <= {
+    assert {how.partition("(")[0] for how in clients.failed().values()} <= {
         "502",
         "IncompleteRead",
     }
-    assert {at for name in customers.failed() for at in received.get(name, [])} <= {victim}
+    assert {at for name in clients.failed() for at in received.get(name, [])} <= {victim}

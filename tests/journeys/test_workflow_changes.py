@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.journeys.test_steps import ask, result, until_job
+from tests.journeys.test_steps import call_jobs_api, result, until_job
 
 #: The handlers take the items of PLAN in turn. Each step is appended to the file LEDGER, if set.
 PYTHON = """
@@ -75,28 +75,28 @@ PATCHED = "reserve charge patched:fraud wait:approved ship"
 LANGUAGES = ["py", "mjs"]
 
 
-def write(home, name, plan, *, context="context"):
+def write(platform, name, plan, *, context="context"):
     """Write a function's source, in the language that ends its name."""
-    (source := home.sources / name).mkdir(exist_ok=True)
+    (source := platform.sources / name).mkdir(exist_ok=True)
     suffix = name.rpartition("-")[2]
     code = {"py": PYTHON, "mjs": JAVASCRIPT}[suffix].replace("CONTEXT", context)
     (source / f"handler.{suffix}").write_text(code.replace("PLAN", plan))
     return source
 
 
-def deploy(home, name, plan, *options, isolation="none", **source_options):
-    source = write(home, name, plan, **source_options)
-    return home.funker("deploy", source, "--isolation", isolation, *options)
+def deploy(platform, name, plan, *options, isolation="none", **source_options):
+    source = write(platform, name, plan, **source_options)
+    return platform.funker("deploy", source, "--isolation", isolation, *options)
 
 
-def waiting_order(home, name, awaits="approved"):
-    job = ask(home, do="submit", function=name, value={})["id"]
-    until_job(home, job, awaits=awaits)
+def waiting_order(platform, name, awaits="approved"):
+    job = call_jobs_api(platform, do="submit", function=name, value={})["id"]
+    until_job(platform, job, awaits=awaits)
     return job
 
 
-def approve(home, job):
-    ask(home, do="answer", id=job, name="approved", value=True)
+def approve(platform, job):
+    call_jobs_api(platform, do="answer", id=job, name="approved", value=True)
 
 
 def succeeds_quietly(finished):
@@ -106,27 +106,27 @@ def succeeds_quietly(finished):
 
 
 @pytest.mark.smoke
-def test_orders_survive_a_new_step_before_their_approval(home):
+def test_orders_survive_a_new_step_before_their_approval(platform):
     name = "story-py"
-    succeeds_quietly(deploy(home, name, OLD))
-    orders = [waiting_order(home, name) for _ in range(2)]
+    succeeds_quietly(deploy(platform, name, OLD))
+    orders = [waiting_order(platform, name) for _ in range(2)]
 
-    refused = deploy(home, name, ADDED, "--replay-check", "error")
+    refused = deploy(platform, name, ADDED, "--replay-check", "error")
     assert refused.code != 0
     assert f"breaks 2 jobs of {name} that wait for 'approved'" in refused.stderr, refused
     assert "the step 'fraud' is new" in refused.stderr
     assert "funker.patched" in refused.stderr
     assert any(order in refused.stderr for order in orders)
-    assert len(home.funker.ok("versions", name, "--json").json) == 1
+    assert len(platform.funker.ok("versions", name, "--json").json) == 1
 
-    succeeds_quietly(deploy(home, name, PATCHED, "--replay-check", "error"))
-    orders.append(waiting_order(home, name))
+    succeeds_quietly(deploy(platform, name, PATCHED, "--replay-check", "error"))
+    orders.append(waiting_order(platform, name))
     for order in orders:
-        approve(home, order)
+        approve(platform, order)
     old, new = "reserve charge ship", "reserve charge fraud ship"
-    assert [result(home, order) for order in orders] == [old, old, new]
+    assert [result(platform, order) for order in orders] == [old, old, new]
     assert re.search(
-        r"patched\(fraud\) .* false", home.funker.ok("jobs", "steps", orders[0]).stdout
+        r"patched\(fraud\) .* false", platform.funker.ok("jobs", "steps", orders[0]).stdout
     )
 
 
@@ -139,19 +139,19 @@ def test_orders_survive_a_new_step_before_their_approval(home):
     ],
 )
 def test_patches_apply_to_the_jobs_that_have_not_passed_them(
-    local_home, language, isolation, context
+    local_platform, language, isolation, context
 ):
     name = f"patches-{isolation}-{language}"
     options = {"isolation": isolation, "context": context}
-    succeeds_quietly(deploy(local_home, name, "charge wait:approved ship", **options))
-    old = waiting_order(local_home, name)
+    succeeds_quietly(deploy(local_platform, name, "charge wait:approved ship", **options))
+    old = waiting_order(local_platform, name)
     plan = "patched:first charge wait:approved patched:last ship"
-    succeeds_quietly(deploy(local_home, name, plan, "--replay-check", "error", **options))
-    new = waiting_order(local_home, name)
+    succeeds_quietly(deploy(local_platform, name, plan, "--replay-check", "error", **options))
+    new = waiting_order(local_platform, name)
     for order in (old, new):
-        approve(local_home, order)
-    assert result(local_home, old) == "charge last ship"
-    assert result(local_home, new) == "first charge last ship"
+        approve(local_platform, order)
+    assert result(local_platform, old) == "charge last ship"
+    assert result(local_platform, new) == "first charge last ship"
 
 
 #: Each change, and the start of the reason in its warning. None if the job survives.
@@ -170,20 +170,20 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_a_deploy_warns_exactly_if_the_waiting_job_would_fail(local_home, language):
+def test_a_deploy_warns_exactly_if_the_waiting_job_would_fail(local_platform, language):
     name = f"table-{language}"
-    succeeds_quietly(deploy(local_home, name, OLD))
-    orders = {change: waiting_order(local_home, name) for change in CHANGES}
+    succeeds_quietly(deploy(local_platform, name, OLD))
+    orders = {change: waiting_order(local_platform, name) for change in CHANGES}
     for change, (plan, reason) in CHANGES.items():
-        deployed = deploy(local_home, name, plan)
+        deployed = deploy(local_platform, name, plan)
         assert deployed.code == 0
         assert "replaying waiting jobs: 1 of 1 places" in deployed.stderr
         if reason:
             assert re.search(f"this version breaks .*: {reason}", deployed.stderr), deployed
         else:
             succeeds_quietly(deployed)
-        approve(local_home, orders[change])
-        state = ask(local_home, do="result", id=orders[change], wait=60)["state"]
+        approve(local_platform, orders[change])
+        state = call_jobs_api(local_platform, do="result", id=orders[change], wait=60)["state"]
         assert state == ("dead" if reason else "done"), change
 
 
@@ -203,20 +203,20 @@ FRAGILE_PLANS = {
 
 @pytest.mark.parametrize("language", LANGUAGES)
 @pytest.mark.parametrize("plan", FRAGILE_PLANS)
-def test_batches_of_children_and_unnamed_sleeps_are_checked(local_home, language, plan):
+def test_batches_of_children_and_unnamed_sleeps_are_checked(local_platform, language, plan):
     name = f"fragile-{len(plan)}-{language}"
-    local_home.funker.ok("deploy", local_home.write("def handle(*_, **__): pass", "part"))
-    succeeds_quietly(deploy(local_home, name, plan))
-    job = ask(local_home, do="submit", function=name, value={})["id"]
-    until_job(local_home, job, state="waiting", attempt=2)
+    local_platform.funker.ok("deploy", local_platform.write("def handle(*_, **__): pass", "part"))
+    succeeds_quietly(deploy(local_platform, name, plan))
+    job = call_jobs_api(local_platform, do="submit", function=name, value={})["id"]
+    until_job(local_platform, job, state="waiting", attempt=2)
     for changed, reason in FRAGILE_PLANS[plan].items():
-        checked = deploy(local_home, name, changed, "--dry-run", "--replay-check", "error")
+        checked = deploy(local_platform, name, changed, "--dry-run", "--replay-check", "error")
         if reason:
             assert re.search(f"this version breaks .*{reason}", checked.stderr), checked
         else:
             assert "1 of 1 places (1 of 1 jobs)" in checked.stderr, checked
             assert "this version" not in checked.stderr, checked
-    removed = local_home.funker.ok("rm", name, "-y")
+    removed = local_platform.funker.ok("rm", name, "-y")
     assert f"{name} has 1 unfinished job" in removed.stderr
 
 
@@ -232,22 +232,22 @@ SENDERS = {
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_nothing_runs_and_nothing_is_sent_during_the_check(local_home, language, tmp_path):
+def test_nothing_runs_and_nothing_is_sent_during_the_check(local_platform, language, tmp_path):
     name, ledger = f"quiet-{language}", tmp_path / "ledger"
-    target = local_home.write("def handle(*_, **__): pass", "target")
-    local_home.funker.ok("deploy", target, "--isolation", "none", "--subscribe", "order.*")
-    succeeds_quietly(deploy(local_home, name, OLD, "-e", f"LEDGER={ledger}"))
-    order = waiting_order(local_home, name)
+    target = local_platform.write("def handle(*_, **__): pass", "target")
+    local_platform.funker.ok("deploy", target, "--isolation", "none", "--subscribe", "order.*")
+    succeeds_quietly(deploy(local_platform, name, OLD, "-e", f"LEDGER={ledger}"))
+    order = waiting_order(local_platform, name)
 
     def observe():
-        calls = [ask(local_home, do="calls", function="target", limit=9)["calls"]]
-        jobs = [job["id"] for job in ask(local_home, do="ls", limit=1000)]
-        status = ask(local_home, do="status", id=order)
-        steps = ask(local_home, do="steps", id=order)
+        calls = [call_jobs_api(local_platform, do="calls", function="target", limit=9)["calls"]]
+        jobs = [job["id"] for job in call_jobs_api(local_platform, do="ls", limit=1000)]
+        status = call_jobs_api(local_platform, do="status", id=order)
+        steps = call_jobs_api(local_platform, do="steps", id=order)
         return calls, jobs, status, steps, Counter(ledger.read_text().split())
 
     def dry_run(plan, *options):
-        return deploy(local_home, name, plan, "-e", f"LEDGER={ledger}", "--dry-run", *options)
+        return deploy(local_platform, name, plan, "-e", f"LEDGER={ledger}", "--dry-run", *options)
 
     before = observe()
     for sender in SENDERS[language]:
@@ -284,45 +284,45 @@ def test_the_strict_check_refuses_what_it_cannot_verify(waiting, plan, options, 
 
 
 @pytest.fixture(scope="module")
-def waiting(local_home):
-    succeeds_quietly(deploy(local_home, "waiting-py", OLD))
-    waiting_order(local_home, "waiting-py")
-    return local_home
+def waiting(local_platform):
+    succeeds_quietly(deploy(local_platform, "waiting-py", OLD))
+    waiting_order(local_platform, "waiting-py")
+    return local_platform
 
 
-def test_the_check_has_secrets_and_precedes_the_release_command(home):
+def test_the_check_has_secrets_and_precedes_the_release_command(platform):
     name = "secret-py"
-    succeeds_quietly(deploy(home, name, OLD))
-    waiting_order(home, name)
-    home.funker.ok("secret", "create", "token", "-", stdin=b"x")
+    succeeds_quietly(deploy(platform, name, OLD))
+    waiting_order(platform, name)
+    platform.funker.ok("secret", "create", "token", "-", stdin=b"x")
     read = "run:open(os.getenv('TOKEN_FILE','/run/secrets/token')).read()"
     options = ("--secret", "token", "--release-command", "false", "--replay-check", "error")
-    refused = deploy(home, name, f"{read} {ADDED}", *options)
+    refused = deploy(platform, name, f"{read} {ADDED}", *options)
     assert "the step 'fraud' is new" in refused.stderr, refused
     assert "release command" not in refused.stderr
-    home.funker.ok("rm", "-y", name)
-    home.funker.ok("secret", "rm", "-y", "token")
+    platform.funker.ok("rm", "-y", name)
+    platform.funker.ok("secret", "rm", "-y", "token")
 
 
-def test_each_way_to_a_new_version_is_checked(local_home):
-    name, funker = "ways-py", local_home.funker
-    succeeds_quietly(deploy(local_home, name, OLD))
-    waiting_order(local_home, name)
+def test_each_way_to_a_new_version_is_checked(local_platform):
+    name, funker = "ways-py", local_platform.funker
+    succeeds_quietly(deploy(local_platform, name, OLD))
+    waiting_order(local_platform, name)
     for options in (("--canary", "10%"), ("--check", "order=1"), ("--dry-run",)):
-        refused = deploy(local_home, name, ADDED, "--replay-check", "error", *options)
+        refused = deploy(local_platform, name, ADDED, "--replay-check", "error", *options)
         assert refused.code not in (0, 3)
         assert "this version breaks 1 job" in refused.stderr, refused
     project = {"functions": {name: {"source": name, "replay_check": "error"}}}
-    (file := local_home.sources / "funker.yaml").write_text(json.dumps(project))
+    (file := local_platform.sources / "funker.yaml").write_text(json.dumps(project))
     refused = funker("deploy", "-f", file, name)
     file.unlink()
     assert refused.code != 0
     assert "this version breaks 1 job" in refused.stderr, refused
 
-    unchecked = succeeds_quietly(deploy(local_home, name, ADDED, "--replay-check", "off"))
+    unchecked = succeeds_quietly(deploy(local_platform, name, ADDED, "--replay-check", "off"))
     assert "replaying" not in unchecked.stderr
-    new_order = waiting_order(local_home, name)
-    renamed = deploy(local_home, name, ADDED.replace("fraud", "risk"))
+    new_order = waiting_order(local_platform, name)
+    renamed = deploy(local_platform, name, ADDED.replace("fraud", "risk"))
     assert "2 of 2 places" in renamed.stderr
     assert new_order in renamed.stderr
     assert "this version breaks 1 job" in funker.ok("rollback", name).stderr

@@ -80,7 +80,7 @@ class ThreeNodes:
         first = self.engines["node1"]
         for node in NODES[1:]:
             self.change_node(node, Role="manager")
-        until(self.is_whole, "three managers")
+        until(self.all_managers_ready, "three managers")
         machine = address_for_containers(first)
         database = stack.enter_context(postgres.server(postgres.programs()))
         address = database.listen(machine, PASSWORD)
@@ -173,7 +173,7 @@ class ThreeNodes:
 
         until(is_written, f"{name} with {fields}")
 
-    def is_whole(self):
+    def all_managers_ready(self):
         """Whether all nodes are ready, and reachable as managers."""
         with contextlib.suppress(docker.errors.APIError):  # an election
             states = [
@@ -195,7 +195,7 @@ class ThreeNodes:
         finally:
             self.cluster.lab("link", number, "up")
             self.cluster.lab("restart", number)
-            until(self.is_whole, f"the return of {node}")
+            until(self.all_managers_ready, f"the return of {node}")
             self.lost = ""
 
 

@@ -20,13 +20,13 @@ from tests.waiting import until
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 STEP_TIMEOUT_S = 60.0
-CUSTOMERS = 8
+CLIENT_COUNT = 8
 #: Between two orders of a customer. Without a pause, the customers take both cores.
 PAUSE_S = pause(0.05)
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     status: int
     headers: http.client.HTTPMessage
     body: bytes
@@ -45,29 +45,29 @@ class Website:
     def host(self) -> str:
         return f"{self.name}.test"
 
-    def ask(
+    def request(
         self,
         method: str,
         path: str,
         body: bytes | IO[bytes] | None = None,
         **headers: str,
-    ) -> Answer:
+    ) -> Response:
         """Send a request over a new connection. `headers` have underscores for dashes."""
         with contextlib.closing(self.connection()) as connection:
-            return self.ask_over(connection, method, path, body, **headers)
+            return self.request_over(connection, method, path, body, **headers)
 
-    def ask_over(
+    def request_over(
         self,
         connection: http.client.HTTPConnection,
         method: str,
         path: str,
         body: bytes | IO[bytes] | None = None,
         **headers: str,
-    ) -> Answer:
-        named = {name.replace("_", "-"): value for name, value in headers.items()}
-        connection.request(method, path, body, {"Host": self.host, **named})
+    ) -> Response:
+        http_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+        connection.request(method, path, body, {"Host": self.host, **http_headers})
         response = connection.getresponse()
-        return Answer(response.status, response.msg, response.read())
+        return Response(response.status, response.msg, response.read())
 
     def connection(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection(*self.address, timeout=STEP_TIMEOUT_S)
@@ -95,15 +95,17 @@ class Website:
         """
         order = f"{kind}{next(self._ids)}"
         try:
-            answer = self.ask_over(connection, "POST", f"/orders?id={order}&{kind}", b"apples")
+            response = self.request_over(
+                connection, "POST", f"/orders?id={order}&{kind}", b"apples"
+            )
         except (OSError, http.client.HTTPException) as error:
             return order, repr(error)
-        if answer.status == 200 and answer.body != order.encode():
-            return order, f"an answer to {answer.body!r}"
-        return order, str(answer.status)
+        if response.status == 200 and response.body != order.encode():
+            return order, f"an answer to {response.body!r}"
+        return order, str(response.status)
 
     @contextlib.contextmanager
-    def closed(self, orders: int) -> Iterator[list[Future[tuple[str, str]]]]:
+    def held_orders(self, orders: int) -> Iterator[list[Future[tuple[str, str]]]]:
         """Make so many slow orders, which the shop answers after the end of the block."""
 
         def order() -> tuple[str, str]:
@@ -119,32 +121,32 @@ class Website:
                 closed.unlink()
 
     @contextlib.contextmanager
-    def busy(self) -> Iterator[Customers]:
+    def under_load(self) -> Iterator[Clients]:
         """Let customers order all the time until the end of the block."""
-        customers = Customers(self)
-        threads = [threading.Thread(target=customers.go_shopping) for _ in range(CUSTOMERS)]
+        clients = Clients(self)
+        threads = [threading.Thread(target=clients.send_orders) for _ in range(CLIENT_COUNT)]
         for thread in threads:
             thread.start()
         try:
-            customers.until_served()
-            yield customers
-            customers.until_served()
+            clients.until_served()
+            yield clients
+            clients.until_served()
         finally:
-            customers.closing.set()
+            clients.stop.set()
             for thread in threads:
                 thread.join()
 
 
-class Customers:
+class Clients:
     def __init__(self, site: Website) -> None:
-        self.closing = threading.Event()
+        self.stop = threading.Event()
         #: The outcome of each order.
         self.outcomes: dict[str, str] = {}
         self._site = site
 
-    def go_shopping(self) -> None:
+    def send_orders(self) -> None:
         with contextlib.closing(self._site.connection()) as connection:
-            while not self.closing.wait(PAUSE_S):
+            while not self.stop.wait(PAUSE_S):
                 order, outcome = self._site.order(connection)
                 self.outcomes[order] = outcome
                 if outcome != "200":
@@ -152,8 +154,8 @@ class Customers:
 
     def until_served(self) -> None:
         """Wait until the customers have made some orders from now on."""
-        wanted = len(self.outcomes) + 10 * CUSTOMERS
-        until(lambda: len(self.outcomes) >= wanted, "answers to orders", within=60)
+        target = len(self.outcomes) + 10 * CLIENT_COUNT
+        until(lambda: len(self.outcomes) >= target, "answers to orders", within=60)
 
     def failed(self) -> Mapping[str, str]:
         return {order: outcome for order, outcome in self.outcomes.items() if outcome != "200"}

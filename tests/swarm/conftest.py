@@ -39,29 +39,31 @@ ROOT = Path(__file__).resolve().parents[2]
 #: Part of every name of this run, so that the cleanup removes nothing else.
 RUN = secrets.token_hex(3)
 #: Seconds to wait for an engine. A removal may take as long as a container's grace period.
-API_TIMEOUT = 120
+API_TIMEOUT_S = 120
 
 Names = Callable[..., str]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the tests, and begin with the files that share a controller."""
-    places = [
-        at for at, item in enumerate(items) if item.path.is_relative_to(Path(__file__).parent)
+    indexes = [
+        index for index, item in enumerate(items) if item.path.is_relative_to(Path(__file__).parent)
     ]
-    ours = [items[at] for at in places]
+    ours = [items[index] for index in indexes]
     for item in ours:
         item.add_marker(pytest.mark.swarm)
         if "control_plane" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.controller)
     first = {item.path for item in ours if item.get_closest_marker("controller")}
-    for at, item in zip(places, sorted(ours, key=lambda item: item.path not in first), strict=True):
-        items[at] = item
+    for index, item in zip(
+        indexes, sorted(ours, key=lambda item: item.path not in first), strict=True
+    ):
+        items[index] = item
 
 
 @pytest.fixture(scope="session", autouse=True)
 def _an_engine_with_a_swarm() -> None:
-    reason = os.environ.get("FUNKER_NO_ENGINE") or _trouble()
+    reason = os.environ.get("FUNKER_NO_ENGINE") or _why_unavailable()
     if not reason:
         return
     if os.environ.get("CI", "").lower() == "true":
@@ -72,7 +74,7 @@ def _an_engine_with_a_swarm() -> None:
 @pytest.fixture(scope="session")
 def engine(_an_engine_with_a_swarm: None) -> Iterator[docker.DockerClient]:
     """A client of the engine under test, which is a manager of its swarm."""
-    client = docker.from_env(timeout=API_TIMEOUT)
+    client = docker.from_env(timeout=API_TIMEOUT_S)
     try:
         yield client
     finally:
@@ -80,29 +82,29 @@ def engine(_an_engine_with_a_swarm: None) -> Iterator[docker.DockerClient]:
 
 
 @pytest.fixture(scope="session")
-def _given(engine: docker.DockerClient) -> Iterator[list[str]]:
+def _used_names(engine: docker.DockerClient) -> Iterator[list[str]]:
     """All names of this run. At the end, everything with these names is removed."""
-    given: list[str] = []
-    yield given
-    if given:
-        _remove_all_of(engine, given)
+    used_names: list[str] = []
+    yield used_names
+    if used_names:
+        _remove_all_of(engine, used_names)
 
 
 @pytest.fixture
-def names(engine: docker.DockerClient, _given: list[str]) -> Iterator[Names]:
+def names(engine: docker.DockerClient, _used_names: list[str]) -> Iterator[Names]:
     """Make unique names: names("add") → "add-3f9c21-001".
 
     After the test, the services with these names are removed and their containers killed. Images,
     secrets, configs, volumes and networks stay until all tests are over, because the swarm takes
     seconds to remove a container.
     """
-    yield from _giving_names(engine, _given)
+    yield from _name_factory(engine, _used_names)
 
 
 @pytest.fixture(scope="module")
-def module_names(engine: docker.DockerClient, _given: list[str]) -> Iterator[Names]:
+def module_names(engine: docker.DockerClient, _used_names: list[str]) -> Iterator[Names]:
     """Like `names`, but the services stay until the last test of the module."""
-    yield from _giving_names(engine, _given)
+    yield from _name_factory(engine, _used_names)
 
 
 @pytest.fixture
@@ -118,7 +120,7 @@ def events(engine: docker.DockerClient) -> Iterator[Callable[..., Iterator[dict[
 
     def watch(**filters: str | list[str]) -> Iterator[dict[str, Any]]:
         now = time.time()
-        stream = engine.events(decode=True, filters=filters, since=now, until=now + API_TIMEOUT)
+        stream = engine.events(decode=True, filters=filters, since=now, until=now + API_TIMEOUT_S)
         opened.append(stream)
         return stream
 
@@ -139,8 +141,8 @@ class Caller:
 
         `arguments` are in `sys.argv`, as JSON.
         """
-        words = [json.dumps(argument) for argument in arguments]
-        code_and_output = self.container.exec_run(["python3", "-c", code, *words], demux=True)
+        argv = [json.dumps(argument) for argument in arguments]
+        code_and_output = self.container.exec_run(["python3", "-c", code, *argv], demux=True)
         stdout, stderr = (stream or b"" for stream in code_and_output.output)
         assert code_and_output.exit_code == 0, stderr.decode()
         return json.loads(stdout)
@@ -148,11 +150,11 @@ class Caller:
 
 def task_of(engine: docker.DockerClient, service: str) -> Caller:
     """Wait for the container of a service with one replica."""
-    give_up = time.monotonic() + API_TIMEOUT
+    deadline = time.monotonic() + API_TIMEOUT_S
     pause = threading.Event()
-    while time.monotonic() < give_up:
-        if found := engine.containers.list(filters={"name": f"{service}."}):
-            return Caller(found[0])
+    while time.monotonic() < deadline:
+        if containers := engine.containers.list(filters={"name": f"{service}."}):
+            return Caller(containers[0])
         pause.wait(0.1)
     raise TimeoutError(f"{service} doesn't run")
 
@@ -191,7 +193,7 @@ def cluster(engine: docker.DockerClient) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def lone_node(engine: docker.DockerClient) -> Iterator[Cluster]:
+def single_node(engine: docker.DockerClient) -> Iterator[Cluster]:
     """A second swarm, with one node. Tests may restart the node."""
     with another_lab(engine, nodes=1) as cluster:
         yield cluster
@@ -239,27 +241,27 @@ def control_plane(engine: docker.DockerClient) -> Iterator[str]:
 _numbers = itertools.count(1)
 
 
-def _giving_names(engine: docker.DockerClient, given: list[str]) -> Iterator[Names]:
-    here: list[str] = []
+def _name_factory(engine: docker.DockerClient, used_names: list[str]) -> Iterator[Names]:
+    created: list[str] = []
 
-    def give(stem: str = "function") -> str:
-        here.append(f"{stem}-{RUN}-{next(_numbers):03}")
-        return here[-1]
+    def new_name(stem: str = "function") -> str:
+        created.append(f"{stem}-{RUN}-{next(_numbers):03}")
+        return created[-1]
 
-    yield give
-    given += here
-    if here:
-        _end_all_of(engine, here)
+    yield new_name
+    used_names += created
+    if created:
+        _stop_all_of(engine, created)
 
 
-def _trouble() -> str:
+def _why_unavailable() -> str:
     """Return why the tests can't run on the environment's engine, or an empty string."""
     hint = 'run scripts/test, or eval "$(scripts/lab env)" first'
     with warnings.catch_warnings():
         # Without an engine, docker's client leaves its socket to the garbage collector.
         warnings.simplefilter("ignore", ResourceWarning)
         try:
-            client = docker.from_env(timeout=API_TIMEOUT)
+            client = docker.from_env(timeout=API_TIMEOUT_S)
         except docker.errors.DockerException as error:
             return f"{error}; {hint}"
         finally:
@@ -273,7 +275,7 @@ def _trouble() -> str:
     return f"the engine doesn't manage a swarm; {hint}"
 
 
-def _end_all_of(engine: docker.DockerClient, names: list[str]) -> list[Container]:
+def _stop_all_of(engine: docker.DockerClient, names: list[str]) -> list[Container]:
     """Remove the services with these names and kill their containers. Returns the containers."""
     named = {"name": names}
     for service in engine.services.list(filters=named):
@@ -290,7 +292,7 @@ def _remove_all_of(engine: docker.DockerClient, names: list[str]) -> None:
     """Remove everything with these names. Services go first, because they use the rest."""
     # The swarm may still be creating a container in the place of an ended replica, and has no
     # events for tasks.
-    while (ended := _end_all_of(engine, names)) or engine.api.tasks(filters={"name": names}):
+    while (ended := _stop_all_of(engine, names)) or engine.api.tasks(filters={"name": names}):
         for container in ended:
             if "com.docker.swarm.task" in container.labels:
                 _await_removal(container)
@@ -304,7 +306,7 @@ def _remove_all_of(engine: docker.DockerClient, names: list[str]) -> None:
         if any(network.name.startswith(name) for name in names):
             network.remove()
     repositories = tuple(f"/{name}:" for name in names)
-    for image in engine.images.list(filters={"reference": [f"*{each}*" for each in repositories]}):
+    for image in engine.images.list(filters={"reference": [f"*{part}*" for part in repositories]}):
         for tag in image.tags:
             # Another function may use the same image under another name.
             if any(repository in tag for repository in repositories):
@@ -323,7 +325,7 @@ def _kill(container: Container) -> None:
 def _await_removal(container: Container) -> None:
     """Wait until the swarm has removed the container of an ended task."""
     try:
-        container.wait(condition="removed", timeout=API_TIMEOUT)
+        container.wait(condition="removed", timeout=API_TIMEOUT_S)
     except docker.errors.NotFound:
         return  # the container is already gone
 

@@ -34,17 +34,17 @@ class Forwarder:
 
     def stop(self) -> None:
         self.path.unlink(missing_ok=True)
-        for each in self._sockets:
+        for sock in self._sockets:
             with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+                sock.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:
             thread.join(SHORT_TIMEOUT_S)
-        for each in self._sockets:
-            each.close()
+        for sock in self._sockets:
+            sock.close()
         self._sockets, self._threads = [], []
 
-    def carried(self, words: bytes) -> bool:
-        return words in self._requests
+    def has_forwarded(self, text: bytes) -> bool:
+        return text in self._requests
 
     def _run(self, target: Callable[..., None], *arguments: object) -> None:
         self._threads.append(threading.Thread(target=target, args=arguments))
@@ -53,18 +53,18 @@ class Forwarder:
     def _accept(self, listener: socket.socket) -> None:
         with contextlib.suppress(OSError):  # `stop` has closed the socket
             while True:
-                near, _ = listener.accept()
-                far = socket.socket(socket.AF_UNIX)
-                far.connect(self._target)
-                self._sockets += [near, far]
-                self._run(self._copy, near, far)
-                self._run(self._copy, far, near)
+                client, _ = listener.accept()
+                upstream = socket.socket(socket.AF_UNIX)
+                upstream.connect(self._target)
+                self._sockets += [client, upstream]
+                self._run(self._copy, client, upstream)
+                self._run(self._copy, upstream, client)
 
     def _copy(self, source: socket.socket, target: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(1 << 16):
                 self._requests += data[:200]
-                if any(word in data[:200] for word in self._drops):
+                if any(pattern in data[:200] for pattern in self._drops):
                     break
                 target.sendall(data)
             target.shutdown(socket.SHUT_WR)

@@ -127,8 +127,8 @@ class Site:
 
 
 @pytest.fixture
-def site(lone_node: Cluster, tmp_path: Path) -> Iterator[Site]:
-    site = Site(lone_node, tmp_path)
+def site(single_node: Cluster, tmp_path: Path) -> Iterator[Site]:
+    site = Site(single_node, tmp_path)
     with closing(site.engine):
         yield site
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.waiting import until
 
-MIRROR = Path(__file__).parents[1] / "journeys" / "websites" / "mirror"
+ECHO_APP = Path(__file__).parents[1] / "journeys" / "websites" / "echo"
 
 
 @pytest.mark.release
@@ -21,7 +21,7 @@ def test_a_server_that_needs_eight_seconds_gets_them(two_nodes, funker, tmp_path
     options = ["--port", "8000", "--command", "python3 app.py", "-e", "STOP_S=8"]
     options += ["-e", "DATA=/data", "--mount", f"type=bind,source={tmp_path},target=/data"]
     options += ["--constraint", "node.hostname==node2"]
-    funker.ok("deploy", MIRROR, "slow", *options, env=two_nodes.env)
+    funker.ok("deploy", ECHO_APP, "slow", *options, env=two_nodes.env)
     with closing(docker.DockerClient(base_url=two_nodes.hosts[0])) as manager:
         node = manager.nodes.get("node2")
         node.update({**node.attrs["Spec"], "Availability": "drain"})

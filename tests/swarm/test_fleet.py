@@ -324,7 +324,7 @@ def test_the_fleet_finds_a_restarted_engine(
             fleet.wait(0.1)
             forwarder.start()
             assert _seen(fleet, service.name)
-            _until(lambda: forwarder.carried(b"/events"))  # the fleet follows events again
+            _until(lambda: forwarder.has_forwarded(b"/events"))  # the fleet follows events again
             fleet.wait(1)
             _wait_for_change(fleet, lambda: fleet.scale({service.name: 0}))
         finally:

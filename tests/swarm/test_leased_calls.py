@@ -26,7 +26,7 @@ def handle(n=0, path=""):
 
 @pytest.mark.usefixtures("control_plane")
 def test_most_calls_of_a_busy_function_use_a_lease(name: str, tmp_path: Path) -> None:
-    funker = Funker(as_users_do=True)
+    funker = Funker(new_interpreter=True)
     (tmp_path / "handler.py").write_text(HANDLER)
     funker.ok("deploy", "--isolation", "none", "--slots", "4", "--public", tmp_path, name)
 

@@ -263,16 +263,16 @@ def test_a_replica_that_ends_during_an_update_gets_one_successor(
     reason="an engine of its own is started and killed, two minutes: FUNKER_LONG_TESTS=1",
 )
 def test_functions_return_after_an_engine_s_restart(
-    lone_node: Cluster, control: str, docker_command: Docker
+    single_node: Cluster, control: str, docker_command: Docker
 ) -> None:
     """The engine is killed with its containers. The swarm's state is on disk."""
-    name, host = "restarted", lone_node.hosts[0]
+    name, host = "restarted", single_node.hosts[0]
     with function(host, name, **{"funker.scale.min": "2"}) as client:
         reconciler = Reconciler(FUNKER_CONTROL=control, DOCKER_HOST=host)
         try:
             _until(lambda: len(_running(client, name)) == 2)
             before = _running(client, name)
-            lone_node.lab("restart", "1")
+            single_node.lab("restart", "1")
             _until(lambda: len(_running(client, name) - before) == 2)
             docker_command("service", "scale", "--detach", f"{name}=5", DOCKER_HOST=host)
             reconciler.hears(f"{name}: its number of replicas was set to 5")

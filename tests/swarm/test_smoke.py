@@ -90,7 +90,7 @@ def replica_of(response: HTTPResponse) -> str:
 
 @pytest.fixture(scope="module")
 def funker() -> Funker:
-    return Funker(as_users_do=True)
+    return Funker(new_interpreter=True)
 
 
 @pytest.fixture(scope="module")

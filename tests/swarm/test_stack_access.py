@@ -53,7 +53,7 @@ def test_wider_access_waits_for_the_old_replicas(stack):
     app, deploy = stack
     deploy(1, "narrow")
     app.until_settled(1, is_wide=False)
-    with app.requested():
+    with app.under_load():
         deploy(2, "wide", START_S="2")
         app.until_settled(2, is_wide=True)
 
@@ -72,7 +72,7 @@ def test_an_automatic_rollback_keeps_the_narrower_access(stack, engine, funker):
         )
 
     until(is_known_to_work, "the first version's record")
-    with app.requested():
+    with app.under_load():
         deploy(2, "narrow", FAULT="crash after 5")
         note = "Rolled back: the narrower access stays, without `--public`"
         until(lambda: note in funker.ok("ls").stderr, "the rollback")

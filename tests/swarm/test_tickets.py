@@ -19,7 +19,7 @@ def handle():
 
 @pytest.mark.usefixtures("control_plane")
 def test_steps_use_a_ticket(name: str, tmp_path: Path) -> None:
-    funker = Funker(as_users_do=True)
+    funker = Funker(new_interpreter=True)
 
     def ticket_calls() -> int:
         return funker.ok("call", "funker.page", "do=ticket_calls").json["outcomes"].get("ok", 0)

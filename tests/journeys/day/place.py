@@ -23,7 +23,7 @@ from tests.command_line import FUNKER, Funker
 from tests.faults.ground import Ground
 from tests.faults.local_ground import LocalGround
 from tests.faults.swarm_ground import SwarmGround, share_management
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.notification_servers import Webhook, address_for_containers, webhook
 from tests.ports import free_port
 from tests.swarm import adopted_stacks
@@ -35,7 +35,7 @@ BACKUP_INTERVAL_S = 30
 BACKUPS_KEPT = 3
 
 
-class Place(Home):
+class Place(Platform):
     """The tools of all users, and a key that may call every function."""
 
     def __init__(self, ground: Ground, environ: dict[str, str], webhook: Webhook) -> None:

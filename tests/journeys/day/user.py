@@ -17,7 +17,7 @@ from tests.journeys import hosting
 from tests.journeys.day import symptoms
 from tests.journeys.day.ledger import Call, Promise, Trouble
 from tests.journeys.day.symptoms import Failure
-from tests.journeys.website import Answer, Website
+from tests.journeys.website import Response, Website
 
 if TYPE_CHECKING:
     from tests.journeys.day.day import Day
@@ -166,10 +166,10 @@ class User:
         *,
         statuses: tuple[int, ...] = (200,),
         **headers: str,
-    ) -> Answer:
+    ) -> Response:
         """Send a request to a web app. Raises `Failure` for another status."""
         with _request() as began:
-            answer = self.at(site).ask(method, path, body, **headers)
+            answer = self.at(site).request(method, path, body, **headers)
         if answer.status not in statuses:
             raise unexpected(answer.status, answer.body, began)
         return answer

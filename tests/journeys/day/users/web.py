@@ -116,7 +116,7 @@ class LateVisitor(User):
 
     def turn(self) -> None:
         with self.promise(runs=None) as promise:
-            while (page := self.at(self._site).ask("GET", "/", **NAVIGATION)).status != 200:
+            while (page := self.at(self._site).request("GET", "/", **NAVIGATION)).status != 200:
                 if not page.body.endswith(b"<script>location.reload()</script>"):
                     raise unexpected(page.status, page.body, promise.at)
             assert page.body == b"release 1", page.body[-300:]

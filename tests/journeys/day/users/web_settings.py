@@ -8,7 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.journeys.day.user import User
-from tests.journeys.mirror import Mirror
+from tests.journeys.echo_app import EchoApp
 
 
 class GitServerOwner(User):
@@ -22,7 +22,7 @@ class GitServerOwner(User):
 
     def arrive(self) -> None:
         self.day.users_of["forge"].add(self.name)
-        self._app = Mirror(self.day.hosting.home, "forge")
+        self._app = EchoApp(self.day.hosting.platform, "forge")
         self._versions = itertools.count(1)
         self._deploy(next(self._versions))
 
@@ -55,7 +55,7 @@ class RegularVisitor(User):
 
     def arrive(self) -> None:
         self.day.users_of["salon"].add(self.name)
-        self._app = Mirror(self.day.hosting.home, "salon")
+        self._app = EchoApp(self.day.hosting.platform, "salon")
         self.run("deploy", *self._app.arguments, "--public", "--sticky", "--replicas", "2")
         self._cookie = self._server = ""
 

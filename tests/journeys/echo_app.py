@@ -1,4 +1,4 @@
-"""Deploys the app in `websites/mirror` from source on either backend, and sends it requests."""
+"""Deploys the app in `websites/echo` from source on either backend, and sends it requests."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ from typing import Any
 from funker.backends.local.backend import Local
 from funker.gateway.proxy.leases import IDLE_TIMEOUT_S
 from tests.command_line import Finished
-from tests.journeys.conftest import Home
+from tests.journeys.conftest import Platform
 from tests.journeys.hosting import APPS
 from tests.journeys.website import PAUSE_S, Website
 from tests.ports import free_port
 from tests.waiting import until
 
 
-class Mirror(Website):
+class EchoApp(Website):
     """The app has the host name NAME.test, and keeps its data in a directory of this machine."""
 
-    def __init__(self, home: Home, name: str) -> None:
-        host, _, port = home.url.removeprefix("http://").partition(":")
-        self.home = home
-        self.data = home.sources / f"{name}-data"
+    def __init__(self, platform: Platform, name: str) -> None:
+        host, _, port = platform.url.removeprefix("http://").partition(":")
+        self.platform = platform
+        self.data = platform.sources / f"{name}-data"
         self.data.mkdir()
         self.data.chmod(0o777)
         super().__init__(name, (host, int(port)), self.data / "events")
-        self.source = shutil.copytree(APPS / "mirror", home.sources / name)
+        self.source = shutil.copytree(APPS / "echo", platform.sources / name)
         #: For `funker deploy`.
         self.arguments = [str(self.source), "--http-host", self.host, "--port", str(free_port())]
         self.arguments += ["--command", "python3 app.py"]
-        if isinstance(home.backend, Local):
+        if isinstance(platform.backend, Local):
             self.arguments += ["-e", f"DATA={self.data}"]
         else:
             mount = f"type=bind,source={self.data},target=/data"
             self.arguments += ["-e", "DATA=/data", "--mount", mount]
 
     def try_deploy(self, *options: str) -> Finished:
-        return self.home.funker("deploy", *self.arguments, *options)
+        return self.platform.funker("deploy", *self.arguments, *options)
 
     def deploy(self, *options: str) -> Finished:
         finished = self.try_deploy(*options)
@@ -53,9 +53,9 @@ class Mirror(Website):
         with (self.source / "app.py").open("a") as file:
             file.write("# edited\n")
 
-    def seen(self, path: str = "/", method: str = "GET", **headers: str) -> dict[str, Any]:
+    def echo(self, path: str = "/", method: str = "GET", **headers: str) -> dict[str, Any]:
         """Send a request, and return what the app has received."""
-        response = self.ask(method, path, **headers)
+        response = self.request(method, path, **headers)
         assert response.status == 200, response.body
         return json.loads(response.body)
 
@@ -63,7 +63,7 @@ class Mirror(Website):
         """Return the servers that respond to a few requests, each over a new lease."""
         servers = set()
         for _ in range(4):
-            servers.add(self.seen()["server"])
+            servers.add(self.echo()["server"])
             time.sleep(2 * IDLE_TIMEOUT_S + 0.1)
         return servers
 
@@ -73,20 +73,20 @@ class Mirror(Website):
 
 
 @contextlib.contextmanager
-def visitor(app: Mirror) -> Iterator[None]:
+def continuous_requests(app: EchoApp) -> Iterator[None]:
     """Send requests during the block, and check that the app has responded to all of them."""
-    until(lambda: app.ask("GET", "/").status == 200)
+    until(lambda: app.request("GET", "/").status == 200)
     results, is_done = [], threading.Event()
 
-    def visit() -> None:
+    def send_requests() -> None:
         while not is_done.wait(PAUSE_S):
             try:
-                response = app.ask("GET", "/")
+                response = app.request("GET", "/")
                 results.append(response.status == 200 or response.body)
             except OSError as error:
                 results.append(error)
 
-    thread = threading.Thread(target=visit)
+    thread = threading.Thread(target=send_requests)
     thread.start()
     try:
         yield

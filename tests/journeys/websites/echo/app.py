@@ -15,7 +15,7 @@ VERSION = os.environ.get("VERSION", "1")
 SERVER = f"{socket.gethostname()}:{os.getpid()}"
 
 
-def note(event):
+def record_event(event):
     with (DATA / "events").open("a") as file:
         file.write(f"{event} {VERSION}\n")
 
@@ -30,11 +30,11 @@ def lock():
 def save(*_):
     """Take STOP_S seconds to stop."""
     time.sleep(float(os.environ["STOP_S"]))
-    note("saved")
+    record_event("saved")
     os._exit(0)
 
 
-class Mirror(BaseHTTPRequestHandler):
+class EchoHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def __getattr__(self, name):
@@ -62,14 +62,14 @@ class Mirror(BaseHTTPRequestHandler):
             print(f"\x1b[31mERROR\x1b[0m <b>no stock</b> for {self.path}", flush=True)
         if "/slow" in self.path:
             time.sleep(0.2)
-        seen = {
+        echo = {
             "method": self.command,
             "target": self.path,
             "headers": {name.lower(): value for name, value in self.headers.items()},
             "version": VERSION,
             "server": SERVER,
         }
-        body = json.dumps(seen).encode()
+        body = json.dumps(echo).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
         if self.path.endswith(".css"):
@@ -99,7 +99,7 @@ class Mirror(BaseHTTPRequestHandler):
 
 held = lock() if os.environ.get("LOCK") else None
 if sys.argv[1:] == ["migrate"]:
-    note("migrate")
+    record_event("migrate")
     print(f"migrating to {VERSION}")
     while (DATA / "hold").exists():
         time.sleep(0.05)
@@ -108,5 +108,5 @@ if os.environ.get("BROKEN") or (DATA / "broken").exists():
     sys.exit("this version can't start")
 if os.environ.get("STOP_S"):
     signal.signal(signal.SIGTERM, save)
-note("serve")
-ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Mirror).serve_forever()
+record_event("serve")
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), EchoHandler).serve_forever()
