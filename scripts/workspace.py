@@ -41,10 +41,12 @@ CERTIFICATE_VARIABLES = ("NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE", "SSL_CERT_
 STAMP = VENV / "made-from"
 OLDEST_PYTHON = (3, 11)
 DEBIANS_PYTHON = "/usr/bin/python3"
+#: Names the interpreter for the virtualenv, to test another version of Python.
+PYTHON_VARIABLE = "FUNKER_VENV_PYTHON"
 #: Installs the packages ten times as fast as pip.
 UV = "uv==0.13.15"
 #: Seconds for a child to clean up between SIGINT and SIGKILL.
-TIDYING = 90
+CLEANUP_TIMEOUT_S = 90
 
 
 def prepare() -> None:
@@ -58,35 +60,39 @@ def prepare() -> None:
     lock = os.open(VENV, os.O_RDONLY)  # `venv --clear` removes all files in the directory
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        made_from = _fingerprint()
+        fingerprint = _fingerprint()
         # After an upgrade of the system's Python, .venv/bin/python can be a dangling link.
         usable = STAMP.exists() and (BIN / "python").exists()
-        if usable and STAMP.read_text() == made_from:
+        if usable and STAMP.read_text() == fingerprint:
             return
         STAMP.unlink(missing_ok=True)
         if not find_spec("ensurepip"):  # Debian ships ensurepip in python3-venv
             permission.install(["python3-venv"])
         say(f"making the virtualenv {VENV.name} (once)")
-        run(_fastest_python(), "-m", "venv", "--clear", str(VENV))
+        run(
+            os.environ.get(PYTHON_VARIABLE) or _fastest_python(), "-m", "venv", "--clear", str(VENV)
+        )
         _install()
-        STAMP.write_text(made_from)
+        STAMP.write_text(fingerprint)
     finally:
         os.close(lock)
 
 
 def _fastest_python() -> str:
-    """Return Debian's Python if it will do, or else this one.
+    """Return Debian's Python if it is recent enough, or else this one.
 
     Debian's is optimised. One from pyenv usually isn't, and takes a quarter more time.
     """
-    will_do = f"import ensurepip, sys; sys.exit(sys.version_info < {OLDEST_PYTHON})"
-    return DEBIANS_PYTHON if works(DEBIANS_PYTHON, "-c", will_do) else sys.executable
+    is_suitable = f"import ensurepip, sys; sys.exit(sys.version_info < {OLDEST_PYTHON})"
+    return DEBIANS_PYTHON if works(DEBIANS_PYTHON, "-c", is_suitable) else sys.executable
 
 
 def check_python() -> None:
     """Raise LabError if the machine's Python is too old."""
     if sys.version_info < OLDEST_PYTHON:
-        raise LabError(f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest that will do")
+        raise LabError(
+            f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version"
+        )
 
 
 def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -139,7 +145,7 @@ def beside(*command: str, env: Mapping[str, str] | None = None) -> Iterator[Call
     with tempfile.TemporaryFile("w+b") as written:
         printed = 0
 
-        def print_news() -> None:
+        def print_new_output() -> None:
             nonlocal printed
             while new := os.pread(written.fileno(), 1 << 20, printed):
                 printed += len(new)
@@ -148,9 +154,9 @@ def beside(*command: str, env: Mapping[str, str] | None = None) -> Iterator[Call
 
         def follow() -> int:
             while (code := process.poll()) is None:
-                print_news()
+                print_new_output()
                 time.sleep(0.5)  # files send no notice of new output
-            print_news()
+            print_new_output()
             return code
 
         try:
@@ -158,7 +164,7 @@ def beside(*command: str, env: Mapping[str, str] | None = None) -> Iterator[Call
                 yield follow
         except BaseException:
             with suppress(OSError):  # the terminal may have been closed
-                print_news()
+                print_new_output()
             raise
 
 
@@ -168,7 +174,7 @@ def _started(
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Start a child in the clone.
 
-    If the block raises, the child gets SIGINT, and SIGKILL after TIDYING seconds.
+    If the block raises, the child gets SIGINT, and SIGKILL after CLEANUP_TIMEOUT_S seconds.
     """
     process = subprocess.Popen(
         command,
@@ -184,7 +190,7 @@ def _started(
     except BaseException:
         process.send_signal(signal.SIGINT)
         try:
-            process.wait(TIDYING)
+            process.wait(CLEANUP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
@@ -230,8 +236,8 @@ def disposable_engine(named: str = "") -> Iterator[dict[str, str]]:
 
 
 @contextmanager
-def disposable_engines(most: int, named: str = "") -> Iterator[tuple[dict[str, str], list[str]]]:
-    """Like `disposable_engine`, but also yield the addresses of up to `most` separate swarms.
+def disposable_engines(limit: int, named: str = "") -> Iterator[tuple[dict[str, str], list[str]]]:
+    """Like `disposable_engine`, but also yield the addresses of up to `limit` separate swarms.
 
     Only a lab can provide more than one.
     """
@@ -239,8 +245,8 @@ def disposable_engines(most: int, named: str = "") -> Iterator[tuple[dict[str, s
         addresses = [env["DOCKER_HOST"]]
         if not named:
             lab = Lab.load()
-            numbers = range(2, most + 1)
-            addresses += [others.enter_context(_lab_beside(lab, number)) for number in numbers]
+            numbers = range(2, limit + 1)
+            addresses += [others.enter_context(_additional_lab(lab, number)) for number in numbers]
         yield env, addresses
 
 
@@ -271,14 +277,14 @@ def has_swarm() -> bool:
 def stop_on_signals() -> None:
     """Let SIGTERM and SIGHUP unwind the stack like Ctrl-C, so that all cleanup runs."""
 
-    def stop(number: int, _: FrameType | None) -> None:
+    def stop(received: int, _: FrameType | None) -> None:
         # Ignore further signals, or they would interrupt the cleanup.
-        for each in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-            signal.signal(each, signal.SIG_IGN)
-        sys.exit(128 + number)
+        for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+            signal.signal(number, signal.SIG_IGN)
+        sys.exit(128 + received)
 
-    for each in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(each, stop)
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+        signal.signal(number, stop)
 
 
 @contextmanager
@@ -298,7 +304,7 @@ def _lab_in_use() -> Iterator[Lab]:
 
 
 @contextmanager
-def _lab_beside(lab: Lab, number: int) -> Iterator[str]:
+def _additional_lab(lab: Lab, number: int) -> Iterator[str]:
     """Start another lab for this process only, and yield the address of its engine."""
     # The directory's name includes our process ID, because other users of `lab` may start labs,
     # too.
@@ -330,9 +336,10 @@ def _fingerprint() -> str:
 
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     # Leave out the settings of linters and tests, which are in the same file.
-    decides = {name: project.get(name) for name in ("build-system", "project")}
-    decides["hatch"] = project["tool"]["hatch"]
-    digest = hashlib.sha256(json.dumps(decides, sort_keys=True).encode())
+    inputs = {name: project.get(name) for name in ("build-system", "project")}
+    inputs["python"] = os.environ.get(PYTHON_VARIABLE, "")
+    inputs["hatch"] = project["tool"]["hatch"]
+    digest = hashlib.sha256(json.dumps(inputs, sort_keys=True).encode())
     digest.update((ROOT / "constraints.txt").read_bytes())
     return f"{digest.hexdigest()} {ROOT}\n"
 

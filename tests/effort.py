@@ -1,7 +1,7 @@
 """Sets the number of cases that a test runs in each test tier.
 
-`scripts/test` and `scripts/test full` run the same few cases each time. `scripts/test release`
-runs more, with new seeds. To run a test only in that tier, mark it `release`.
+`scripts/test` and `scripts/test full` run a few cases, and `scripts/test release` runs more. The
+seeds are fixed in all tiers. To run a test only in that tier, mark it `release`.
 """
 
 from __future__ import annotations

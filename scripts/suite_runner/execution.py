@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -48,7 +48,8 @@ def execute(plan: Plan, *, engine: str, flaky_file: Path | None = None) -> int:
 
     With `flaky_file`, failed tests are rerun once, and those that pass then are added to the file.
 
-    Raises LabError if the virtualenv can't be created, or the named engine can't be used.
+    Raises LabError if the virtualenv can't be created, the named engine can't be used, or a plan
+    that may skip nothing lacks a tool or an engine.
     """
     started = time.monotonic()
     os.environ["FUNKER_TESTS"] = plan.tier
@@ -69,14 +70,17 @@ def execute(plan: Plan, *, engine: str, flaky_file: Path | None = None) -> int:
             with workspace.beside(*_compile_command(plan)) as compiled:
                 codes["scripts/check"] = workspace.child(str(workspace.SCRIPTS / "check"))
                 compiled()
+        in_copy = running.enter_context(workspace.compiled()) if plan.is_compiled else ()
         missing_tools.result()
+        if not plan.may_skip:
+            _require_all([*missing_tools.result(), provided.result().problem])
         # The engines take a while to start, so their runs start last.
         for run in sorted(plan.runs, key=lambda run: run.on_engines):
             if run.on_engines and plan.engines_wait:
                 codes |= _follow_all(followers)
             engines = provided.result() if run.on_engines else Engines()
             if not (engines.problem and plan.tier == "quick"):
-                command = _prepared_command(plan, run, engines)
+                command = [*in_copy, *_prepared_command(plan, run, engines)]
                 env = engines.env | (reruns.variables(run.name) if reruns else {})
                 followers[run] = running.enter_context(workspace.beside(*command, env=env))
         codes |= _follow_all(followers)
@@ -117,6 +121,12 @@ def list_tests(plan: Plan) -> int:
     env = {"FUNKER_TESTS": plan.tier}
     codes = [workspace.child(*collect, *run.arguments(processes=1), env=env) for run in plan.runs]
     return next(filter(None, codes), 0)
+
+
+def _require_all(problems: Sequence[str]) -> None:
+    """Raise NotPossible if any tool or engine has a problem."""
+    if any(problems):
+        raise NotPossible(f"tests would be skipped: {'; '.join(filter(None, problems))}")
 
 
 def _follow_all(followers: Mapping[Run, Callable[[], int]]) -> dict[str, int]:

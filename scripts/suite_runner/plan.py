@@ -52,13 +52,9 @@ MIN_CORES_TO_OVERLAP = 2 * ENGINES + 2
 #: start, have to fit into the blocks of `tests/ports.py`.
 MAX_IN_PROCESS, MAX_END_TO_END = 4, 8
 
-#: After 600 seconds in one test, print where the test hangs and end the process. The longest test
-#: takes two minutes on a busy machine. Not for `release`, whose tests may take hours.
-HANG_DETECTION = (
-    "--max-worker-restart=0",
-    *("-o", "faulthandler_timeout=600"),
-    *("-o", "faulthandler_exit_on_timeout=true"),
-)
+#: Seconds after which a test counts as hung. On a busy machine, the longest test takes three
+#: minutes, and the longest of the release tier 15.
+HANG_TIMEOUT_S, RELEASE_HANG_TIMEOUT_S = 600, 1800
 #: One process runs all tests of a file, which share fixtures. Files keep our order.
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 
@@ -96,6 +92,10 @@ class Plan:
     with_check: bool = False
     #: Whether a run on engines waits until the others have ended. Otherwise all run in parallel.
     engines_wait: bool = False
+    #: Whether the tests run in a copy of the clone whose router and gateway are compiled.
+    is_compiled: bool = False
+    #: Whether a missing tool or engine only skips the tests that need it. Otherwise the plan fails.
+    may_skip: bool = True
 
     @property
     def engines(self) -> int:
@@ -112,7 +112,7 @@ def quick(smoke_files: Sequence[str], *, cores: int) -> Plan:
         Run("the smoke test on a swarm", on_a_swarm, "smoke", on_engines=True),
     )
     # The summary names what is missing, so each skipped test needn't be listed.
-    return Plan("quick", runs, (*HANG_DETECTION, "-rfE"), QUICK_TOOLS)
+    return Plan("quick", runs, (*hang_detection("quick"), "-rfE"), QUICK_TOOLS)
 
 
 def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, cores: int) -> Plan:
@@ -130,7 +130,7 @@ def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, core
         runs: Sequence[Run] = [Run("tests", targets, on_engines=needs_engine)]
     else:
         runs = _parallel_runs(tier, targets, cores)
-        options = () if tier == "release" else HANG_DETECTION
+        options = hang_detection(tier)
     return Plan(
         tier,
         tuple(runs),
@@ -139,6 +139,16 @@ def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, core
         with_browser=needs_tools,
         with_check=not places and len(runs) > 1,
         engines_wait=cores < MIN_CORES_TO_OVERLAP,
+    )
+
+
+def hang_detection(tier: Tier) -> tuple[str, ...]:
+    """Return the options with which pytest prints where a test hangs, and ends the process."""
+    timeout_s = RELEASE_HANG_TIMEOUT_S if tier == "release" else HANG_TIMEOUT_S
+    return (
+        "--max-worker-restart=0",
+        *("-o", f"faulthandler_timeout={timeout_s}"),
+        *("-o", "faulthandler_exit_on_timeout=true"),
     )
 
 

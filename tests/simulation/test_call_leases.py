@@ -10,7 +10,6 @@ In addition to the invariants of `test_router`:
 from __future__ import annotations
 
 import math
-import secrets
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -90,7 +89,7 @@ class Runs:
 
 @pytest.fixture
 def runs(request: pytest.FixtureRequest) -> Runs:
-    return Runs(by_tier(zlib.crc32(request.node.name.encode()), release=secrets.randbelow(2**32)))
+    return Runs(zlib.crc32(request.node.name.encode()))
 
 
 def add_load(world: LeasingWorld, *, gateways: int = 1, replicas: int = 3) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import secrets
 from random import Random
 
 import pytest
@@ -46,7 +45,7 @@ from funker_runtime.events import (
     Tick,
 )
 from funker_runtime.replica import MAX_WAIT_S, Replica
-from tests.effort import by_tier, case_count
+from tests.effort import case_count
 from tests.simulation.simulated import replica_settings
 
 SESSION = "5e55" * 8
@@ -228,9 +227,8 @@ class Witness:
 
 @pytest.mark.parametrize(("isolation", "slots"), [("none", 1), ("none", 3), ("process", 3)])
 def test_each_leased_call_gets_one_truthful_response_soon(isolation: str, slots: int) -> None:
-    first = by_tier(0, release=secrets.randbelow(2**32))
     leased = eligible = 0
-    for seed in range(first, first + case_count(1000)):
+    for seed in range(case_count(1000)):
         print(f"seed {seed}")
         witness = Witness(seed, isolation, slots)
         for _ in range(200):

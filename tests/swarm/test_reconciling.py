@@ -258,10 +258,7 @@ def test_a_replica_that_ends_during_an_update_gets_one_successor(
         assert not reconciler.said("Traceback"), reconciler.lines
 
 
-@pytest.mark.skipif(
-    not os.environ.get("FUNKER_LONG_TESTS"),
-    reason="an engine of its own is started and killed, two minutes: FUNKER_LONG_TESTS=1",
-)
+@pytest.mark.release
 def test_functions_return_after_an_engine_s_restart(
     single_node: Cluster, control: str, docker_command: Docker
 ) -> None:
