@@ -12,12 +12,7 @@ env:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0  # the upgrade tests unpack earlier releases
-      - run: sudo --preserve-env=CI scripts/test release
+    uses: ./.github/workflows/nightly.yml
 
   image:
     needs: test

@@ -11,17 +11,21 @@ from pathlib import Path
 
 import pytest
 from suite_runner import leftovers
+from suite_runner.release_jobs import JOBS
 
 from tests.command_line import Funker
+from tests.conda_forge import conda_program
 from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 RERUN = ' --rerun "$flaky"'
+WORKFLOWS = sorted(ROOT.glob(".github/workflows/*.yml"))
+EACH_JOB = 'release "$JOB"'
 #: The arguments of each `scripts/test` in CI and in the workflows.
 COMMANDS = sorted(
     {
-        arguments.removesuffix(RERUN).strip()
-        for file in (ROOT / ".ci/run", *ROOT.glob(".github/workflows/*.yml"))
+        arguments.removesuffix(RERUN).partition("--list")[0].strip()
+        for file in (ROOT / ".ci/run", *WORKFLOWS)
         for arguments in re.findall(r"^[^#\n]*scripts/test\b(.*)", file.read_text(), re.MULTILINE)
     }
 )
@@ -51,8 +55,25 @@ def test_a_mistyped_suite_is_refused_with_the_names_of_all_suites():
     assert "simulation, swarm, unit" in done.stderr
 
 
-def test_ci_and_the_release_workflow_run_all_tiers():
-    assert {"--user nobody", "rest", "release"} <= {*COMMANDS}
+def test_ci_and_the_workflows_run_all_tiers():
+    assert {"", "--user nobody", "rest", EACH_JOB} <= {*COMMANDS}
+
+
+def test_the_nightly_matrix_gets_the_names_of_all_release_jobs():
+    assert script("release", "--list").stdout.split() == [*JOBS]
+
+
+def test_a_mistyped_release_job_is_refused_with_the_names_of_all_jobs():
+    done = script("release", "coverage", "soak")
+    assert done.returncode != 0
+    assert "soak isn't a release job" in done.stderr
+    assert "soak-local, soak-swarm" in done.stderr
+
+
+def test_the_workflows_pass_actionlint(tmp_path):
+    actionlint = conda_program("actionlint", "actionlint", tmp_path)
+    done = subprocess.run([actionlint, *WORKFLOWS], cwd=ROOT, capture_output=True, check=False)
+    assert done.returncode == 0, done.stdout.decode()
 
 
 def test_each_test_command_of_ci_reruns_failed_tests_with_the_same_list():
@@ -61,8 +82,14 @@ def test_each_test_command_of_ci_reruns_failed_tests_with_the_same_list():
     assert all(command.endswith(RERUN) for command in commands)
 
 
-# Without `--user`, the same tests are selected.
-@pytest.mark.parametrize("arguments", [each for each in COMMANDS if each != "--user nobody"])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        # Without `--user`, the same tests are selected.
+        *(command for command in COMMANDS if command not in ("--user nobody", "release", EACH_JOB)),
+        "release swarm-nodes",
+    ],
+)
 def test_each_test_command_of_ci_and_the_workflows_selects_tests(arguments):
     done = script(*shlex.split(arguments), "--list")
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr

@@ -1,0 +1,50 @@
+# Runs each job of the release tier on a machine of its own. tests/README.md lists the jobs.
+name: Nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+  workflow_call:
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        shell: bash  # with pipefail
+        run: |
+          jobs=$(scripts/test release --list | jq --raw-input . | jq --slurp --compact-output .)
+          echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
+
+  job:
+    needs: list
+    name: ${{ matrix.job }}
+    strategy:
+      fail-fast: false
+      matrix:
+        job: ${{ fromJSON(needs.list.outputs.jobs) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60  # 45 for the job, and the setup of a new machine
+    env:
+      JOB: ${{ matrix.job }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0  # the upgrade tests unpack earlier releases
+      # The tests install Traefik and SeaweedFS with it. sudo wouldn't find it elsewhere.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: sudo --preserve-env=CI scripts/test release "$JOB"
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: results-${{ matrix.job }}
+          path: build/release
