@@ -17,9 +17,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        shell: bash  # with pipefail
         run: |
-          jobs=$(scripts/test release --list | jq --raw-input . | jq --slurp --compact-output .)
+          names=$(scripts/test release --list)
+          jobs=$(jq --raw-input --null-input --compact-output '[inputs]' <<< "$names")
           echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
 
   job:

@@ -7,11 +7,9 @@ from pathlib import Path
 
 import pytest
 import yaml
-from suite_runner import release_results
+from suite_runner import plan, release_results
 from suite_runner.release_jobs import JOBS, PARTITION, PytestJob, files_of, plan_of
 from suite_runner.release_results import Result, has_passed
-
-from suite_runner import plan
 
 ROOT = Path(__file__).resolve().parents[2]
 TEST_FILES = sorted(str(file.relative_to(ROOT)) for file in ROOT.glob("tests/**/test_*.py"))
