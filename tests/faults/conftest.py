@@ -18,37 +18,37 @@ import pytest
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import connect
 from tests.effort import by_tier
-from tests.faults.ground import Ground
-from tests.faults.local_ground import LocalGround
-from tests.faults.swarm_ground import NoLab, SwarmGround
+from tests.faults.harness import Harness
+from tests.faults.local_harness import LocalHarness
+from tests.faults.swarm_harness import NoLab, SwarmHarness
 
 
 @pytest.fixture(scope="session")
 def seed() -> int:
-    usual = by_tier(1, release=secrets.randbelow(1_000_000))
-    return int(os.environ.get("FUNKER_FAULT_SEED") or usual)
+    default = by_tier(1, release=secrets.randbelow(1_000_000))
+    return int(os.environ.get("FUNKER_FAULT_SEED") or default)
 
 
 @pytest.fixture
-def say(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
+def log(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
     """Print to the terminal, even while pytest captures output."""
 
-    def tell(text: str) -> None:
+    def print_line(text: str) -> None:
         with capsys.disabled():
             print(text, flush=True)
 
-    return tell
+    return print_line
 
 
 #: A campaign on a swarm takes minutes.
-ON_A_SWARM = pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.release])
+SWARM = pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.release])
 
 
-@pytest.fixture(params=["local", ON_A_SWARM])
-def ground(request: pytest.FixtureRequest) -> Ground:
+@pytest.fixture(params=["local", SWARM])
+def harness(request: pytest.FixtureRequest) -> Harness:
     """Each backend in turn."""
-    found: Ground = request.getfixturevalue(request.param)
-    return found
+    harness: Harness = request.getfixturevalue(request.param)
+    return harness
 
 
 @pytest.fixture
@@ -56,35 +56,35 @@ def function(request: pytest.FixtureRequest) -> Iterator[str]:
     """A name for the test's function, which is removed after the test."""
     name = f"drill-{secrets.token_hex(3)}"
     yield name
-    own = "ground" if "ground" in request.fixturenames else "local"
-    ground: Ground = request.getfixturevalue(own)
-    if name in {there.name for there in ground.backend.functions()}:
-        ground.backend.remove(name)
+    fixture = "harness" if "harness" in request.fixturenames else "local"
+    harness: Harness = request.getfixturevalue(fixture)
+    if name in {deployed.name for deployed in harness.backend.functions()}:
+        harness.backend.remove(name)
 
 
 @pytest.fixture(scope="package")
-def local() -> Iterator[Ground]:
-    ground = LocalGround()
+def local() -> Iterator[Harness]:
+    harness = LocalHarness()
     try:
-        yield ground
+        yield harness
     finally:
-        ground.close()
+        harness.close()
 
 
 @pytest.fixture(scope="package")
-def swarm() -> Iterator[Ground]:
+def swarm() -> Iterator[Harness]:
     """The lab's swarm. The tests kill no processes of a user's own engine."""
     reason = os.environ.get("FUNKER_NO_ENGINE", "")
-    ground: Ground | None = None
+    harness: Harness | None = None
     try:
-        ground = None if reason else SwarmGround(connect())
+        harness = None if reason else SwarmHarness(connect())
     except (BackendError, NoLab) as error:
         reason = str(error)
     if reason and os.environ.get("CI", "").lower() == "true":
         pytest.fail(f"no engine to test on: {reason}", pytrace=False)
-    if ground is None:
+    if harness is None:
         pytest.skip(f"no engine to test on: {reason}")
     try:
-        yield ground
+        yield harness
     finally:
-        ground.close()
+        harness.close()

@@ -35,13 +35,13 @@ from funker.client.transport.ticketed import Ticketed
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)
 #: One in this many calls that aren't idempotent gets a streamed answer.
-IN_PARTS = 3
+STREAM_ONE_IN = 3
 #: With more unfinished jobs than this, a client waits for the oldest before it submits the next.
-AHEAD = 200
+MAX_PENDING_JOBS = 200
 #: Jobs of more than this many seconds are long. Clients wait for long jobs after all others.
 LONG_S = 5.0
 #: Seconds between two attempts while the jobs database is down.
-PAUSE_S = 0.5
+RETRY_DELAY_S = 0.5
 #: How an HTTP client's error message starts if the handler has failed as it was asked to.
 REQUESTED_FAILURE = "LookupError: "
 
@@ -65,83 +65,85 @@ class Callers:
     - deadline: of each call, in seconds
     """
 
-    def __init__(self, order: dict[str, Any]) -> None:
-        self._order = order
-        self._calls = os.open(order["directory"] + "/calls.jsonl", os.O_WRONLY | os.O_APPEND)
-        self._over = threading.Event()
+    def __init__(self, workload: dict[str, Any]) -> None:
+        self._workload = workload
+        self._calls = os.open(workload["directory"] + "/calls.jsonl", os.O_WRONLY | os.O_APPEND)
+        self._stopping = threading.Event()
 
     def run(self) -> None:
-        at_once = self._order.get("at_once", [])
-        number = len(at_once) or self._order["callers"]
+        at_once = self._workload.get("at_once", [])
+        number = len(at_once) or self._workload["callers"]
         with ThreadPoolExecutor(number) as threads:
             if at_once:
-                chance = random.Random(self._order["seed"])
+                rng = random.Random(self._workload["seed"])
                 callers = [
-                    threads.submit(self._call, str(key), chance, seconds)
+                    threads.submit(self._call, str(key), rng, seconds)
                     for key, seconds in enumerate(at_once)
                 ]
             else:
-                callers = [threads.submit(self._call_on, caller) for caller in range(number)]
+                callers = [
+                    threads.submit(self._call_repeatedly, caller) for caller in range(number)
+                ]
                 self._wait(callers)
-                self._over.set()
+                self._stopping.set()
         for caller in callers:
             caller.result()
 
-    def say_over(self) -> None:
+    def record_end(self) -> None:
         """Record the end of the load, after the last outcome."""
-        self._note(what="over")
+        self._record(what="over")
 
     def _wait(self, callers: list[Future[None]]) -> None:
         """Wait until the time is over, the file `enough` exists, or all calls are made."""
-        until, enough = (
-            time.monotonic() + self._order["seconds"],
-            self._order["directory"] + "/enough",
+        ends_at, enough = (
+            time.monotonic() + self._workload["seconds"],
+            self._workload["directory"] + "/enough",
         )
-        while time.monotonic() < until and not Path(enough).exists():
+        while time.monotonic() < ends_at and not Path(enough).exists():
             if not wait(callers, 0.2).not_done:
                 return
 
-    def _call_on(self, caller: int) -> None:
-        chance = random.Random(f"{self._order['seed']} {self._order.get('client', 0)} {caller}")
-        most_calls = self._order.get("calls", math.inf) / self._order["callers"]
+    def _call_repeatedly(self, caller: int) -> None:
+        rng = random.Random(f"{self._workload['seed']} {self._workload.get('client', 0)} {caller}")
+        max_calls = self._workload.get("calls", math.inf) / self._workload["callers"]
         number = 0
-        while number < most_calls and not self._over.is_set():
-            least, most = self._order["takes"]
-            middle = least + (most - least) / 2
-            seconds = chance.uniform(middle, most) if chance.random() < 0.25 else least
-            self._call(f"{self._order.get('client', 0)}-{caller}-{number}", chance, seconds)
+        while number < max_calls and not self._stopping.is_set():
+            shortest, longest = self._workload["takes"]
+            middle = shortest + (longest - shortest) / 2
+            seconds = rng.uniform(middle, longest) if rng.random() < 0.25 else shortest
+            self._call(f"{self._workload.get('client', 0)}-{caller}-{number}", rng, seconds)
             number += 1
-            self._over.wait(chance.uniform(0, self._order["pause"]))
+            self._stopping.wait(rng.uniform(0, self._workload["pause"]))
 
-    def _call(self, key: str, chance: random.Random, seconds: float) -> None:
-        functions = self._order["functions"]
-        (function,) = chance.choices(functions, [each.get("share", 1) for each in functions])
-        text = chance.choice("abcdef") * chance.choice(LENGTHS) + key
+    def _call(self, key: str, rng: random.Random, seconds: float) -> None:
+        functions = self._workload["functions"]
+        (function,) = rng.choices(functions, [each.get("share", 1) for each in functions])
+        text = rng.choice("abcdef") * rng.choice(LENGTHS) + key
         self._make(function, key, text, round(function.get("takes", seconds), 3))
 
     def _make(self, function: dict[str, Any], key: str, text: str, seconds: float) -> None:
         # The function's `CallPolicy` says whether its calls are idempotent.
-        called = funker.function(function["name"], deadline=self._order["deadline"])
-        self._note_made(key, function["name"], text, idempotent=function["idempotent"])
-        given = {"key": key, "text": text, "seconds": seconds}
+        called = funker.function(function["name"], deadline=self._workload["deadline"])
+        self._record_call(key, function["name"], text, idempotent=function["idempotent"])
+        arguments = {"key": key, "text": text, "seconds": seconds}
         # A streamed answer can't be retried, so idempotent calls would fail with every fault.
-        in_parts = not function["idempotent"] and zlib.crc32(key.encode()) % IN_PARTS == 0
+        in_parts = not function["idempotent"] and zlib.crc32(key.encode()) % STREAM_ONE_IN == 0
         try:
-            value = called(**given) if not in_parts else "".join(_parts_of(called, given))
+            value = called(**arguments) if not in_parts else "".join(_chunks_of(called, arguments))
         except funker.CallError as error:
-            self._note_error(key, error.fields())
+            self._record_error(key, error.fields())
         else:
-            self._note(what="ended", key=key, code="ok", value=value)
+            self._record(what="ended", key=key, code="ok", value=value)
 
-    def _note_made(self, key: str, function: str, text: str, *, idempotent: bool) -> None:
-        self._note(what="made", key=key, function=function, idempotent=idempotent, text=text)
+    def _record_call(self, key: str, function: str, text: str, *, idempotent: bool) -> None:
+        self._record(what="made", key=key, function=function, idempotent=idempotent, text=text)
 
-    def _note_error(self, key: str, error: dict[str, Any], **more) -> None:
+    def _record_error(self, key: str, error: dict[str, Any], **more) -> None:
         fields = ("code", "message", "replica", "retry_safe")
-        told = {name: error[name] for name in fields if name in error}
-        self._note(what="ended", key=key, **told, **more)
+        details = {name: error[name] for name in fields if name in error}
+        self._record(what="ended", key=key, **details, **more)
 
-    def _note(self, **event) -> None:
+    def _record(self, **event) -> None:
         event.setdefault("at", time.time())
         os.write(self._calls, json.dumps(event).encode() + b"\n")
 
@@ -156,10 +158,10 @@ class Submitters(Callers):
       whether its calls are idempotent
     """
 
-    def __init__(self, order: dict[str, Any]) -> None:
-        super().__init__(order)
+    def __init__(self, workload: dict[str, Any]) -> None:
+        super().__init__(workload)
         # Key and ID of each unfinished job: short jobs, and jobs of more than `LONG_S` seconds.
-        self._promised: deque[tuple[str, str]] = deque()
+        self._pending: deque[tuple[str, str]] = deque()
         self._long: deque[tuple[str, str]] = deque()
         # Key, ID and final state of each finished job.
         self._ended: deque[tuple[str, str, str]] = deque()
@@ -168,70 +170,72 @@ class Submitters(Callers):
         """Submit jobs, wait for all of them, and check that no final state has changed."""
         record_ticket_use(self._calls)
         super().run()
-        with ThreadPoolExecutor(self._order["callers"]) as threads:
-            for queue in (self._promised, self._long):
+        with ThreadPoolExecutor(self._workload["callers"]) as threads:
+            for queue in (self._pending, self._long):
                 list(threads.map(self._await, list(queue)))
-            list(threads.map(self._look_again, self._ended))
+            list(threads.map(self._record_final_state, self._ended))
 
     def _make(self, function: dict[str, Any], key: str, text: str, seconds: float) -> None:
-        name, given = function["name"], {"key": key, "text": text, "seconds": seconds}
+        name, arguments = function["name"], {"key": key, "text": text, "seconds": seconds}
         if "subscribers" in function:
-            heard = {who: f"{key}@{who}" for who in function["subscribers"]}
-            for who, again in function["subscribers"].items():
-                self._note_made(heard[who], who, text, idempotent=again)
+            keys = {subscriber: f"{key}@{subscriber}" for subscriber in function["subscribers"]}
+            for subscriber, idempotent in function["subscribers"].items():
+                self._record_call(keys[subscriber], subscriber, text, idempotent=idempotent)
         else:
-            heard = {name: key}
-            self._note_made(key, name, text, idempotent=function["idempotent"])
-        event = build_event(name, {**given, "event": True}, {})
+            keys = {name: key}
+            self._record_call(key, name, text, idempotent=function["idempotent"])
+        event = build_event(name, {**arguments, "event": True}, {})
         job = funker.function(name).later(idempotency_key=key, retries=function.get("retries"))
         try:
             if "subscribers" in function:
-                (told,) = self._ask(jobs_api.publish([event]))
-                ids = told["jobs"]
+                (details,) = self._request(jobs_api.publish([event]))
+                ids = details["jobs"]
             else:
-                ids = {name: self._patiently(lambda: job.submit(**given)).id}
+                ids = {name: self._with_retries(lambda: job.submit(**arguments)).id}
         except funker.CallError as error:
-            for own in heard.values():
-                self._note_error(own, error.fields())
+            for own in keys.values():
+                self._record_error(own, error.fields())
             return
-        queue = self._long if seconds > LONG_S else self._promised
-        queue.extend((heard.get(who, f"{key}@{who}"), id) for who, id in ids.items())
-        while len(self._promised) > AHEAD:
-            self._await(self._promised.popleft())
+        queue = self._long if seconds > LONG_S else self._pending
+        queue.extend(
+            (keys.get(subscriber, f"{key}@{subscriber}"), id) for subscriber, id in ids.items()
+        )
+        while len(self._pending) > MAX_PENDING_JOBS:
+            self._await(self._pending.popleft())
 
-    def _ask(self, question: dict[str, Any]):
-        return self._patiently(lambda: send_jobs_request(question))
+    def _request(self, request: dict[str, Any]):
+        return self._with_retries(lambda: send_jobs_request(request))
 
-    def _patiently(self, ask: Callable[[], Any]):
+    def _with_retries(self, send: Callable[[], Any]):
         """Ask until the jobs process and its database answer.
 
         Asking again creates no second job or event.
         """
         while True:
             try:
-                return ask()
+                return send()
             except (funker.QueueFull, funker.DeadlineExceeded):
-                time.sleep(PAUSE_S)
+                time.sleep(RETRY_DELAY_S)
 
-    def _await(self, promised: tuple[str, str]) -> None:
-        key, id = promised
-        state = self._ask(jobs_api.result(id, wait_s=jobs_api.SHORT_POLL_S))["state"]
+    def _await(self, pending: tuple[str, str]) -> None:
+        key, id = pending
+        state = self._request(jobs_api.result(id, wait_s=jobs_api.SHORT_POLL_S))["state"]
         while state not in FINAL:
-            state = self._ask(jobs_api.result(id, wait_s=30.0))["state"]
+            state = self._request(jobs_api.result(id, wait_s=30.0))["state"]
         self._ended.append((key, id, state))
 
-    def _look_again(self, ended: tuple[str, str, str]) -> None:
+    def _record_final_state(self, ended: tuple[str, str, str]) -> None:
         key, id, state = ended
-        job = self._ask({"do": "inspect", "id": id})
+        job = self._request({"do": "inspect", "id": id})
         if job["state"] != state:
-            self._note(what="ended", key=key, code=f"{state}, then {job['state']}")
+            self._record(what="ended", key=key, code=f"{state}, then {job['state']}")
         at = datetime.fromisoformat(job["ended_at"]).timestamp() + 0.001  # whole milliseconds
         try:
             value = decode_job_result(job)
         except funker.CallError as error:
-            self._note_error(key, error.fields(), at=at)
+            self._record_error(key, error.fields(), at=at)
         else:
-            self._note(what="ended", key=key, code="ok", value=value, at=at)
+            self._record(what="ended", key=key, code="ok", value=value, at=at)
 
 
 def record_ticket_use(ledger: int) -> None:
@@ -266,23 +270,25 @@ class HttpClients(Callers):
     A call that fails as it was asked to counts as `ok`, with the answer from the error's message.
     """
 
-    def __init__(self, order: dict[str, Any]) -> None:
-        super().__init__(order)
+    def __init__(self, workload: dict[str, Any]) -> None:
+        super().__init__(workload)
         self._thread = threading.local()
 
-    def _call_on(self, caller: int) -> None:
-        self._thread.connection = http.client.HTTPConnection(self._order["gateway"], timeout=1)
+    def _call_repeatedly(self, caller: int) -> None:
+        self._thread.connection = http.client.HTTPConnection(self._workload["gateway"], timeout=1)
         try:
-            super()._call_on(caller)
+            super()._call_repeatedly(caller)
         finally:
             self._thread.connection.close()
 
     def _make(self, function: dict[str, Any], key: str, text: str, seconds: float) -> None:
         text = text[-100:]  # an error's message must have room for it
         arguments = {"key": key, "text": text, "seconds": seconds}
-        if (index := zlib.crc32(key.encode()) % self._order["one_in"]) < len(self._order["rare"]):
-            arguments |= self._order["rare"][index]
-        self._note_made(key, function["name"], text, idempotent=function["idempotent"])
+        if (index := zlib.crc32(key.encode()) % self._workload["one_in"]) < len(
+            self._workload["rare"]
+        ):
+            arguments |= self._workload["rare"][index]
+        self._record_call(key, function["name"], text, idempotent=function["idempotent"])
         connection = self._connection()
         try:
             path = f"/function/{function['name']}"
@@ -296,22 +302,22 @@ class HttpClients(Callers):
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             outcome = {"code": "connection_lost", "message": repr(error)}
-        self._note(what="ended", key=key, **outcome)
+        self._record(what="ended", key=key, **outcome)
 
     def _connection(self) -> http.client.HTTPConnection:
         """Return an open connection. Waits for a gateway that is restarting."""
         connection: http.client.HTTPConnection = self._thread.connection
         if connection.sock is not None and select.select([connection.sock], [], [], 0)[0]:
             connection.close()  # the gateway has closed it
-        give_up = time.monotonic() + self._order["deadline"]
+        deadline = time.monotonic() + self._workload["deadline"]
         while connection.sock is None:
             try:
                 connection.connect()
             except OSError:
-                if time.monotonic() > give_up:
+                if time.monotonic() > deadline:
                     raise
                 time.sleep(0.05)
-        connection.sock.settimeout(self._order["deadline"])
+        connection.sock.settimeout(self._workload["deadline"])
         return connection
 
 
@@ -325,18 +331,18 @@ def _http_outcome(response: http.client.HTTPResponse, body: str) -> dict[str, An
     return {"code": error["error"], "message": error["message"]}
 
 
-def main(order: dict[str, Any]) -> None:
+def main(workload: dict[str, Any]) -> None:
     """Run all clients, each in its own process if the order has several."""
-    kind = Submitters if order.get("jobs") else HttpClients if "gateway" in order else Callers
-    number = order.get("clients", 1)
+    kind = Submitters if workload.get("jobs") else HttpClients if "gateway" in workload else Callers
+    number = workload.get("clients", 1)
     if number == 1:
-        kind(order).run()
+        kind(workload).run()
     else:
-        calls = order.get("calls", math.inf) / number
-        orders = [{**order, "client": client, "calls": calls} for client in range(number)]
+        calls = workload.get("calls", math.inf) / number
+        workloads = [{**workload, "client": client, "calls": calls} for client in range(number)]
         clients = [
-            multiprocessing.Process(target=_run, args=(kind, order), daemon=True)
-            for order in orders
+            multiprocessing.Process(target=_run, args=(kind, workload), daemon=True)
+            for workload in workloads
         ]
         for client in clients:
             client.start()
@@ -344,15 +350,15 @@ def main(order: dict[str, Any]) -> None:
             client.join()
         if any(client.exitcode for client in clients):
             sys.exit("a client has failed")
-    kind(order).say_over()
+    kind(workload).record_end()
 
 
-def _parts_of(called: funker.Function, given: dict[str, Any]) -> Iterator[str]:
-    return iter(called.stream(**given, in_parts=True))
+def _chunks_of(called: funker.Function, arguments: dict[str, Any]) -> Iterator[str]:
+    return iter(called.stream(**arguments, in_parts=True))
 
 
-def _run(kind: type[Callers], order: dict[str, Any]) -> None:
-    kind(order).run()
+def _run(kind: type[Callers], workload: dict[str, Any]) -> None:
+    kind(workload).run()
 
 
 if __name__ == "__main__":

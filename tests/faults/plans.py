@@ -8,19 +8,19 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker.spec import CallPolicy, ScalePolicy, Triggers
-from tests.faults.ground import Ground
-from tests.faults.schedule import ABSENCE, DATABASE, ENGINE, JOBS, KILLS, PARTITION, Target
+from tests.faults.harness import Harness
+from tests.faults.schedule import DATABASE, ENGINE, JOBS, JOBS_OUTAGE, KILLS, PARTITION, Target
 
 #: The hammer makes at least this many calls per second, on two cores with other work.
-HAMMER_RATE = 200.0
+STRESS_RATE = 200.0
 #: Callers hear of any fault within this many seconds. A silent replica is lost after 10 s, and a
 #: router that was killed at the same time has to restart first.
-HAMMER_SOON_S = 15.0
+OUTCOME_TIMEOUT_S = 15.0
 #: The least number of jobs submitted per second, and the number of clients.
 JOBS_RATE, CLIENTS = 20.0, 4
 #: Seconds until a job's outcome is stored. The jobs process may be down for a minute, more than
 #: once.
-STORED_S = 150.0
+STORE_TIMEOUT_S = 150.0
 
 
 @dataclass(frozen=True)
@@ -42,62 +42,62 @@ class Plan:
     longest: float = 0.0
 
 
-def everything(ground: Ground, seed: int) -> Plan:
+def all_faults(harness: Harness, seed: int) -> Plan:
     """All kinds of functions and all kinds of faults."""
-    most = ground.replicas
-    once = Target(f"once-{seed}", idempotent=False, replicas=most)
-    again = Target(f"again-{seed}", idempotent=True, replicas=most)
-    auto = Target(f"auto-{seed}", idempotent=False, replicas=most, scaled=True)
+    replicas = harness.replicas
+    at_most_once = Target(f"once-{seed}", idempotent=False, replicas=replicas)
+    idempotent = Target(f"again-{seed}", idempotent=True, replicas=replicas)
+    auto = Target(f"auto-{seed}", idempotent=False, replicas=replicas, scaled=True)
     pool = Target(f"pool-{seed}", idempotent=False, replicas=2, slots=2)
-    stays = Target(f"stays-{seed}", idempotent=False, replicas=2, slots=2)
+    persistent = Target(f"stays-{seed}", idempotent=False, replicas=2, slots=2)
     functions: dict[Target, dict[str, Any]] = {
-        once: {"replicas": most},
-        again: {"replicas": most, "calls": CallPolicy(idempotent=True, retries=5)},
-        auto: {"scale": ScalePolicy(min=1, max=most)},
+        at_most_once: {"replicas": replicas},
+        idempotent: {"replicas": replicas, "calls": CallPolicy(idempotent=True, retries=5)},
+        auto: {"scale": ScalePolicy(min=1, max=replicas)},
         pool: {"replicas": 2, "isolation": "process", "slots": 2},
-        stays: {"replicas": 2, "isolation": "none", "slots": 2},
+        persistent: {"replicas": 2, "isolation": "none", "slots": 2},
     }
-    return Plan(functions, kinds=ground.kinds, rate=ground.rate)
+    return Plan(functions, kinds=harness.kinds, rate=harness.rate)
 
 
-def hammer(ground: Ground, seed: int) -> Plan:
+def stress(harness: Harness, seed: int) -> Plan:
     """As many calls as possible while processes are killed. No call may run twice."""
     target = Target(f"hammer-{seed}", idempotent=False, replicas=2, slots=4)
     return Plan(
         {target: {"replicas": 2, "isolation": "process", "slots": 4}},
-        kinds=[kind for kind in ground.kinds if kind in (*KILLS, ENGINE, PARTITION)],
-        rate=HAMMER_RATE,
+        kinds=[kind for kind in harness.kinds if kind in (*KILLS, ENGINE, PARTITION)],
+        rate=STRESS_RATE,
         load={"callers": 16, "takes": (0.0, 0.02), "pause": 0.0},
-        soon=HAMMER_SOON_S,
+        soon=OUTCOME_TIMEOUT_S,
     )
 
 
-def prefetching(ground: Ground, seed: int) -> Plan:
+def prefetching(harness: Harness, seed: int) -> Plan:
     """Short calls queue up for one slot, so the router prefetches, while processes are killed."""
     callers = 6
     # The replica may hold a call of each caller.
     target = Target(f"prefetch-{seed}", idempotent=False, replicas=1, slots=callers)
     return Plan(
         {target: {"replicas": 1, "isolation": "none"}},
-        kinds=[kind for kind in ground.kinds if kind in KILLS],
-        rate=HAMMER_RATE,
+        kinds=[kind for kind in harness.kinds if kind in KILLS],
+        rate=STRESS_RATE,
         load={"callers": callers, "takes": (0.001, 0.003), "pause": 0.0},
-        soon=HAMMER_SOON_S,
+        soon=OUTCOME_TIMEOUT_S,
     )
 
 
-def promises(ground: Ground, seed: int, *, longest: float) -> Plan:
+def jobs_and_events(harness: Harness, seed: int, *, longest: float) -> Plan:
     """Jobs and events of several clients at once. Some jobs take `longest` seconds."""
     quick = Target(f"quick-{seed}", idempotent=False, replicas=2, slots=4)
-    again = Target(f"again-{seed}", idempotent=True, replicas=1, slots=4)
+    idempotent = Target(f"again-{seed}", idempotent=True, replicas=1, slots=4)
     slow = Target(f"slow-{seed}", idempotent=False, replicas=1, slots=8)
-    places = {
+    specs = {
         each: {"isolation": "process", "replicas": each.replicas, "slots": each.slots}
-        for each in (quick, again, slow)
+        for each in (quick, idempotent, slow)
     }
-    places[slow]["timeout"] = 2 * longest
-    places[quick]["triggers"] = Triggers(subscribe="orders.*")
-    places[again] |= {
+    specs[slow]["timeout"] = 2 * longest
+    specs[quick]["triggers"] = Triggers(subscribe="orders.*")
+    specs[idempotent] |= {
         "triggers": Triggers(subscribe="orders.created"),
         "calls": CallPolicy(idempotent=True, retries=5),
     }
@@ -108,15 +108,15 @@ def promises(ground: Ground, seed: int, *, longest: float) -> Plan:
         {
             "name": "orders.created",
             "share": 20,
-            "subscribers": {target.name: target.idempotent for target in (quick, again)},
+            "subscribers": {target.name: target.idempotent for target in (quick, idempotent)},
         },
     ]
     load = {"jobs": True, "clients": CLIENTS, "callers": 4, "functions": functions}
     return Plan(
-        places,
-        kinds=(*KILLS, JOBS, ABSENCE, ENGINE, *({DATABASE} & set(ground.kinds))),
+        specs,
+        kinds=(*KILLS, JOBS, JOBS_OUTAGE, ENGINE, *({DATABASE} & set(harness.kinds))),
         rate=JOBS_RATE,
         load={**load, "takes": (0.0, 0.02), "pause": 0.0},
-        late=STORED_S,
+        late=STORE_TIMEOUT_S,
         longest=longest,
     )

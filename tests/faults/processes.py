@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 #: Seconds to wait for the end of a killed process.
-GONE_S = 10
+EXIT_TIMEOUT_S = 10
 
 
 @dataclass(frozen=True, order=True)
@@ -22,30 +22,30 @@ class Process:
     variables: dict[str, str] = field(hash=False)
 
 
-def everything() -> dict[int, Process]:
+def all_processes() -> dict[int, Process]:
     """Return all readable processes by ID, without zombies."""
-    found = {}
+    processes_by_pid = {}
     for entry in Path("/proc").iterdir():
         if entry.name.isdecimal():
             with contextlib.suppress(OSError):  # ended, or not readable for this user
-                process = _look(int(entry.name))
+                process = _read_process(int(entry.name))
                 if process.words:
-                    found[process.pid] = process
-    return found
+                    processes_by_pid[process.pid] = process
+    return processes_by_pid
 
 
-def under(processes: dict[int, Process], roots: set[int]) -> dict[int, Process]:
+def with_descendants(processes: dict[int, Process], roots: set[int]) -> dict[int, Process]:
     """Return these roots and all their descendants."""
-    return {pid: each for pid, each in processes.items() if roots & set(_line(processes, pid))}
+    return {pid: each for pid, each in processes.items() if roots & set(_ancestors(processes, pid))}
 
 
-def _line(processes: dict[int, Process], pid: int) -> Iterator[int]:
+def _ancestors(processes: dict[int, Process], pid: int) -> Iterator[int]:
     while pid in processes:
         yield pid
         pid = processes[pid].parent
 
 
-def fronts(processes: dict[int, Process], function: str) -> list[Process]:
+def main_processes(processes: dict[int, Process], function: str) -> list[Process]:
     """Return the first process of each of the function's replicas, except `tini`."""
     own = {
         pid: process
@@ -56,13 +56,13 @@ def fronts(processes: dict[int, Process], function: str) -> list[Process]:
     return sorted(process for process in own.values() if process.parent not in own)
 
 
-def workers(processes: dict[int, Process], fronts: list[Process]) -> list[Process]:
+def workers(processes: dict[int, Process], main_processes: list[Process]) -> list[Process]:
     """Return all descendants of these fronts.
 
     With `isolation: process`, this includes the process that forks workers.
     """
-    roots = {front.pid for front in fronts}
-    return sorted(set(under(processes, roots).values()) - set(fronts))
+    roots = {main_process.pid for main_process in main_processes}
+    return sorted(set(with_descendants(processes, roots).values()) - set(main_processes))
 
 
 def running(processes: dict[int, Process], module: str) -> list[Process]:
@@ -78,21 +78,21 @@ def kill(process: Process) -> bool:
         return False
     try:
         # The handle always means the same process, but the ID may already belong to a new process.
-        if _look(process.pid) != process:
+        if _read_process(process.pid) != process:
             return False
         signal.pidfd_send_signal(handle, signal.SIGKILL)
-        return bool(select.select([handle], [], [], GONE_S)[0])
+        return bool(select.select([handle], [], [], EXIT_TIMEOUT_S)[0])
     except (OSError, ProcessLookupError):
         return False
     finally:
         os.close(handle)
 
 
-def _look(pid: int) -> Process:
-    place = Path(f"/proc/{pid}")
+def _read_process(pid: int) -> Process:
+    directory = Path(f"/proc/{pid}")
     # The process's name, in parentheses, may contain spaces and parentheses.
-    parent = int((place / "stat").read_text().rpartition(")")[2].split()[1])
-    words = [word for word in (place / "cmdline").read_bytes().split(b"\0") if word]
-    pairs = (pair.partition(b"=") for pair in (place / "environ").read_bytes().split(b"\0"))
+    parent = int((directory / "stat").read_text().rpartition(")")[2].split()[1])
+    words = [word for word in (directory / "cmdline").read_bytes().split(b"\0") if word]
+    pairs = (pair.partition(b"=") for pair in (directory / "environ").read_bytes().split(b"\0"))
     variables = {os.fsdecode(name): os.fsdecode(value) for name, _, value in pairs if name}
     return Process(pid, parent, tuple(map(os.fsdecode, words)), variables)

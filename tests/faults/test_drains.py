@@ -8,41 +8,43 @@ from collections.abc import Callable
 import pytest
 
 from tests.faults.checker import check
-from tests.faults.ground import Ground
-from tests.faults.swarm_ground import SwarmGround
+from tests.faults.harness import Harness
+from tests.faults.swarm_harness import SwarmHarness
 from tests.waiting import WAIT_TIMEOUT_S
 
 #: Seconds of the longest calls. For a thorough run by hand, set 30.
-LONG = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
+LONG_S = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
 REPLICAS = 4
 
 
 @pytest.mark.release
-def test_deploys_scalings_and_drains_cost_no_call(
-    ground: Ground, function: str, say: Callable[[str], None]
+def test_no_call_fails_during_deploys_scaling_and_drains(
+    harness: Harness, function: str, log: Callable[[str], None]
 ) -> None:
     drains: list[Callable[[], object]] = [
-        lambda: ground.deploy(function, replicas=REPLICAS, generation=1),
-        lambda: ground.backend.scale(function, 1),
-        lambda: ground.backend.scale(function, REPLICAS),
-        lambda: ground.stop_a_replica(function),
+        lambda: harness.deploy(function, replicas=REPLICAS, generation=1),
+        lambda: harness.backend.scale(function, 1),
+        lambda: harness.backend.scale(function, REPLICAS),
+        lambda: harness.stop_a_replica(function),
     ]
-    if isinstance(ground, SwarmGround):
-        drains.append(lambda: ground.drain(3.0))
-    ground.deploy(function, replicas=REPLICAS)
-    ground.wipe()
-    order = ground.order([(function, False)], takes=(0.01, LONG), pause=0.0, seconds=10_000)
-    ground.call(order)
-    ground.until_written("ended", 2)
+    if isinstance(harness, SwarmHarness):
+        drains.append(lambda: harness.drain(3.0))
+    harness.deploy(function, replicas=REPLICAS)
+    harness.clear_ledger()
+    workload = harness.workload(
+        [(function, False)], takes=(0.01, LONG_S), pause=0.0, seconds=10_000
+    )
+    harness.start_callers(workload)
+    harness.wait_for_events("ended", 2)
 
     for drain in drains:
-        before = len(ground.ledger().started)
+        before = len(harness.ledger().started)
         drain()
-        ground.until_written("started", before + 2)
+        harness.wait_for_events("started", before + 2)
 
-    ground.dismiss()
-    ground.until_over(WAIT_TIMEOUT_S + LONG)
-    verdict = check(ground.ledger(), [])
-    say(str(verdict))
+    harness.stop_callers()
+    harness.wait_for_callers(WAIT_TIMEOUT_S + LONG_S)
+    verdict = check(harness.ledger(), [])
+    log(str(verdict))
     assert not verdict.problems, str(verdict)
     assert verdict.outcomes["ok"] == verdict.calls

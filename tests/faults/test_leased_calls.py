@@ -17,9 +17,9 @@ from tests.effort import by_tier
 from tests.faults import processes, schedule
 from tests.faults.campaign import Campaign
 from tests.faults.checker import Verdict
-from tests.faults.ground import GATEWAY, Ground
-from tests.faults.plans import HAMMER_RATE, HAMMER_SOON_S, Plan
-from tests.faults.schedule import Fault, Target
+from tests.faults.harness import GATEWAY, Harness
+from tests.faults.plans import OUTCOME_TIMEOUT_S, STRESS_RATE, Plan
+from tests.faults.schedule import PlannedFault, Target
 from tests.waiting import WAIT_TIMEOUT_S
 
 CLIENTS = 8
@@ -55,9 +55,9 @@ def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
     return Plan(
         {target: {"replicas": 2, "public": True, **spec}},
         kinds=KINDS,
-        rate=HAMMER_RATE,
+        rate=STRESS_RATE,
         load={**load, "takes": (0.0, 0.0), "pause": 0.0},
-        soon=HAMMER_SOON_S,
+        soon=OUTCOME_TIMEOUT_S,
     )
 
 
@@ -68,8 +68,8 @@ class LeaseCampaign(Campaign):
     lacks the calls that were handed over, and the last ones before a gateway or a router is killed.
     """
 
-    def __init__(self, ground: Ground, plan: Plan, seed: int, say: Callable[[str], None]) -> None:
-        super().__init__(ground, plan, seed, seconds=2 * ROUNDS * WAIT_TIMEOUT_S, say=say)
+    def __init__(self, harness: Harness, plan: Plan, seed: int, log: Callable[[str], None]) -> None:
+        super().__init__(harness, plan, seed, seconds=2 * ROUNDS * WAIT_TIMEOUT_S, log=log)
         self._leased_by_router: dict[str, int] = {}
 
     def run(self) -> Verdict:
@@ -79,33 +79,35 @@ class LeaseCampaign(Campaign):
             verdict.problems.append(f"only {verdict.leased} of {verdict.calls} calls used a lease")
         return verdict
 
-    def _schedule(self) -> tuple[Fault, ...]:
+    def _schedule(self) -> tuple[PlannedFault, ...]:
         return super()._schedule()[: ROUNDS * len(KINDS)]
 
-    def _inject(self, faults: tuple[Fault, ...]) -> None:
+    def _inject(self, faults: tuple[PlannedFault, ...]) -> None:
         self._began = time.monotonic()
         try:
             for fault in faults:
                 self._wait_for_leased_calls()
-                self._break(fault)
+                self._inject_one(fault)
             self._wait_for_leased_calls()
         finally:
-            self._ground.dismiss()
+            self._harness.stop_callers()
 
-    def _break(self, fault: Fault) -> None:
+    def _inject_one(self, fault: PlannedFault) -> None:
         if fault.kind == schedule.GATEWAY:
-            with self._written_down(fault) as note:
+            with self._recorded(fault) as fields:
                 # A client may reconnect to the next process just before that one is killed.
-                note["calls"] = CLIENTS * self._ground.kill_modules(GATEWAY)
+                fields["calls"] = CLIENTS * self._harness.kill_modules(GATEWAY)
         else:
-            super()._break(replace(fault, pick=self._busiest(fault)) if fault.target else fault)
+            super()._inject_one(
+                replace(fault, pick=self._busiest(fault)) if fault.target else fault
+            )
         if fault.kind == "front":
             self.injected[-1] = replace(self.injected[-1], unnoticed_s=UNNOTICED_S)
 
-    def _busiest(self, fault: Fault) -> float:
+    def _busiest(self, fault: PlannedFault) -> float:
         """Return the `pick` for a process of the first replica by name, which gateways prefer."""
-        running = self._ground.processes()
-        victims = processes.fronts(running, fault.target)
+        running = self._harness.processes()
+        victims = processes.main_processes(running, fault.target)
         if fault.kind == "worker":
             victims = processes.workers(running, victims)
         if not victims:
@@ -115,24 +117,24 @@ class LeaseCampaign(Campaign):
         index = indexes[round(fault.pick * (len(indexes) - 1))]
         return (index + 0.5) / len(victims)
 
-    def _until_calm(self) -> None:
-        super()._until_calm()
+    def _wait_until_idle(self) -> None:
+        super()._wait_until_idle()
         self._count_leased_calls()
 
     def _wait_for_leased_calls(self) -> None:
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         time.sleep(0.5)  # calls from before the fault are still being reported
         wanted = self._count_leased_calls() + CALLS_PER_FAULT
         while (leased := self._count_leased_calls()) < wanted:
-            output = self._ground.callers_output()
+            output = self._harness.callers_output()
             assert output is None, f"the callers failed: {output}"
-            assert time.monotonic() < give_up, f"only {leased} of {wanted} calls used a lease"
+            assert time.monotonic() < deadline, f"only {leased} of {wanted} calls used a lease"
             time.sleep(0.1)
 
     def _count_leased_calls(self) -> int:
         (target,) = self._targets
         try:
-            with self._ground.backend.controller() as controller:
+            with self._harness.backend.controller() as controller:
                 status = RouterStatus.from_json(controller.query("status"))
         except (CallError, NoController):
             pass  # the router is restarting
@@ -144,11 +146,11 @@ class LeaseCampaign(Campaign):
 
 @pytest.mark.parametrize("handler", HANDLERS)
 def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
-    ground: Ground, handler: str, seed: int, say: Callable[[str], None]
+    harness: Harness, handler: str, seed: int, log: Callable[[str], None]
 ) -> None:
-    with ground.gateway() as gateway:
-        verdict = LeaseCampaign(ground, leased_calls(handler, gateway, seed), seed, say).run()
+    with harness.gateway() as gateway:
+        verdict = LeaseCampaign(harness, leased_calls(handler, gateway, seed), seed, log).run()
 
-    say(str(verdict))
+    log(str(verdict))
     assert not verdict.problems, f"FUNKER_FAULT_SEED={seed}: {verdict}"
     assert verdict.faults == dict.fromkeys(KINDS, ROUNDS)

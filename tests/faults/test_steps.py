@@ -23,8 +23,8 @@ from funker.images.source.reader import read_source
 from funker.jobs.queue.store import Store
 from tests.effort import by_tier
 from tests.faults import load
-from tests.faults.ground import JOBS, PROGRAM, ROUTER
-from tests.faults.local_ground import LocalGround
+from tests.faults.harness import JOBS, PROGRAM, ROUTER
+from tests.faults.local_harness import LocalHarness
 from tests.faults.test_jobs import check_ticket_use, jobs_of
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -71,8 +71,8 @@ async def handle(key):
 class SecondJobProcess:
     """A job process beside the controller's own."""
 
-    def __init__(self, ground: LocalGround) -> None:
-        processes = controller_processes(ground.state, ground.environ)
+    def __init__(self, harness: LocalHarness) -> None:
+        processes = controller_processes(harness.state, harness.environ)
         (self._environ,) = (each._environment for each in processes if each.name == "jobs")
         self._start()
 
@@ -93,14 +93,16 @@ class SecondJobProcess:
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.release)])
-def place(request: pytest.FixtureRequest) -> Iterator[tuple[LocalGround, SecondJobProcess | None]]:
+def job_harness(
+    request: pytest.FixtureRequest,
+) -> Iterator[tuple[LocalHarness, SecondJobProcess | None]]:
     """A local backend. With PostgreSQL, it has a second job process."""
     if request.param == "sqlite":
         yield request.getfixturevalue("local"), None
         return
-    with contextlib.closing(LocalGround(request.getfixturevalue("postgres"))) as ground:
-        second = SecondJobProcess(ground)
-        yield ground, second
+    with contextlib.closing(LocalHarness(request.getfixturevalue("postgres"))) as harness:
+        second = SecondJobProcess(harness)
+        yield harness, second
         second.kill()
 
 
@@ -108,50 +110,50 @@ def place(request: pytest.FixtureRequest) -> Iterator[tuple[LocalGround, SecondJ
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
     isolation: str,
     count: int,
-    place: tuple[LocalGround, SecondJobProcess | None],
+    job_harness: tuple[LocalHarness, SecondJobProcess | None],
     seed: int,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
     tmp_path: Path,
 ) -> None:
-    ground, second = place
-    name, chance = f"steps-{isolation}-{seed}", random.Random(seed)
+    harness, second = job_harness
+    name, rng = f"steps-{isolation}-{seed}", random.Random(seed)
     (tmp_path / "handler.py").write_text(HANDLER)
     shutil.copy(PROGRAM / "handler.py", tmp_path / "notes.py")
     shutil.copy(load.__file__, tmp_path / "load.py")
-    ground.wipe()
+    harness.clear_ledger()
     source = read_source(tmp_path, name=name)
-    ground.deploy(name, source=source, isolation=isolation, replicas=4)
+    harness.deploy(name, source=source, isolation=isolation, replicas=4)
     keys = {}
-    with ground.backend.transport() as transport:
+    with harness.backend.transport() as transport:
         for number in range(count):
             job = {"function": name, "value": {"key": number}, "delay": number * KILLS / count}
             content_type, body = encode_value({"do": "submit", **job})
             keys[decode_result(invoke(transport, "funker.jobs", body, content_type))["id"]] = number
     victims = [ROUTER, JOBS, "replica", "worker"] * (KILLS // 4)
-    chance.shuffle(victims)
+    rng.shuffle(victims)
     for victim in victims:
-        threading.Event().wait(2 * chance.random())
+        threading.Event().wait(2 * rng.random())
         if victim == "replica":
-            ground.kill(lambda: ground.front(name, chance.random()))
+            harness.kill(lambda: harness.main_process(name, rng.random()))
         elif victim == "worker":
-            ground.kill(lambda: ground.worker(name, chance.random()))
-        elif victim == JOBS and second and chance.random() < 0.5:
+            harness.kill(lambda: harness.worker(name, rng.random()))
+        elif victim == JOBS and second and rng.random() < 0.5:
             second.restart()
         else:
-            ground.kill_module(victim)
+            harness.kill_module(victim)
         if second:
             second.restart_if_ended()
     last_kill_at = time.monotonic()
-    while left := [job for job in jobs_of(ground, name) if not job["ended_at"]]:
+    while left := [job for job in jobs_of(harness, name) if not job["ended_at"]]:
         assert time.monotonic() < last_kill_at + 2 * WAIT_TIMEOUT_S, left
         threading.Event().wait(0.2)
     drain_s = time.monotonic() - last_kill_at
-    jobs = jobs_of(ground, name)
-    ground.backend.remove(name)
+    jobs = jobs_of(harness, name)
+    harness.backend.remove(name)
 
-    ran = Counter(run.key for run in ground.ledger().started)
+    ran = Counter(run.key for run in harness.ledger().started)
     states = dict(Counter(job["state"] for job in jobs))
-    say(f"\n{ran.total()} steps, {KILLS} kills: {states}, drained in {drain_s:.0f} s")
+    log(f"\n{ran.total()} steps, {KILLS} kills: {states}, drained in {drain_s:.0f} s")
     assert max(ran.values()) == 1
     for job in jobs:
         prefix = f"{keys[job['id']]} "
@@ -165,9 +167,9 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
             assert job["state"] == "lost" or (job["state"] == "dead" and not done), job["error"]
             assert not done or re.search(r"the step '.*' may have run", job["error"]), job
     if isolation == "none":  # a process for one call makes too few requests to use a ticket
-        check_ticket_use(ground, say)
+        check_ticket_use(harness, log)
     if second:
-        store = Store(ground.environ["FUNKER_STORE"])
+        store = Store(harness.environ["FUNKER_STORE"])
         with contextlib.closing(store), store.transaction() as connection:
             owners = connection.exec_driver_sql("SELECT DISTINCT owner FROM jobs").all()
         assert len(owners) > 1

@@ -13,7 +13,7 @@ import pytest
 from tests.faults import ledger
 from tests.journeys.day import symptoms
 from tests.journeys.day.judge import COSTS, judge, judge_jobs
-from tests.journeys.day.ledger import Job, Promise, Trouble
+from tests.journeys.day.ledger import Fault, Job, Operation
 from tests.journeys.day.users.jobs import NOTE
 from tests.journeys.day.users.workflows import PURCHASE
 from tests.journeys.three_nodes import NODES, three_nodes
@@ -56,24 +56,26 @@ class Users:
 
     def __init__(self, swarm):
         self.swarm = swarm
-        self.promises = []
-        self.troubles = []
+        self.operations = []
+        self.faults = []
         self._numbers = itertools.count()
 
-    def attempt(self, user, act, *, runs=1):
+    def attempt(self, user, action, *, runs=1):
         """Call `act` with a new promise, and return the promise with its outcome."""
-        promise = Promise(user, f"{user}-{next(self._numbers)}", time.time(), runs)
-        self.promises.append(promise)
+        operation = Operation(user, f"{user}-{next(self._numbers)}", time.time(), runs)
+        self.operations.append(operation)
         try:
-            act(promise)
+            action(operation)
         except Exception as error:  # noqa: BLE001 - the judge decides whether a fault excuses it
-            promise.symptom = symptoms.of_exception(error)
-            promise.error = f"{type(error).__name__}: {error}"
-            print(f"{time.strftime('%X')} {promise.key}: {promise.symptom}: {promise.error!r:.200}")
-        promise.ended = time.time()
-        return promise
+            operation.symptom = symptoms.of_exception(error)
+            operation.error = f"{type(error).__name__}: {error}"
+            print(
+                time.strftime("%X"), operation.key, operation.symptom, f"{operation.error!r:.200}"
+            )
+        operation.ended = time.time()
+        return operation
 
-    def ask(self, path, body=None, **options):
+    def request(self, path, body=None, **options):
         began = time.time()
         status, text = self.swarm.request(path, body, **options)
         if status != 200:
@@ -84,53 +86,55 @@ class Users:
         return text
 
     def jobs(self, do, **fields):
-        return self.ask("/function/funker.jobs", {"do": do, **fields})
+        return self.request("/function/funker.jobs", {"do": do, **fields})
 
     def status(self, job):
         return json.loads(self.jobs("status", id=job))
 
-    def visit(self):
-        def act(_):
-            assert self.ask("/", host="shop.example.com") == "https://shop.example.com"
+    def visit_app(self):
+        def action(_):
+            assert self.request("/", host="shop.example.com") == "https://shop.example.com"
 
-        return self.attempt("visitor", act, runs=None)
+        return self.attempt("visitor", action, runs=None)
 
     def call(self, function):
-        def act(promise):
+        def action(operation):
             # While the swarm has no leader, a call to a sleeping function waits, and must succeed.
-            text = self.ask(f"/function/{function}", {"key": promise.key}, timeout_s=RECOVERY_S)
-            assert text.strip() == promise.key
+            text = self.request(
+                f"/function/{function}", {"key": operation.key}, timeout_s=RECOVERY_S
+            )
+            assert text.strip() == operation.key
 
-        return self.attempt(function, act)
+        return self.attempt(function, action)
 
     def submit(self, function):
-        def act(promise):
-            response = self.jobs("submit", function=function, value={"key": promise.key})
-            promise.jobs.append(json.loads(response)["id"])
+        def action(operation):
+            response = self.jobs("submit", function=function, value={"key": operation.key})
+            operation.jobs.append(json.loads(response)["id"])
 
-        return self.attempt(function, act)
+        return self.attempt(function, action)
 
     def start_workflow(self):
         """Return the ID of a workflow that has charged, and waits for an approval."""
-        promise = self.submit("purchase")
-        assert not promise.error
-        (job,) = promise.jobs
+        operation = self.submit("purchase")
+        assert not operation.error
+        (job,) = operation.jobs
         until(lambda: self.status(job)["awaits"] == "approved", "a waiting workflow")
         return job
 
     def approver(self, job):
         """Return a function that approves a workflow and fetches its result. It may be repeated."""
-        approval = Promise("purchase", f"approval-of-{job}", time.time(), jobs=[job])
-        self.promises.append(approval)
+        approval = Operation("purchase", f"approval-of-{job}", time.time(), jobs=[job])
+        self.operations.append(approval)
 
-        def act(_):
+        def action(_):
             if self.status(job)["awaits"]:
                 self.jobs("answer", id=job, name="approved", value=approval.key)
             until(lambda: self.status(job)["state"] == "done", "the workflow's end")
             result = json.loads(self.jobs("result", id=job))
             assert base64.b64decode(result["body"]).decode() == approval.key
 
-        return lambda: self.attempt("approver", act, runs=None)
+        return lambda: self.attempt("approver", action, runs=None)
 
     def runs(self):
         return {run.key: run for run in ledger.read(self.swarm.ledger).started}
@@ -139,12 +143,12 @@ class Users:
     def background_load(self):
         stopping = threading.Event()
 
-        def repeat(act, pause_s):
+        def repeat(action, pause_s):
             while not stopping.wait(pause_s):
-                act()
+                action()
 
         with ThreadPoolExecutor() as threads:
-            threads.submit(repeat, self.visit, VISIT_PAUSE_S)
+            threads.submit(repeat, self.visit_app, VISIT_PAUSE_S)
             threads.submit(repeat, lambda: self.submit("report"), SUBMIT_PAUSE_S)
             try:
                 yield
@@ -158,23 +162,27 @@ def swarm(engine, tmp_path):  # noqa: F811
         yield swarm
 
 
-def test_each_node_is_lost_in_turn(swarm):
+def test_each_node_can_be_lost_one_after_the_other(swarm):
     deploy_everything(swarm)
     users = Users(swarm)
-    until(lambda: not users.visit().error, "the app behind HAProxy")
-    users.promises.clear()
+    until(lambda: not users.visit_app().error, "the app behind HAProxy")
+    users.operations.clear()
     first_due = (time.time() // SCHEDULE_S + 1) * SCHEDULE_S
 
     with users.background_load():
         for node in NODES:
-            lose(swarm, users, node)
+            lose_node(swarm, users, node)
 
     last_due = time.time() // SCHEDULE_S * SCHEDULE_S
     times = range(int(first_due), int(last_due) + 1, SCHEDULE_S)
     until(lambda: is_settled(swarm), "the last node's return", within=180)
     with contextlib.suppress(AssertionError):  # the assertion below shows what is missing
-        until(lambda: not any(fault.kind == "lost" for fault in faults(swarm, users, times)))
-    assert [fault.says for fault in faults(swarm, users, times)] == []
+        until(
+            lambda: (
+                not any(violation.kind == "lost" for violation in violations(swarm, users, times))
+            )
+        )
+    assert [violation.message for violation in violations(swarm, users, times)] == []
 
 
 def deploy_everything(swarm):
@@ -204,7 +212,7 @@ def deploy_everything(swarm):
     swarm.token = swarm.funker.ok("keys", "create", "users", *words).stdout.strip()
 
 
-def lose(swarm, users, node):
+def lose_node(swarm, users, node):
     until(lambda: is_settled(swarm), "two gateways, and a sleeping function", within=180)
     approve = users.approver(users.start_workflow())
     assert not users.call("archive").error
@@ -217,25 +225,27 @@ def lose(swarm, users, node):
     assert [report["lacks"] for report in reports.values()] == [[], [], []]
     predicted = reports[node]["takes_down"]
 
-    trouble = Trouble("node", node, time.time())
-    users.troubles.append(trouble)
+    fault = Fault("node", node, time.time())
+    users.faults.append(fault)
     with swarm.without(node):
         checks = {
-            "the app": users.visit,
+            "the app": users.visit_app,
             "the sleeping function": lambda: users.call("sleeper"),
             "the workflow": approve,
         }
         if "the only node for archive" not in predicted:
             checks["the function with a volume"] = lambda: users.call("archive")
 
-        conditions = {name: lambda act=act: not act().error for name, act in checks.items()}
-        due = trouble.began + SCHEDULE_S
+        conditions = {
+            name: lambda action=action: not action().error for name, action in checks.items()
+        }
+        due = fault.began + SCHEDULE_S
         conditions["the schedule"] = lambda: has_scheduled_run(users, due)
 
         def recover(name):
-            remaining_s = trouble.began + RECOVERY_S - time.time()
+            remaining_s = fault.began + RECOVERY_S - time.time()
             result_of(lambda: until(conditions[name], name, within=remaining_s), within=remaining_s)
-            print(f"without {node}, {name} works after {time.time() - trouble.began:.0f} s")
+            print(f"without {node}, {name} works after {time.time() - fault.began:.0f} s")
 
         print(time.strftime("%X"), "lost", reports[node])
         with ThreadPoolExecutor() as threads:
@@ -249,7 +259,7 @@ def lose(swarm, users, node):
             assert "the registry is down" not in listing.stderr
         is_running = any("archive" in report["functions"] for report in swarm.nodes().values())
         assert is_running == ("the only node for archive" not in predicted)
-    trouble.ended = time.time()
+    fault.ended = time.time()
 
 
 def is_settled(swarm):
@@ -271,7 +281,7 @@ def listing_with(swarm, warning):
     return listing if warning in listing.stderr else None
 
 
-def faults(swarm, users, times):
+def violations(swarm, users, times):
     """Return the broken promises. Each of the schedule's `times` has to have one job and run."""
     runs = ledger.read(swarm.ledger).started
     jobs = [
@@ -284,7 +294,7 @@ def faults(swarm, users, times):
         for job in jobs
         if job.source.startswith("schedule:")
     }
-    scheduled = [Promise("schedule", f"schedule-{due}", due, due=due) for due in times]
+    scheduled = [Operation("schedule", f"schedule-{due}", due, due=due) for due in times]
     judged_runs = [
         ledger.Started(key=f"schedule-{due_times[run.key]}", run=run.run, at=run.at, node=run.node)
         if run.key in due_times
@@ -292,5 +302,5 @@ def faults(swarm, users, times):
         for run in runs
         if run.key not in due_times or due_times[run.key] in times
     ]
-    promises = [*users.promises, *scheduled]
-    return [*judge(promises, judged_runs, users.troubles, jobs), *judge_jobs(jobs, users.troubles)]
+    operations = [*users.operations, *scheduled]
+    return [*judge(operations, judged_runs, users.faults, jobs), *judge_jobs(jobs, users.faults)]

@@ -17,7 +17,7 @@ from tests import postgres
 from tests.certificates import make_certificate
 from tests.cluster import Cluster, another_lab
 from tests.command_line import Funker
-from tests.faults.ground import PROGRAM
+from tests.faults.harness import PROGRAM
 from tests.faults.ledger import RUNS
 from tests.journeys import checklist
 from tests.notification_servers import address_for_containers

@@ -9,11 +9,11 @@ import time
 from collections.abc import Iterator
 
 #: Parts of a streamed answer.
-PARTS = 7
+CHUNKS = 7
 # Opened while the module loads, because a worker may have no permission to open the file later.
 _RUNS = os.open(os.environ["LEDGER"] + "/runs.jsonl", os.O_WRONLY | os.O_APPEND)
 _FUNCTION = os.environ.get("FUNKER_FUNCTION", "")
-_PLACE = {name: os.environ.get(f"FUNKER_{name.upper()}", "") for name in ("node", "replica")}
+_LOCATION = {name: os.environ.get(f"FUNKER_{name.upper()}", "") for name in ("node", "replica")}
 
 
 def handle(
@@ -27,11 +27,11 @@ def handle(
     if event:  # other functions get the same event
         key = f"{key}@{_FUNCTION}"
     run = begin(key)
-    answer = f"{key} {text[::-1]}"
+    result = f"{key} {text[::-1]}"
     if in_parts:
-        return _parts(answer, key, run, seconds)
+        return _chunks(result, key, run, seconds)
     time.sleep(seconds)
-    return _finish(answer, key, run, fails=fails)
+    return _finish(result, key, run, fails=fails)
 
 
 async def handle_async(key: str, text: str, seconds: float, fails: bool = False) -> str:
@@ -40,28 +40,28 @@ async def handle_async(key: str, text: str, seconds: float, fails: bool = False)
     return _finish(f"{key} {text[::-1]}", key, run, fails=fails)
 
 
-def _finish(answer: str, key: str, run: str, *, fails: bool) -> str:
-    _note("finished", key, run)
+def _finish(result: str, key: str, run: str, *, fails: bool) -> str:
+    _record("finished", key, run)
     if fails:
-        raise LookupError(answer)
-    return answer
+        raise LookupError(result)
+    return result
 
 
 def begin(key: str) -> str:
     """Record the start of a run, and return the run's ID."""
     run = os.urandom(6).hex()
-    _note("started", key, run, **_PLACE)
+    _record("started", key, run, **_LOCATION)
     return run
 
 
-def _parts(answer: str, key: str, run: str, seconds: float) -> Iterator[str]:
-    size = -(-len(answer) // PARTS)
-    for start in range(0, len(answer), size):
-        yield answer[start : start + size]
-        time.sleep(seconds / PARTS)
-    _note("finished", key, run)
+def _chunks(result: str, key: str, run: str, seconds: float) -> Iterator[str]:
+    size = -(-len(result) // CHUNKS)
+    for start in range(0, len(result), size):
+        yield result[start : start + size]
+        time.sleep(seconds / CHUNKS)
+    _record("finished", key, run)
 
 
-def _note(what: str, key: str, run: str, **more: str) -> None:
+def _record(what: str, key: str, run: str, **more: str) -> None:
     line = json.dumps({"what": what, "key": key, "run": run, "at": time.time(), **more})
     os.write(_RUNS, line.encode() + b"\n")

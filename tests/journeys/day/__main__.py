@@ -13,11 +13,11 @@ import time
 from pathlib import Path
 
 from tests.journeys.day import evidence, report, users
-from tests.journeys.day.day import Day
+from tests.journeys.day.deployment import start_deployment
 from tests.journeys.day.judge import judge_controller_log
-from tests.journeys.day.place import place
+from tests.journeys.day.monitor import Monitor
+from tests.journeys.day.soak import Soak
 from tests.journeys.day.user import User
-from tests.journeys.day.watch import Watcher
 
 #: Cores that each engine of a swarm needs at `--load 1`.
 CORES_PER_NODE = 2
@@ -26,7 +26,7 @@ CORES_PER_NODE = 2
 def main() -> int:
     for module in pkgutil.iter_modules(users.__path__):
         importlib.import_module(f"{users.__name__}.{module.name}")
-    everybody = {user.name: user for user in User.__subclasses__()}
+    all_users = {user.name: user for user in User.__subclasses__()}
     parser = argparse.ArgumentParser(prog="day")
     parser.add_argument("--minutes", type=float, default=40, help="default 40")
     parser.add_argument("--backend", choices=("local", "swarm"), default="local")
@@ -42,33 +42,36 @@ def main() -> int:
     parser.add_argument(
         "--evidence", type=Path, metavar="DIR", help="save the evidence here, even if all goes well"
     )
-    parser.add_argument("users", nargs="*", metavar="USER", help=", ".join(everybody))
+    parser.add_argument("users", nargs="*", metavar="USER", help=", ".join(all_users))
     chosen = parser.parse_args()
-    if unknown := {*chosen.users} - {*everybody}:
+    if unknown := {*chosen.users} - {*all_users}:
         parser.error(f"no such user: {', '.join(unknown)}")
     logging.disable()  # errors are in the ledger
-    wanted = [everybody[name] for name in {*(chosen.users or everybody), Watcher.name}]
+    wanted = [all_users[name] for name in {*(chosen.users or all_users), Monitor.name}]
     calm = chosen.minutes / 4 if chosen.calm is None else chosen.calm
     load = chosen.load or _default_load(chosen.backend, chosen.nodes)
     print(f"--load {load:.2g}", flush=True)
-    with place(chosen.backend, chosen.nodes) as there:
-        day = Day(there, wanted, seconds=60 * chosen.minutes, calm=60 * calm, load=load)
+    with start_deployment(chosen.backend, chosen.nodes) as deployment:
+        soak = Soak(deployment, wanted, seconds=60 * chosen.minutes, calm=60 * calm, load=load)
         try:
-            day.run()
+            soak.run()
         except BaseException:
-            _save(day, chosen.evidence)
+            _save(soak, chosen.evidence)
             raise
         with tempfile.TemporaryDirectory(prefix="funker-day-") as logs:
-            there.save_logs(Path(logs, "logs"))
-            day.faults += judge_controller_log(evidence.controller_log(Path(logs)), time.time())
-        if day.faults or chosen.evidence:
-            directory = _save(day, chosen.evidence)
-            print(
-                report.faults_with_log(day.faults, evidence.controller_log(directory)), end="\n\n"
+            deployment.save_logs(Path(logs, "logs"))
+            soak.violations += judge_controller_log(
+                evidence.controller_log(Path(logs)), time.time()
             )
-        print(report.table(day.promises, there.ground.ledger().started, day.faults))
-        print(report.unmeasured(day.usage), flush=True)
-    return int(bool(day.faults))
+        if soak.violations or chosen.evidence:
+            directory = _save(soak, chosen.evidence)
+            print(
+                report.violations_with_log(soak.violations, evidence.controller_log(directory)),
+                end="\n\n",
+            )
+        print(report.table(soak.operations, deployment.harness.ledger().started, soak.violations))
+        print(report.unmeasured(soak.usage), flush=True)
+    return int(bool(soak.violations))
 
 
 def _default_load(backend: str, nodes: int) -> float:
@@ -78,10 +81,10 @@ def _default_load(backend: str, nodes: int) -> float:
     return min(1.0, (os.cpu_count() or 1) / (CORES_PER_NODE * nodes))
 
 
-def _save(day: Day, directory: Path | None) -> Path:
+def _save(soak: Soak, directory: Path | None) -> Path:
     directory = directory or Path(tempfile.mkdtemp(prefix="funker-day-"))
     print(f"The evidence is in {directory}", flush=True)
-    evidence.save(day, directory)
+    evidence.save(soak, directory)
     return directory
 
 

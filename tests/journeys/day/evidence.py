@@ -10,27 +10,27 @@ from pathlib import Path
 from typing import Any
 
 from tests.faults.ledger import RUNS
-from tests.journeys.day.day import Day
+from tests.journeys.day.soak import Soak
 
 
-def save(day: Day, directory: Path) -> None:
+def save(soak: Soak, directory: Path) -> None:
     """Write the ledger, each `funker ls`, the jobs, the measurements and the logs."""
     directory.mkdir(parents=True, exist_ok=True)
     records: dict[str, Iterable[Any]] = {
-        "faults": sorted(day.faults),
-        "promises": day.promises,
-        "troubles": day.troubles,
-        "calls": day.calls,
-        "ls": day.listings,
-        "usage": day.usage,
+        "violations": sorted(soak.violations),
+        "operations": soak.operations,
+        "faults": soak.faults,
+        "calls": soak.calls,
+        "ls": soak.listings,
+        "usage": soak.usage,
     }
     for name, entries in records.items():
         _write(directory / f"{name}.jsonl", map(dataclasses.asdict, entries))
-    _write(directory / "jobs.jsonl", day.jobs)
-    _write(directory / "notifications.jsonl", (each._asdict() for each in day.notifications))
-    (directory / "progress.txt").write_text("".join(f"{line}\n" for line in day.progress))
-    shutil.copy(day.place.ground.directory / RUNS, directory)
-    day.place.save_logs(directory / "logs")
+    _write(directory / "jobs.jsonl", soak.jobs)
+    _write(directory / "notifications.jsonl", (each._asdict() for each in soak.notifications))
+    (directory / "progress.txt").write_text("".join(f"{line}\n" for line in soak.progress))
+    shutil.copy(soak.deployment.harness.directory / RUNS, directory)
+    soak.deployment.save_logs(directory / "logs")
 
 
 def controller_log(directory: Path) -> list[str]:

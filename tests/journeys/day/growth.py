@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from statistics import quantiles
 from typing import NamedTuple
 
-from tests.faults.ground import AGENT, GATEWAY, RECONCILER, ROUTER
+from tests.faults.harness import AGENT, GATEWAY, RECONCILER, ROUTER
 from tests.journeys.day.ledger import Usage
 
 #: By resource, how much more a process may hold in the last third of its life than in the first.

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from funker.router.core.scheduling.deadlocks import AVOIDANCE_PERIOD_S
 from tests.faults.ledger import Started
-from tests.journeys.day.ledger import Call, Fault, Job, Listing, Promise, Trouble
+from tests.journeys.day.ledger import Call, Fault, Job, Listing, Operation, Violation
 from tests.journeys.day.symptoms import (
     CALLEE_LOST,
     DEADLOCK,
@@ -79,122 +79,124 @@ FAILED_STATES = ("lost", "dead")
 
 
 def judge(
-    promises: Sequence[Promise],
+    operations: Sequence[Operation],
     runs: Iterable[Started],
-    troubles: Sequence[Trouble],
+    faults: Sequence[Fault],
     jobs: Sequence[Job] = (),
-) -> Iterator[Fault]:
+) -> Iterator[Violation]:
     """Yield each promise that was broken. `jobs` has at least the jobs that aren't done."""
     nodes_of_runs: defaultdict[str, list[str]] = defaultdict(list)
     for run in runs:
         nodes_of_runs[run.key].append(run.node)
-    for promise in promises:
-        nodes, wanted = nodes_of_runs.pop(promise.key, []), promise.runs or 0
-        ran = f"{promise.key} ran {len(nodes)} times, not {wanted}"
-        if len(nodes) > wanted and not promise.idempotent:
-            yield Fault(promise.at, promise.user, "doubled", ran)
-        if promise.error:
+    for operation in operations:
+        nodes, wanted = nodes_of_runs.pop(operation.key, []), operation.runs or 0
+        ran = f"{operation.key} ran {len(nodes)} times, not {wanted}"
+        if len(nodes) > wanted and not operation.idempotent:
+            yield Violation(operation.at, operation.user, "doubled", ran)
+        if operation.error:
             # With several runs, the ledger doesn't tell which of them has failed.
             where = nodes if wanted == 1 else ()
-            since = promise.since or promise.at
-            if not is_excused(promise.symptom, since, promise.ended, troubles, where):
-                kind = "wrong" if promise.symptom == WRONG else "failed"
-                lasted = f"after {promise.ended - promise.at:.1f} s"
-                says = f"{promise.key}, {lasted}: {promise.symptom}: {promise.error}"
-                yield Fault(promise.ended, promise.user, kind, says)
-        elif len(nodes) < wanted and not promise.optional:
-            own = [job for job in jobs if _belongs_to(job, promise)]
+            since = operation.since or operation.at
+            if not is_excused(operation.symptom, since, operation.ended, faults, where):
+                kind = "wrong" if operation.symptom == WRONG else "failed"
+                lasted = f"after {operation.ended - operation.at:.1f} s"
+                message = f"{operation.key}, {lasted}: {operation.symptom}: {operation.error}"
+                yield Violation(operation.ended, operation.user, kind, message)
+        elif len(nodes) < wanted and not operation.optional:
+            own = [job for job in jobs if _belongs_to(job, operation)]
             # `judge_jobs` decides about failed jobs. Their callbacks get no key to note.
             failed = sum(1 + job.has_callback for job in own if job.state in FAILED_STATES)
             if len(nodes) + failed < wanted:
                 states = "".join(f"; the job {job.id} is {job.state}" for job in own)
-                yield Fault(promise.at, promise.user, "lost", ran + states)
+                yield Violation(operation.at, operation.user, "lost", ran + states)
     for key in nodes_of_runs:
-        yield Fault(0.0, key.rpartition("-")[0], "doubled", f"nobody asked for {key}")
+        yield Violation(0.0, key.rpartition("-")[0], "doubled", f"nobody asked for {key}")
 
 
-def _belongs_to(job: Job, promise: Promise) -> bool:
+def _belongs_to(job: Job, operation: Operation) -> bool:
     if job.source.startswith("schedule:"):
-        return job.source.endswith(f"@{promise.due:.0f}")
-    if promise.jobs:
-        return job.id in promise.jobs or any(f"callback:{id}:" in job.source for id in promise.jobs)
-    return bool(re.search(f'"{re.escape(promise.key)}"', job.input))
+        return job.source.endswith(f"@{operation.due:.0f}")
+    if operation.jobs:
+        return job.id in operation.jobs or any(
+            f"callback:{id}:" in job.source for id in operation.jobs
+        )
+    return bool(re.search(f'"{re.escape(operation.key)}"', job.input))
 
 
-def judge_jobs(jobs: Iterable[Job], troubles: Sequence[Trouble]) -> Iterator[Fault]:
+def judge_jobs(jobs: Iterable[Job], faults: Sequence[Fault]) -> Iterator[Violation]:
     """Yield each job that has failed without an excuse."""
     for job in jobs:
         symptom = REPLICA_LOST if job.state == "lost" else job.state
-        if job.state in FAILED_STATES and not is_excused(symptom, job.started, job.ended, troubles):
-            says = f"the job {job.id} of {job.function} is {job.state}: {job.error}"
-            yield Fault(job.ended, "funker-jobs", "failed", says)
+        if job.state in FAILED_STATES and not is_excused(symptom, job.started, job.ended, faults):
+            message = f"the job {job.id} of {job.function} is {job.state}: {job.error}"
+            yield Violation(job.ended, "funker-jobs", "failed", message)
 
 
 def is_excused(
     symptom: str,
     since: float,
     until: float,
-    troubles: Iterable[Trouble],
+    faults: Iterable[Fault],
     nodes: Collection[str] = (),
 ) -> bool:
     """Whether a fault explains a symptom that arose between two times.
 
     `nodes`: where the call ran, if that is known.
     """
-    for trouble in troubles:
-        seconds, symptoms = _duration_s(trouble), COSTS.get(trouble.kind, Cost()).symptoms
-        is_after_return = since - ELECTION_S <= trouble.ended <= until
-        if trouble.kind == "node" and symptom == UNAVAILABLE and is_after_return:
+    for fault in faults:
+        seconds, symptoms = _duration_s(fault), COSTS.get(fault.kind, Cost()).symptoms
+        is_after_return = since - ELECTION_S <= fault.ended <= until
+        if fault.kind == "node" and symptom == UNAVAILABLE and is_after_return:
             return True
-        if trouble.kind == "node" and symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT, UNAVAILABLE):
+        if fault.kind == "node" and symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT, UNAVAILABLE):
             seconds = min(seconds, NOTICED_S)
-        ran_elsewhere = symptom == REPLICA_LOST and any(node != trouble.target for node in nodes)
-        if symptom in symptoms and since - seconds <= trouble.began <= until and not ran_elsewhere:
+        ran_elsewhere = symptom == REPLICA_LOST and any(node != fault.target for node in nodes)
+        if symptom in symptoms and since - seconds <= fault.began <= until and not ran_elsewhere:
             return True
     return False
 
 
-def _duration_s(trouble: Trouble) -> float:
+def _duration_s(fault: Fault) -> float:
     """Return for how long after its beginning a fault may cause symptoms."""
-    seconds = COSTS.get(trouble.kind, Cost()).seconds
-    if trouble.kind == "gateways":  # `funker up` replaces one component after the other
-        return max(seconds, trouble.ended - trouble.began)
+    seconds = COSTS.get(fault.kind, Cost()).seconds
+    if fault.kind == "gateways":  # `funker up` replaces one component after the other
+        return max(seconds, fault.ended - fault.began)
     return seconds
 
 
-def judge_controller_log(lines: Iterable[str], now: float) -> Iterator[Fault]:
+def judge_controller_log(lines: Iterable[str], now: float) -> Iterator[Violation]:
     """Yield a fault if the controller has logged an unexpected exception. No fault excuses it."""
     if count := sum("Traceback (most recent call last)" in line for line in lines):
-        yield Fault(now, "controller", "failed", f"its logs have {count} tracebacks")
+        yield Violation(now, "controller", "failed", f"its logs have {count} tracebacks")
 
 
 def judge_listings(
     listings: Sequence[Listing],
     *,
-    troubles: Sequence[Trouble],
+    faults: Sequence[Fault],
     calls: Sequence[Call],
-    promises: Sequence[Promise],
+    operations: Sequence[Operation],
     jobs: Sequence[Job],
     users: Mapping[str, Collection[str]],
-) -> Iterator[Fault]:
+) -> Iterator[Violation]:
     """Yield when `funker ls` begins to say something wrong, or to conceal failing calls.
 
     `users` has the users of each function.
     """
-    errors = [promise for promise in promises if promise.error]
+    errors = [operation for operation in operations if operation.error]
     before: dict[str, str] = {}
     for listing in listings:
         now = {}
-        is_disrupted = _is_disrupted(listing, troubles, COSTS)
+        is_disrupted = _is_disrupted(listing, faults, COSTS)
         for function in listing.functions:
             name, controller = function["name"], function["controller"]
             if controller and not is_disrupted:
                 now["controller"] = f"nothing is wrong, but it says: {controller[0]['says']}"
-            if _has_to_report(name, listing, troubles, calls):
+            if _has_to_report(name, listing, faults, calls):
                 kinds = {problem["kind"] for problem in function["troubles"]}
                 if not controller and kinds.isdisjoint({"errors", "start", "crash"}):
                     now[name] = "calls fail, but it doesn't say so"
-            elif not _has_bad_version(name, listing, troubles):
+            elif not _has_bad_version(name, listing, faults):
                 own_errors = [error for error in errors if error.user in users.get(name, ())]
                 own_jobs = [job for job in jobs if job.function == name]
                 for problem in function["troubles"]:
@@ -203,38 +205,38 @@ def judge_listings(
                     if _is_false_alarm(problem, listing, own_errors, own_jobs, is_disrupted):
                         now[name] = f"nothing is wrong, but it says: {problem['says']}"
         for name in sorted(now.keys() - before.keys()):
-            yield Fault(listing.ended, "funker-ls", "wrong", f"{name}: {now[name]}")
+            yield Violation(listing.ended, "funker-ls", "wrong", f"{name}: {now[name]}")
         before = now
 
 
-def _is_disrupted(listing: Listing, troubles: Iterable[Trouble], kinds: Collection[str]) -> bool:
+def _is_disrupted(listing: Listing, faults: Iterable[Fault], kinds: Collection[str]) -> bool:
     """Whether the listing may still show the effects of a fault of these kinds."""
     return any(
-        trouble.began <= listing.ended
-        and listing.began <= trouble.began + _duration_s(trouble) + REPORT_DELAY_S
-        for trouble in troubles
-        if trouble.kind in kinds
+        fault.began <= listing.ended
+        and listing.began <= fault.began + _duration_s(fault) + REPORT_DELAY_S
+        for fault in faults
+        if fault.kind in kinds
     )
 
 
-def _bad_versions(name: str, troubles: Iterable[Trouble]) -> list[Trouble]:
-    return [each for each in troubles if (each.kind, each.target) == (BAD_VERSION, name)]
+def _bad_versions(name: str, faults: Iterable[Fault]) -> list[Fault]:
+    return [each for each in faults if (each.kind, each.target) == (BAD_VERSION, name)]
 
 
-def _has_bad_version(name: str, listing: Listing, troubles: Iterable[Trouble]) -> bool:
+def _has_bad_version(name: str, listing: Listing, faults: Iterable[Fault]) -> bool:
     return any(
         version.began <= listing.ended and listing.began <= version.ended + REPORT_DELAY_S
-        for version in _bad_versions(name, troubles)
+        for version in _bad_versions(name, faults)
     )
 
 
 def _has_to_report(
-    name: str, listing: Listing, troubles: Sequence[Trouble], calls: Sequence[Call]
+    name: str, listing: Listing, faults: Sequence[Fault], calls: Sequence[Call]
 ) -> bool:
     """Whether the function's current version fails, according to calls that are old enough."""
-    if _is_disrupted(listing, troubles, REPLACES_ROUTER):
+    if _is_disrupted(listing, faults, REPLACES_ROUTER):
         return False
-    for version in _bad_versions(name, troubles):
+    for version in _bad_versions(name, faults):
         if listing.ended <= min(version.ended, version.repair_began):
             first = max(version.began, listing.ended - MIN_WINDOW_S)
             last = listing.began - REPORT_DELAY_S
@@ -244,7 +246,7 @@ def _has_to_report(
     return False
 
 
-def _follows_deadlock(listing: Listing, errors: Iterable[Promise]) -> bool:
+def _follows_deadlock(listing: Listing, errors: Iterable[Operation]) -> bool:
     """Whether a call has failed by a deadlock so recently that the listing may still show it."""
     return any(
         error.symptom == DEADLOCK
@@ -257,7 +259,7 @@ def _follows_deadlock(listing: Listing, errors: Iterable[Promise]) -> bool:
 def _is_false_alarm(
     problem: Mapping[str, Any],
     listing: Listing,
-    errors: Iterable[Promise],
+    errors: Iterable[Operation],
     jobs: Iterable[Job],
     is_disrupted: bool,
 ) -> bool:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from tests.journeys.day.judge import BAD_VERSION
-from tests.journeys.day.ledger import Fault, Listing, Trouble
+from tests.journeys.day.ledger import Fault, Listing, Violation
 
 MIN_OUTAGE_S = 120.0
 #: The function whose calls fail for longer than that, on purpose.
@@ -72,9 +72,9 @@ def judge_notifications(
     notifications: Sequence[Notification],
     *,
     listings: Sequence[Listing],
-    troubles: Sequence[Trouble],
+    faults: Sequence[Fault],
     calm_until: float,
-) -> Iterator[Fault]:
+) -> Iterator[Violation]:
     """Yield each message that is missing, repeated or unfounded."""
     if not listings:
         return
@@ -90,16 +90,16 @@ def judge_notifications(
                 periods.append(Period(at, math.inf if label == "Problem" else at))
         elif subject.function and subject.kind not in REPEATED_KINDS:
             last_at = max((p.began if is_open else p.ended for p in periods), default=-math.inf)
-            if not _was_sender_killed(last_at, troubles):
+            if not _was_sender_killed(last_at, faults):
                 yield _fault(at, "doubled", f"{subject}: `{label}` is repeated or out of order")
         if label == "Problem" and at <= listings[-1].ended:
-            yield from _check_cause(subject, at, shown[subject], troubles, calm_until)
+            yield from _check_cause(subject, at, shown[subject], faults, calm_until)
 
     outages = [(subject, period) for subject in shown for period in shown[subject]]
     outages += [
-        (Subject(trouble.target, "errors"), Period(trouble.began, trouble.ended))
-        for trouble in troubles
-        if (trouble.kind, trouble.target) == (BAD_VERSION, OUTAGE_FUNCTION)
+        (Subject(fault.target, "errors"), Period(fault.began, fault.ended))
+        for fault in faults
+        if (fault.kind, fault.target) == (BAD_VERSION, OUTAGE_FUNCTION)
     ]
     for subject, outage in outages:
         if outage.ended - outage.began > MIN_OUTAGE_S and subject.kind != "rollback":
@@ -112,12 +112,12 @@ def _check_cause(
     subject: Subject,
     at: float,
     shown: Iterable[Period],
-    troubles: Iterable[Trouble],
+    faults: Iterable[Fault],
     calm_until: float,
-) -> Iterator[Fault]:
+) -> Iterator[Violation]:
     is_deliberate = any(
-        (trouble.kind, trouble.target) == (BAD_VERSION, subject.function) and trouble.began <= at
-        for trouble in troubles
+        (fault.kind, fault.target) == (BAD_VERSION, subject.function) and fault.began <= at
+        for fault in faults
     )
     if at < calm_until and not is_deliberate:
         yield _fault(at, "wrong", f"{subject} is reported in the calm period")
@@ -134,7 +134,7 @@ def _check_outage(
     shown: Iterable[Period],
     reported: Sequence[Period],
     day_ended: float,
-) -> Iterator[Fault]:
+) -> Iterator[Violation]:
     due_at = outage.began + MESSAGE_TIMEOUT_S
     reports = [p for p in reported if p.began <= due_at and p.ended >= outage.began + MIN_OUTAGE_S]
     if not reports:
@@ -180,12 +180,12 @@ def _shown_periods(listings: Iterable[Listing]) -> defaultdict[Subject, list[Per
     return periods
 
 
-def _was_sender_killed(at: float, troubles: Iterable[Trouble]) -> bool:
+def _was_sender_killed(at: float, faults: Iterable[Fault]) -> bool:
     return any(
-        trouble.kind in KILLS_RECONCILER and abs(trouble.began - at) <= REPEAT_WINDOW_S
-        for trouble in troubles
+        fault.kind in KILLS_RECONCILER and abs(fault.began - at) <= REPEAT_WINDOW_S
+        for fault in faults
     )
 
 
-def _fault(at: float, kind: str, says: str) -> Fault:
-    return Fault(at, "notifications", kind, says)
+def _fault(at: float, kind: str, message: str) -> Violation:
+    return Violation(at, "notifications", kind, message)

@@ -13,7 +13,7 @@ from typing import Any, Self
 
 
 @dataclass
-class Promise:
+class Operation:
     """Work that the product has accepted."""
 
     user: str
@@ -38,7 +38,7 @@ class Promise:
 
 
 @dataclass
-class Trouble:
+class Fault:
     """Something that users or operators did to functions, nodes or processes."""
 
     #: A key of `judge.COSTS`, or `judge.BAD_VERSION`.
@@ -118,11 +118,11 @@ class Usage:
 
 
 @dataclass(frozen=True, order=True)
-class Fault:
+class Violation:
     """A promise that wasn't kept."""
 
     at: float
     user: str
     #: A column of the table at the end.
     kind: str
-    says: str
+    message: str

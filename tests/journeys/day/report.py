@@ -12,29 +12,33 @@ from datetime import datetime
 
 from tests.faults.ledger import Started
 from tests.journeys.day.growth import ENGINES, trends
-from tests.journeys.day.ledger import Fault, Promise, Usage
+from tests.journeys.day.ledger import Operation, Usage, Violation
 
 KINDS = ("lost", "doubled", "failed", "wrong", "growing")
 #: How many faults are shown with the controller's log, and the seconds of it before and after each.
 WITH_LOG, AROUND_S = 20, 2.0
 
 
-def faults_with_log(faults: Iterable[Fault], log: Iterable[str]) -> str:
+def violations_with_log(violations: Iterable[Violation], log: Iterable[str]) -> str:
     """Return each fault with its time, its user, and the controller's log of that time.
 
     Of faults that differ only in their keys and times, shows the first.
     """
-    alike: defaultdict[tuple[str, ...], list[Fault]] = defaultdict(list)
-    for fault in sorted(faults):
-        alike[fault.user, fault.kind, re.sub(r"\w*\d[\w.]*", "", fault.says)].append(fault)
+    alike: defaultdict[tuple[str, ...], list[Violation]] = defaultdict(list)
+    for violation in sorted(violations):
+        alike[violation.user, violation.kind, re.sub(r"\w*\d[\w.]*", "", violation.message)].append(
+            violation
+        )
     entries = sorted(_entries(log))
     lines = []
-    for number, (fault, *more) in enumerate(alike.values()):
-        lines.append(f"{_clock(fault.at)} {fault.user}: {fault.kind}: {fault.says}")
+    for number, (violation, *more) in enumerate(alike.values()):
+        lines.append(
+            f"{_clock(violation.at)} {violation.user}: {violation.kind}: {violation.message}"
+        )
         if more:
             lines.append(f"    and {len(more)} more like this, until {_clock(more[-1].at)}")
         if number < WITH_LOG:
-            lines += [f"    {text}" for at, text in entries if abs(at - fault.at) < AROUND_S]
+            lines += [f"    {text}" for at, text in entries if abs(at - violation.at) < AROUND_S]
     return "\n".join(lines)
 
 
@@ -46,19 +50,23 @@ def _entries(log: Iterable[str]) -> Iterator[tuple[float, str]]:
             yield at, f"{entry['time']} {entry['process']}: {entry['text']}"
 
 
-def table(promises: Sequence[Promise], runs: Iterable[Started], faults: Sequence[Fault]) -> str:
+def table(
+    operations: Sequence[Operation], runs: Iterable[Started], violations: Sequence[Violation]
+) -> str:
     """Return a line for each user: what was promised, and what was done."""
     started: dict[str, float] = {}
     for run in runs:
         started.setdefault(run.key, run.at)
-    broken = Counter((fault.user, fault.kind) for fault in faults)
-    reported = {(fault.user, fault.at) for fault in faults}
+    broken = Counter((violation.user, violation.kind) for violation in violations)
+    reported = {(violation.user, violation.at) for violation in violations}
     lines = [_line("user", "promised", "done", "excused", *KINDS, "waited")]
-    for name in sorted({promise.user for promise in promises} | {fault.user for fault in faults}):
-        own = [promise for promise in promises if promise.user == name]
-        errors = [promise for promise in own if promise.error]
+    for name in sorted(
+        {operation.user for operation in operations} | {violation.user for violation in violations}
+    ):
+        own = [operation for operation in operations if operation.user == name]
+        errors = [operation for operation in own if operation.error]
         done = len(own) - len(errors) - broken[name, "lost"]
-        excused = sum((name, promise.ended) not in reported for promise in errors)
+        excused = sum((name, operation.ended) not in reported for operation in errors)
         waits = [started[one.key] - (one.due or one.at) for one in own if one.key in started]
         longest = f"{max(waits):.1f} s" if waits else ""
         kinds = (broken[name, kind] for kind in KINDS)

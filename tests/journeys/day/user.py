@@ -12,15 +12,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.faults.ground import PROGRAM
+from tests.faults.harness import PROGRAM
 from tests.journeys import hosting
 from tests.journeys.day import symptoms
-from tests.journeys.day.ledger import Call, Promise, Trouble
+from tests.journeys.day.ledger import Call, Fault, Operation
 from tests.journeys.day.symptoms import Failure
 from tests.journeys.website import Response, Website
 
 if TYPE_CHECKING:
-    from tests.journeys.day.day import Day
+    from tests.journeys.day.soak import Soak
 
 #: Seconds for which a client waits. A function with a longer `--timeout` needs more.
 CLIENT_TIMEOUT_S = 90.0
@@ -35,7 +35,7 @@ class User:
     """
 
     #: Seconds from the beginning of a turn to the beginning of the next.
-    every = 20.0
+    interval_s = 20.0
     backends: tuple[str, ...] = ("local", "swarm")
     #: Whether the user makes processes or nodes fail. Such users wait until the calm period ends.
     injects_faults = False
@@ -53,87 +53,87 @@ class User:
                     "and only one would take part: rename a class"
                 )
 
-    def __init__(self, day: Day) -> None:
-        self.day = day
+    def __init__(self, soak: Soak) -> None:
+        self.soak = soak
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         """Deploy what the turns need."""
 
-    def turn(self) -> None:
+    def step(self) -> None:
         raise NotImplementedError
 
-    def leave(self) -> None:
+    def tear_down(self) -> None:
         """Check what only this user knows, after the last turn."""
 
-    def accept(self, key: str = "", runs: int | None = 1, **fields) -> Promise:
+    def expect(self, key: str = "", runs: int | None = 1, **fields) -> Operation:
         """Note work that the product has accepted."""
         key = key or f"{self.name}-{next(_NUMBERS)}"
-        promise = Promise(self.name, key, time.time(), runs, **fields)
-        self.day.promises.append(promise)
-        return promise
+        operation = Operation(self.name, key, time.time(), runs, **fields)
+        self.soak.operations.append(operation)
+        return operation
 
     @contextmanager
-    def promise(self, runs: int | None = 1, **fields) -> Iterator[Promise]:
+    def operation(self, runs: int | None = 1, **fields) -> Iterator[Operation]:
         """Note a promise, and the error if the block raises one."""
-        promise = self.accept("", runs, **fields)
+        operation = self.expect("", runs, **fields)
         try:
-            yield promise
+            yield operation
         except Exception as error:  # noqa: BLE001 - whatever users meet belongs into the ledger
-            promise.symptom = symptoms.of_exception(error)
-            promise.ended = time.time()
+            operation.symptom = symptoms.of_exception(error)
+            operation.ended = time.time()
             if isinstance(error, Failure):
-                promise.since, promise.error = error.since, str(error)
+                operation.since, operation.error = error.since, str(error)
             else:
-                promise.error = f"{type(error).__name__}: {error}"
+                operation.error = f"{type(error).__name__}: {error}"
         else:
-            promise.ended = time.time()
+            operation.ended = time.time()
 
     @contextmanager
-    def trouble(self, kind: str, target: str = "") -> Iterator[Trouble]:
+    def fault(self, kind: str, target: str = "") -> Iterator[Fault]:
         """Note what is done in the block, because the product may fail or complain meanwhile."""
-        trouble = Trouble(kind, target, time.time())
-        self.day.troubles.append(trouble)
+        fault = Fault(kind, target, time.time())
+        self.soak.faults.append(fault)
         try:
-            yield trouble
+            yield fault
         finally:
-            trouble.ended = time.time()
+            fault.ended = time.time()
 
     def pause(self, seconds: float) -> None:
-        self.day.interrupted.wait(seconds)
+        self.soak.interrupted.wait(seconds)
 
     # What users do
 
     def app(self, name: str, *options: str) -> Website:
         """Deploy the web app of `websites/python`."""
-        self.day.users_of[name].add(self.name)
-        return hosting.deploy(self.day.hosting, "python", name, *options)
+        self.soak.users_of[name].add(self.name)
+        return hosting.deploy(self.soak.hosting, "python", name, *options)
 
-    def at(self, site: Website) -> Website:
+    def at_gateway(self, site: Website) -> Website:
         """Return the app at the gateway's present address."""
         moved = copy.copy(site)
-        moved.address = self.day.place.address
+        moved.address = self.soak.deployment.address
         return moved
 
     def source(self, name: str, code: str) -> Path:
         """Write a function that can `note("started", key)`."""
-        self.day.users_of[name].add(self.name)
-        place = self.day.place.write(code, name)  # type: ignore[misc]
-        shutil.copy(PROGRAM / "handler.py", place / "notes.py")
-        return place
+        self.soak.users_of[name].add(self.name)
+        deployment = self.soak.deployment.write(code, name)  # type: ignore[misc]
+        shutil.copy(PROGRAM / "handler.py", deployment / "notes.py")
+        return deployment
 
     def deploy(self, name: str, code: str, *options: str) -> None:
-        self.run("deploy", self.source(name, code), *self.day.place.noted, *options)
+        self.run("deploy", self.source(name, code), *self.soak.deployment.ledger_options, *options)
 
     def run(self, *words: str | Path, exit_code: int = 0, **options) -> str:
         """Run a command, and return its output. Raises `Failure` for another exit code."""
         began = time.time()
-        done = self.day.place.funker(*words, **options)
+        done = self.soak.deployment.funker(*words, **options)
         if done.code != exit_code:
             message = f"funker {' '.join(map(str, words))}: {done}"
             raise Failure(symptoms.of_command(done.code, done.stderr), message, began)
         return done.stdout.strip()
 
-    def ask(
+    def post(
         self,
         path: str,
         body,
@@ -143,21 +143,23 @@ class User:
         timeout: float = CLIENT_TIMEOUT_S,
     ) -> str:
         """Send JSON, and return the response's text. Raises `Failure` for another status."""
-        place = self.day.place
-        with _request() as began:
-            status, text = place.post(path, body, token=token or place.token, timeout=timeout)
+        deployment = self.soak.deployment
+        with _as_failure() as began:
+            status, text = deployment.post(
+                path, body, token=token or deployment.token, timeout=timeout
+            )
         if function := path.partition("/function/")[2]:
-            self.day.users_of[function].add(self.name)
+            self.soak.users_of[function].add(self.name)
             if status in (200, 500):
-                self.day.calls.append(Call(function, time.time(), failed=status == 500))
+                self.soak.calls.append(Call(function, time.time(), failed=status == 500))
         if status not in statuses:
             raise Failure(symptoms.of_response(status, text), f"{path}: {status}: {text}", began)
         return text
 
     def call(self, function: str, **arguments) -> str:
-        return self.ask(f"/function/{function}", arguments)
+        return self.post(f"/function/{function}", arguments)
 
-    def visit(
+    def request(
         self,
         site: Website,
         method: str,
@@ -168,11 +170,11 @@ class User:
         **headers: str,
     ) -> Response:
         """Send a request to a web app. Raises `Failure` for another status."""
-        with _request() as began:
-            answer = self.at(site).request(method, path, body, **headers)
-        if answer.status not in statuses:
-            raise unexpected(answer.status, answer.body, began)
-        return answer
+        with _as_failure() as began:
+            response = self.at_gateway(site).request(method, path, body, **headers)
+        if response.status not in statuses:
+            raise unexpected(response.status, response.body, began)
+        return response
 
 
 def unexpected(status: int, body: bytes, since: float) -> Failure:
@@ -182,7 +184,7 @@ def unexpected(status: int, body: bytes, since: float) -> Failure:
 
 
 @contextmanager
-def _request() -> Iterator[float]:
+def _as_failure() -> Iterator[float]:
     """Yield the time, and raise `Failure` for an error of the request in the block."""
     began = time.time()
     try:

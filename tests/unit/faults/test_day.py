@@ -17,7 +17,7 @@ from funker.gateway.response.from_outcome import hint_for
 from funker.mcp.tool_calls import tool_result
 from funker.protocol.messages import Error
 from funker.router.core.functions.catalogue import _OVERDUE_HINT
-from tests.faults.ground import AGENT, GATEWAY, JOBS, ROUTER
+from tests.faults.harness import AGENT, GATEWAY, JOBS, ROUTER
 from tests.faults.ledger import Started
 from tests.journeys.day import report, symptoms, users
 from tests.journeys.day.growth import SLACK, trends
@@ -29,12 +29,12 @@ from tests.journeys.day.judge import (
     judge_jobs,
     judge_listings,
 )
-from tests.journeys.day.ledger import Call, Job, Listing, Promise, Trouble, Usage
+from tests.journeys.day.ledger import Call, Fault, Job, Listing, Operation, Usage
 from tests.journeys.day.symptoms import CALLEE_LOST, DISCONNECTED, REPLICA_LOST, TIMEOUT, WRONG
 from tests.journeys.day.user import User
 
 DEADLOCK_MESSAGE = "a and b wait for each other: deadlock, all replicas are held by waiting calls"
-NODE_LOSS = Trouble("node", "node2", 1000.0, 1030.0)
+NODE_LOSS = Fault("node", "node2", 1000.0, 1030.0)
 
 
 def test_each_user_has_a_name_of_its_own() -> None:
@@ -133,24 +133,26 @@ def runs(*keys, node=""):
     return [Started(key=key, run=str(number), at=3.0, node=node) for number, key in enumerate(keys)]
 
 
-def kinds(faults):
-    return [fault.kind for fault in faults]
+def kinds(violations):
+    return [violation.kind for violation in violations]
 
 
 def failed(symptom, at, ended, **fields):
-    return Promise("ann", "key", at, ended=ended, error="failed", symptom=symptom, **fields)
+    return Operation("ann", "key", at, ended=ended, error="failed", symptom=symptom, **fields)
 
 
 def test_each_promise_has_to_be_kept_once() -> None:
-    promises = [
-        Promise("ann", "kept", 1.0, ended=2.0),
-        Promise("ann", "lost", 1.0, ended=2.0),
-        Promise("ann", "twice", 1.0, ended=2.0),
-        Promise("ann", "retried", 1.0, ended=2.0, idempotent=True),
-        Promise("ann", "not accepted", 1.0, ended=2.0, optional=True),
+    operations = [
+        Operation("ann", "kept", 1.0, ended=2.0),
+        Operation("ann", "lost", 1.0, ended=2.0),
+        Operation("ann", "twice", 1.0, ended=2.0),
+        Operation("ann", "retried", 1.0, ended=2.0, idempotent=True),
+        Operation("ann", "not accepted", 1.0, ended=2.0, optional=True),
     ]
-    faults = judge(promises, runs("kept", "twice", "twice", "retried", "retried", "stray-1"), [])
-    assert [(fault.user, fault.kind) for fault in faults] == [
+    violations = judge(
+        operations, runs("kept", "twice", "twice", "retried", "retried", "stray-1"), []
+    )
+    assert [(violation.user, violation.kind) for violation in violations] == [
         ("ann", "lost"),
         ("ann", "doubled"),
         ("stray", "doubled"),
@@ -159,9 +161,9 @@ def test_each_promise_has_to_be_kept_once() -> None:
 
 @pytest.mark.parametrize("kind", [*COSTS, BAD_VERSION])
 def test_no_trouble_excuses_a_wrong_result_or_a_second_run(kind) -> None:
-    troubles = [Trouble(kind, "node2", 1000.0, 1030.0)]
-    faults = judge([failed(WRONG, 999.0, 1001.0)], runs("key", "key", node="node2"), troubles)
-    assert kinds(faults) == ["doubled", "wrong"]
+    faults = [Fault(kind, "node2", 1000.0, 1030.0)]
+    violations = judge([failed(WRONG, 999.0, 1001.0)], runs("key", "key", node="node2"), faults)
+    assert kinds(violations) == ["doubled", "wrong"]
 
 
 @pytest.mark.parametrize(
@@ -202,13 +204,13 @@ def test_no_trouble_excuses_a_wrong_result_or_a_second_run(kind) -> None:
 def test_a_fault_excuses_only_its_own_symptoms_at_its_own_time(
     kind, symptom, at, ended, is_excused
 ) -> None:
-    faults = judge([failed(symptom, at, ended)], [], [Trouble(kind, "node2", 1000.0, 1030.0)])
-    assert kinds(faults) == ([] if is_excused else ["failed"])
+    violations = judge([failed(symptom, at, ended)], [], [Fault(kind, "node2", 1000.0, 1030.0)])
+    assert kinds(violations) == ([] if is_excused else ["failed"])
 
 
 @pytest.mark.parametrize(("at", "expected"), [(1099.0, []), (1101.0, ["failed"])])
 def test_a_change_of_the_gateways_is_an_excuse_until_the_command_ends(at, expected) -> None:
-    change = Trouble("gateways", "", 1000.0, 1100.0)
+    change = Fault("gateways", "", 1000.0, 1100.0)
     assert kinds(judge([failed(DISCONNECTED, at, at + 0.1)], [], [change])) == expected
 
 
@@ -218,14 +220,14 @@ def test_a_traceback_in_the_controllers_log_is_a_fault() -> None:
 
 
 def test_a_fault_during_an_earlier_request_of_the_promise_is_no_excuse() -> None:
-    promise = failed(DISCONNECTED, 990.0, 1060.0, since=1059.0)
-    assert kinds(judge([promise], [], [Trouble("gateway", "", 1000.0)])) == ["failed"]
+    operation = failed(DISCONNECTED, 990.0, 1060.0, since=1059.0)
+    assert kinds(judge([operation], [], [Fault("gateway", "", 1000.0)])) == ["failed"]
 
 
 @pytest.mark.parametrize(("node", "expected"), [("node2", []), ("node3", ["failed"])])
 def test_a_lost_node_excuses_only_calls_that_ran_there(node, expected) -> None:
-    promise = failed(REPLICA_LOST, 999.0, 1020.0)
-    assert kinds(judge([promise], runs("key", node=node), [NODE_LOSS])) == expected
+    operation = failed(REPLICA_LOST, 999.0, 1020.0)
+    assert kinds(judge([operation], runs("key", node=node), [NODE_LOSS])) == expected
 
 
 # Jobs
@@ -247,7 +249,7 @@ def lost_job(id="a", **fields):
     ],
 )
 def test_each_job_of_an_event_runs_or_is_listed_as_lost(ran, jobs, expected) -> None:
-    event = Promise("ann", "event", 999.0, runs=2, jobs=["a", "b"], ended=999.5)
+    event = Operation("ann", "event", 999.0, runs=2, jobs=["a", "b"], ended=999.5)
     assert kinds(judge([event], runs(*["event"] * ran), [NODE_LOSS], jobs)) == expected
 
 
@@ -263,8 +265,8 @@ def test_each_job_of_an_event_runs_or_is_listed_as_lost(ran, jobs, expected) -> 
     ],
 )
 def test_a_lost_job_accounts_only_for_its_own_promise(fields, job, expected) -> None:
-    promise = Promise("ann", "letter.1", 999.0, ended=999.5, **fields)
-    assert kinds(judge([promise], [], [NODE_LOSS], [job])) == expected
+    operation = Operation("ann", "letter.1", 999.0, ended=999.5, **fields)
+    assert kinds(judge([operation], [], [NODE_LOSS], [job])) == expected
 
 
 def test_a_job_may_only_fail_by_being_lost_with_a_node() -> None:
@@ -274,12 +276,15 @@ def test_a_job_may_only_fail_by_being_lost_with_a_node() -> None:
         Job("dead", "packer", "dead", started=999.0, ended=1020.0),
         Job("done", "packer", "done", started=1.0, ended=2.0),
     ]
-    assert [fault.says.split()[2] for fault in judge_jobs(jobs, [NODE_LOSS])] == ["later", "dead"]
+    assert [violation.message.split()[2] for violation in judge_jobs(jobs, [NODE_LOSS])] == [
+        "later",
+        "dead",
+    ]
 
 
 # `funker ls`
 
-BAD_MENU = Trouble(BAD_VERSION, "menu", 100.0, 300.0)
+BAD_MENU = Fault(BAD_VERSION, "menu", 100.0, 300.0)
 FAILED_CALLS = [Call("menu", at, failed=True) for at in (101.0, 102.0, 103.0)]
 
 
@@ -287,14 +292,17 @@ def listing(began, *problems, controller=(), seconds=1.0):
     menu = {
         "name": "menu",
         "troubles": [{"level": level, "kind": kind, "says": kind} for level, kind in problems],
-        "controller": [{"says": says} for says in controller],
+        "controller": [{"says": message} for message in controller],
     }
     return Listing(began, began + seconds, [menu])
 
 
-def complaints(*listings, troubles=(), calls=(), promises=(), jobs=()):
-    records = {"troubles": troubles, "calls": calls, "promises": promises, "jobs": jobs}
-    return [fault.says for fault in judge_listings(listings, users={"menu": {"ann"}}, **records)]
+def complaints(*listings, faults=(), calls=(), operations=(), jobs=()):
+    records = {"faults": faults, "calls": calls, "operations": operations, "jobs": jobs}
+    return [
+        violation.message
+        for violation in judge_listings(listings, users={"menu": {"ann"}}, **records)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -312,38 +320,38 @@ def complaints(*listings, troubles=(), calls=(), promises=(), jobs=()):
 )
 def test_ls_has_to_report_the_failures_in_the_ledger(seen, calls, is_fault) -> None:
     expected = ["menu: calls fail, but it doesn't say so"] if is_fault else []
-    assert complaints(seen, troubles=[BAD_MENU], calls=calls) == expected
+    assert complaints(seen, faults=[BAD_MENU], calls=calls) == expected
 
 
 def test_ls_may_stop_reporting_once_the_repair_has_begun() -> None:
-    repaired = Trouble(BAD_VERSION, "menu", 100.0, 300.0, repair_began=290.0)
-    assert complaints(listing(295.0), troubles=[repaired], calls=FAILED_CALLS) == []
-    assert complaints(listing(280.0), troubles=[repaired], calls=FAILED_CALLS) != []
+    repaired = Fault(BAD_VERSION, "menu", 100.0, 300.0, repair_began=290.0)
+    assert complaints(listing(295.0), faults=[repaired], calls=FAILED_CALLS) == []
+    assert complaints(listing(280.0), faults=[repaired], calls=FAILED_CALLS) != []
 
 
 def test_ls_may_report_a_silent_controller_only_after_a_fault() -> None:
     seen = listing(170.0, controller=["no router"])
-    assert complaints(seen, troubles=[BAD_MENU], calls=FAILED_CALLS) == [
+    assert complaints(seen, faults=[BAD_MENU], calls=FAILED_CALLS) == [
         "controller: nothing is wrong, but it says: no router"
     ]
-    troubles = [BAD_MENU, Trouble("jobs", "", 165.0)]
-    assert complaints(seen, troubles=troubles, calls=FAILED_CALLS) == []
+    faults = [BAD_MENU, Fault("jobs", "", 165.0)]
+    assert complaints(seen, faults=faults, calls=FAILED_CALLS) == []
 
 
 @pytest.mark.parametrize(
     ("at", "kind", "records", "is_fault"),
     [
-        (350.0, "errors", {"troubles": [BAD_MENU]}, False),
-        (370.0, "errors", {"troubles": [BAD_MENU]}, True),
-        (1050.0, "errors", {"troubles": [NODE_LOSS]}, True),
-        (1300.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, False),
-        (1500.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
-        (1500.0, "circle", {"promises": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, False),
-        (1700.0, "circle", {"promises": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, True),
-        (1500.0, "circle", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
-        (1050.0, "start", {"troubles": [NODE_LOSS]}, False),
-        (1200.0, "start", {"troubles": [NODE_LOSS]}, True),
-        (1050.0, "jobs", {"troubles": [NODE_LOSS], "jobs": [lost_job()]}, True),
+        (350.0, "errors", {"faults": [BAD_MENU]}, False),
+        (370.0, "errors", {"faults": [BAD_MENU]}, True),
+        (1050.0, "errors", {"faults": [NODE_LOSS]}, True),
+        (1300.0, "errors", {"operations": [failed(REPLICA_LOST, 999.0, 1020.0)]}, False),
+        (1500.0, "errors", {"operations": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
+        (1500.0, "circle", {"operations": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, False),
+        (1700.0, "circle", {"operations": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, True),
+        (1500.0, "circle", {"operations": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
+        (1050.0, "start", {"faults": [NODE_LOSS]}, False),
+        (1200.0, "start", {"faults": [NODE_LOSS]}, True),
+        (1050.0, "jobs", {"faults": [NODE_LOSS], "jobs": [lost_job()]}, True),
         (9000.0, "jobs", {"jobs": [Job("a", "menu", "lost", ended=1020.0)]}, False),
     ],
 )

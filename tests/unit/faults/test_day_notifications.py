@@ -6,15 +6,15 @@ import pytest
 
 from tests.journeys.day.judge import BAD_VERSION
 from tests.journeys.day.judge_notifications import Notification, judge_notifications
-from tests.journeys.day.ledger import Listing, Trouble
+from tests.journeys.day.ledger import Fault, Listing
 
 BEGAN = "Problem: pay: Every call fails: KeyError"
 ENDED = "Resolved: pay: Every call fails: KeyError"
-KILL = Trouble("reconciler", "", 1076)
+KILL = Fault("reconciler", "", 1076)
 
 
-def faults(
-    messages: dict[int, str], *, ended: int = 1200, calm_until: int = 600, troubles: tuple = ()
+def violations(
+    messages: dict[int, str], *, ended: int = 1200, calm_until: int = 600, faults: tuple = ()
 ) -> list[str]:
     """Judge a day on which `funker ls` shows that `pay` fails from 1000 s until `ended`."""
     failing = [{"level": "bad", "kind": "errors"}]
@@ -28,9 +28,9 @@ def faults(
     ]
     notifications = [Notification(*message) for message in messages.items()]
     found = judge_notifications(
-        notifications, listings=listings, troubles=troubles, calm_until=calm_until
+        notifications, listings=listings, faults=faults, calm_until=calm_until
     )
-    return [fault.says for fault in found]
+    return [violation.message for violation in found]
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def faults(
         ({}, {}, "has no message"),
         ({1075: BEGAN}, {}, "has no resolution"),
         ({1075: BEGAN, 1375: BEGAN, 1675: ENDED}, {}, "repeated"),
-        ({1075: BEGAN, 1090: BEGAN, 1510: ENDED}, {"troubles": (KILL,)}, ""),
+        ({1075: BEGAN, 1090: BEGAN, 1510: ENDED}, {"faults": (KILL,)}, ""),
         ({1075: BEGAN, 1510: ENDED, 1810: ENDED}, {}, "repeated"),
         ({1075: BEGAN, 1375: ENDED}, {"ended": 1500}, "resolved during its outage"),
         ({700: "Problem: tax: Can't start: x"}, {"ended": 0}, "showed no problem"),
@@ -49,11 +49,11 @@ def faults(
         ({1075: BEGAN, 1510: ENDED}, {"calm_until": 2000}, "calm period"),
         (
             {1075: BEGAN, 1510: ENDED},
-            {"calm_until": 2000, "troubles": (Trouble(BAD_VERSION, "pay", 1000, 1200),)},
+            {"calm_until": 2000, "faults": (Fault(BAD_VERSION, "pay", 1000, 1200),)},
             "",
         ),
     ],
 )
 def test_only_mistakes_are_faults(messages: dict[int, str], options: dict, expected: str) -> None:
-    found = faults(messages, **options)
-    assert [expected in says for says in found] == ([True] if expected else [])
+    found = violations(messages, **options)
+    assert [expected in message for message in found] == ([True] if expected else [])

@@ -6,15 +6,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.faults.schedule import (
-    ABSENCE,
-    AWAY_S,
-    CALM_S,
+    DOWNTIME_S,
     GAP_S,
+    JOBS_OUTAGE,
     KINDS,
-    LONG_CUT_S,
+    LONG_PARTITION_S,
     PARTITION,
+    QUIET_S,
     Target,
-    harm_of,
+    calls_at_risk,
     schedule,
 )
 
@@ -28,37 +28,39 @@ SEEDS = st.integers(0, 2**32)
 
 
 @given(seed=SEEDS)
-def test_a_seed_says_it_all(seed: int) -> None:
-    assert schedule(seed, 60, TARGETS, harm=2) == schedule(seed, 60, TARGETS, harm=2)
-    assert schedule(seed, 60, TARGETS, harm=2) != schedule(seed + 1, 60, TARGETS, harm=2)
+def test_the_seed_determines_the_schedule(seed: int) -> None:
+    assert schedule(seed, 60, TARGETS, loss_budget=2) == schedule(seed, 60, TARGETS, loss_budget=2)
+    assert schedule(seed, 60, TARGETS, loss_budget=2) != schedule(
+        seed + 1, 60, TARGETS, loss_budget=2
+    )
 
 
-@given(seed=SEEDS, harm=st.integers(0, 5))
-def test_faults_are_apart_and_within_the_load(seed: int, harm: int) -> None:
-    faults = schedule(seed, 100, TARGETS, harm=harm)
-    ends = [CALM_S, *(f.at + f.amount * (f.kind in ("outage", "engine")) for f in faults)]
+@given(seed=SEEDS, loss_budget=st.integers(0, 5))
+def test_faults_do_not_overlap_and_end_before_the_load(seed: int, loss_budget: int) -> None:
+    faults = schedule(seed, 100, TARGETS, loss_budget=loss_budget)
+    ends = [QUIET_S, *(f.at + f.amount * (f.kind in ("outage", "engine")) for f in faults)]
     assert all(fault.at - end >= GAP_S[0] - 0.01 for end, fault in zip(ends, faults, strict=False))
-    assert max(fault.at for fault in faults) <= 100 - CALM_S
+    assert max(fault.at for fault in faults) <= 100 - QUIET_S
 
 
 @given(seed=SEEDS)
-def test_each_kind_comes_about_as_often_as_the_others(seed: int) -> None:
-    kinds = [fault.kind for fault in schedule(seed, 600, TARGETS, harm=1000)]
+def test_all_kinds_of_faults_are_equally_frequent(seed: int) -> None:
+    kinds = [fault.kind for fault in schedule(seed, 600, TARGETS, loss_budget=1000)]
     counts = {kind: kinds.count(kind) for kind in KINDS}
     assert max(counts.values()) - min(counts.values()) <= 1
     assert min(counts.values()) > 5
 
 
-@given(seed=SEEDS, harm=st.integers(0, 5))
-def test_no_more_than_allowed_may_cost_a_call(seed: int, harm: int) -> None:
-    faults = schedule(seed, 600, TARGETS, harm=harm)
-    assert sum(harm_of(fault, TARGETS) for fault in faults) == harm
+@given(seed=SEEDS, loss_budget=st.integers(0, 5))
+def test_the_faults_put_exactly_the_loss_budget_at_risk(seed: int, loss_budget: int) -> None:
+    faults = schedule(seed, 600, TARGETS, loss_budget=loss_budget)
+    assert sum(calls_at_risk(fault, TARGETS) for fault in faults) == loss_budget
     assert any(fault.kind == "front" and fault.target == "again" for fault in faults)
 
 
 @given(seed=SEEDS)
-def test_faults_are_what_can_be_done(seed: int) -> None:
-    for fault in schedule(seed, 100, TARGETS, harm=5):
+def test_each_fault_has_a_valid_target_and_amount(seed: int) -> None:
+    for fault in schedule(seed, 100, TARGETS, loss_budget=5):
         assert 0 <= fault.pick <= 1
         if fault.kind in ("front", "worker", "redeploy", "scale"):
             assert fault.target in ("once", "again", "auto", "pool")
@@ -66,25 +68,27 @@ def test_faults_are_what_can_be_done(seed: int) -> None:
             assert fault.amount in (1, 2, 3)
             assert fault.target != "auto"
         if fault.kind in ("outage", "engine"):
-            assert AWAY_S[0] <= fault.amount <= AWAY_S[1]
+            assert DOWNTIME_S[0] <= fault.amount <= DOWNTIME_S[1]
 
 
 @given(seed=SEEDS)
-def test_a_node_is_cut_off_for_long_only_if_its_calls_may_be_lost(seed: int) -> None:
-    cuts = schedule(seed, 600, TARGETS, kinds=[PARTITION], harm=8)
-    longest = [cut.amount for cut in cuts if cut.amount > AWAY_S[1]]
+def test_long_partitions_stay_within_the_loss_budget(seed: int) -> None:
+    partitions = schedule(seed, 600, TARGETS, kinds=[PARTITION], loss_budget=8)
+    longest = [partition.amount for partition in partitions if partition.amount > DOWNTIME_S[1]]
     assert len(longest) <= 2  # each node has one replica of three functions, with four places
-    assert all(LONG_CUT_S[0] <= amount <= LONG_CUT_S[1] for amount in longest)
+    assert all(LONG_PARTITION_S[0] <= amount <= LONG_PARTITION_S[1] for amount in longest)
 
 
 @given(seed=SEEDS)
-def test_only_the_kinds_that_are_asked_for_come(seed: int) -> None:
-    faults = schedule(seed, 100, TARGETS, kinds=("router", "scale"), harm=0)
+def test_only_the_requested_kinds_are_scheduled(seed: int) -> None:
+    faults = schedule(seed, 100, TARGETS, kinds=("router", "scale"), loss_budget=0)
     assert {fault.kind for fault in faults} == {"router", "scale"}
 
 
 @given(seed=SEEDS)
-def test_the_process_with_the_jobs_is_away_for_a_minute_if_there_is_time(seed: int) -> None:
-    absences = schedule(seed, 1200, TARGETS, kinds=[ABSENCE], harm=0)
-    assert 30 < max(absence.amount for absence in absences) <= 60
-    assert all(one.amount <= 2 for one in schedule(seed, 20, TARGETS, kinds=[ABSENCE], harm=0))
+def test_a_job_service_outage_lasts_up_to_a_minute_and_a_tenth_of_the_campaign(seed: int) -> None:
+    outages = schedule(seed, 1200, TARGETS, kinds=[JOBS_OUTAGE], loss_budget=0)
+    assert 30 < max(outage.amount for outage in outages) <= 60
+    assert all(
+        one.amount <= 2 for one in schedule(seed, 20, TARGETS, kinds=[JOBS_OUTAGE], loss_budget=0)
+    )

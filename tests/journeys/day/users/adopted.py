@@ -37,23 +37,23 @@ PROXY_ERRORS = {(502, b"Bad Gateway"), (504, b"Gateway Timeout")}
 class StackOwner(User):
     """Has a stack that sleeps between bursts of orders, and deploys it with and without changes."""
 
-    every = 30.0
+    interval_s = 30.0
     backends = ("swarm",)
 
-    def arrive(self) -> None:
-        place = self.day.place
-        self._turns = 0
+    def set_up(self) -> None:
+        deployment = self.soak.deployment
+        self._steps = 0
         self._version = 0
-        self._notes = self.source(WEB, "").relative_to(place.ground.directory)
-        self.day.users_of[CACHE].add(self.name)
-        swarm = self._swarm = stacks.Swarm(place.environ)
-        place.cleanups.callback(swarm.close)
-        place.cleanups.callback(swarm.remove, "edge")
-        place.cleanups.callback(swarm.remove, STACK)
+        self._notes = self.source(WEB, "").relative_to(deployment.harness.directory)
+        self.soak.users_of[CACHE].add(self.name)
+        swarm = self._swarm = stacks.Swarm(deployment.environ)
+        deployment.cleanups.callback(swarm.close)
+        deployment.cleanups.callback(swarm.remove, "edge")
+        deployment.cleanups.callback(swarm.remove, STACK)
 
-        place.funker("keys", "rm", "traefik")  # of an earlier day on the same swarm
+        deployment.funker("keys", "rm", "traefik")  # of an earlier day on the same swarm
         options = stacks.provider_options(swarm.create_key("traefik", TRAEFIK_PERMISSION))
-        program = conda_program("traefik", stacks.TRAEFIK, place.ground.directory)
+        program = conda_program("traefik", stacks.TRAEFIK, deployment.harness.directory)
         port = free_port()
         swarm.deploy("edge", {"traefik": stacks.traefik(program, port, *options)})
         self._web = stacks.Deployed(swarm, WEB, (swarm.addresses[0], port))
@@ -61,31 +61,31 @@ class StackOwner(User):
         self._deploy()
         self._web.wait_until_proxied()
 
-    def turn(self) -> None:
-        self._turns += 1
+    def step(self) -> None:
+        self._steps += 1
         with ThreadPoolExecutor(CUSTOMERS) as threads:
             for _ in range(CUSTOMERS):
                 threads.submit(self._order_repeatedly)
-            if self._turns % 3 != 0:
+            if self._steps % 3 != 0:
                 self.pause(4)
-                self._version += self._turns % 3 == 1
-                with self.promise(runs=None):
+                self._version += self._steps % 3 == 1
+                with self.operation(runs=None):
                     self._deploy()
-        with self.promise(runs=None):
+        with self.operation(runs=None):
             self._wait_for_sleep()
-            if self._turns % 3 == 0:
+            if self._steps % 3 == 0:
                 self._deploy()
                 self._wait_for_sleep()
 
     def _deploy(self) -> None:
-        ground = self.day.place.ground
+        harness = self.soak.deployment.harness
         environment = {
             "VERSION": str(self._version),
-            "LEDGER": ground.seen_at,
-            "PYTHONPATH": f"{ground.seen_at}/{self._notes}",
+            "LEDGER": harness.ledger_path,
+            "PYTHONPATH": f"{harness.ledger_path}/{self._notes}",
             "FUNKER_NODE": "{{.Node.Hostname}}",
         }
-        volumes = [f"{ground.directory}:{ground.seen_at}"]
+        volumes = [f"{harness.directory}:{harness.ledger_path}"]
         services = {
             "web": stacks.app(LABELS, environment=environment, volumes=volumes),
             "cache": stacks.app({"funker.enable": "true", "traefik.enable": "false"}),
@@ -98,8 +98,8 @@ class StackOwner(User):
 
     def _order_repeatedly(self) -> None:
         for _ in range(ORDERS_PER_CUSTOMER):
-            with self.promise() as promise:
-                self._order(promise.key)
+            with self.operation() as operation:
+                self._order(operation.key)
             self.pause(0.5)
 
     def _order(self, key: str) -> None:
@@ -114,10 +114,10 @@ class StackOwner(User):
         assert response.body == key.encode(), response
 
     def _wait_for_sleep(self) -> None:
-        give_up_at = time.monotonic() + SLEEP_TIMEOUT_S
-        while not self.day.interrupted.is_set():
+        deadline = time.monotonic() + SLEEP_TIMEOUT_S
+        while not self.soak.interrupted.is_set():
             with contextlib.suppress(docker.errors.APIError):  # the swarm has no leader
                 if self._web.replicas == self._cache.replicas == 0:
                     return
-            assert time.monotonic() < give_up_at, f"still awake after {SLEEP_TIMEOUT_S:g} s"
+            assert time.monotonic() < deadline, f"still awake after {SLEEP_TIMEOUT_S:g} s"
             self.pause(1)

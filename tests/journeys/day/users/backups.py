@@ -6,7 +6,7 @@ import json
 import time
 from datetime import datetime
 
-from tests.journeys.day.place import BACKUP_INTERVAL_S, BACKUPS_KEPT
+from tests.journeys.day.deployment import BACKUP_INTERVAL_S, BACKUPS_KEPT
 from tests.journeys.day.user import User
 from tests.waiting import until
 
@@ -14,23 +14,30 @@ from tests.waiting import until
 MAX_AGE_S = 3 * BACKUP_INTERVAL_S + 60
 
 
-class Archivist(User):
+class BackupVerifier(User):
     """Checks that the newest backup is complete and recent, and that old ones are removed."""
 
-    every = 40.0
+    interval_s = 40.0
     # On a swarm, a backup rightly fails while a node is lost, and `ls` says so until a retry.
     backends = ("local",)
 
-    def arrive(self) -> None:
-        until(lambda: any(self.day.place.backups.glob("funker-*.age")), "the first backup")
+    def set_up(self) -> None:
+        until(lambda: any(self.soak.deployment.backups.glob("funker-*.age")), "the first backup")
 
-    def turn(self) -> None:
-        place = self.day.place
-        with self.promise(runs=None):
+    def step(self) -> None:
+        deployment = self.soak.deployment
+        with self.operation(runs=None):
             began = time.time()
-            words = ("backup", "--verify", place.backups, "--key", place.backup_key, "--json")
+            words = (
+                "backup",
+                "--verify",
+                deployment.backups,
+                "--key",
+                deployment.backup_key,
+                "--json",
+            )
             created = datetime.fromisoformat(json.loads(self.run(*words))["created"])
             assert began - created.timestamp() < MAX_AGE_S, f"the newest backup is of {created}"
             # A new archive is complete before an old one is removed.
-            files = [*place.backups.iterdir()]
+            files = [*deployment.backups.iterdir()]
             assert len(files) <= BACKUPS_KEPT + 2, files

@@ -21,31 +21,31 @@ def handle(): return "crashing"
 ISOLATIONS = ("none", "process", "container")
 
 
-class Crasher(User):
+class CrashLoopUser(User):
     """Releases a version that crashes 5 s after its start, and expects the previous one back."""
 
-    every = 50.0
+    interval_s = 50.0
 
-    def arrive(self) -> None:
-        self._turns = 0
+    def set_up(self) -> None:
+        self._steps = 0
         self._last_note = ""
 
-    def turn(self) -> None:
-        options = ("--isolation", ISOLATIONS[self._turns % len(ISOLATIONS)])
-        self._turns += 1
-        answer = f"stable {self._turns}"
-        with self.promise(runs=None) as release:
+    def step(self) -> None:
+        options = ("--isolation", ISOLATIONS[self._steps % len(ISOLATIONS)])
+        self._steps += 1
+        answer = f"stable {self._steps}"
+        with self.operation(runs=None) as release:
             self.deploy("kiosk", STABLE.format(answer=answer), *options)
         if release.error:
             return
-        with self.trouble(BAD_VERSION, "kiosk"), self.promise(runs=None):
+        with self.fault(BAD_VERSION, "kiosk"), self.operation(runs=None):
             self.deploy("kiosk", CRASHING, *options)
-            give_up_at = time.monotonic() + ROLLBACK_S
+            deadline = time.monotonic() + ROLLBACK_S
             # `funker ls` shows the last turn's note until the reconciler has seen the deploys.
             while "crash loop" not in (note := self._rollback_note()) or note == self._last_note:
-                if self.day.interrupted.is_set():
+                if self.soak.interrupted.is_set():
                     return
-                assert time.monotonic() < give_up_at, f"no rollback in {ROLLBACK_S:g} s: {note!r}"
+                assert time.monotonic() < deadline, f"no rollback in {ROLLBACK_S:g} s: {note!r}"
                 self.pause(3)
             self._last_note = note
             self.pause(5)  # the abandoned replicas stop
@@ -54,5 +54,5 @@ class Crasher(User):
     def _rollback_note(self) -> str:
         """Return what `funker ls` says about an automatic rollback, or nothing."""
         functions = json.loads(self.run("ls", "-o", "json"))
-        (troubles,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
-        return "".join(each["says"] for each in troubles if each["kind"] == "rollback")
+        (faults,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
+        return "".join(each["says"] for each in faults if each["kind"] == "rollback")

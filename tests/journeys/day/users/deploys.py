@@ -17,22 +17,22 @@ QUICK = ("--isolation", "process")
 class Developer(User):
     """Releases good, slow and failing versions, while customers call the function."""
 
-    every = 40.0
+    interval_s = 40.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._release = 0
         self.deploy("till", "def handle(): return 0", *QUICK)
 
-    def turn(self) -> None:
+    def step(self) -> None:
         self._release += 1
-        with self.promise(runs=None) as release:  # loads for 5 s in every third release
+        with self.operation(runs=None) as release:  # loads for 5 s in every third release
             slow = "import time; time.sleep(5)\n" * (self._release % 3 == 0)
             self.deploy("till", f"{slow}def handle(): return {self._release}", *QUICK)
-            answer = self.call("till")
-            assert answer == str(self._release), f"{answer} answers after the deploy"
+            result = self.call("till")
+            assert result == str(self._release), f"{result} answers after the deploy"
         if release.error:
             return
-        with self.promise(runs=None):
+        with self.operation(runs=None):
             source = self.source("till", "raise SystemError('no database')")
             self.run("deploy", source, *QUICK, exit_code=1)
             assert self.call("till") == str(self._release), "a failing release serves"
@@ -41,88 +41,88 @@ class Developer(User):
 class Customer(User):
     """Calls the developer's function."""
 
-    every = 1.5
+    interval_s = 1.5
 
-    def turn(self) -> None:
-        with self.promise(runs=None):
-            answer = self.call("till")
-            assert answer.isdecimal(), answer
+    def step(self) -> None:
+        with self.operation(runs=None):
+            result = self.call("till")
+            assert result.isdecimal(), result
 
 
-class Regretter(User):
+class RollbackUser(User):
     """Releases a version that fails, notices in `funker ls`, and goes back."""
 
-    every = 150.0
+    interval_s = 150.0
 
-    def turn(self) -> None:
-        with self.promise(runs=None) as release:
+    def step(self) -> None:
+        with self.operation(runs=None) as release:
             self.deploy("menu", "def handle(): return 'soup'", *QUICK)
             for _ in range(25):
                 assert self.call("menu") == "soup"
             self.deploy("menu", "def handle(): raise KeyError('soup')", *QUICK)
         if release.error:
             return
-        with self.trouble(BAD_VERSION, "menu") as bad_version:
+        with self.fault(BAD_VERSION, "menu") as bad_version:
             # The watcher runs `funker ls` at least twice while it has to report the failures.
             while time.time() < bad_version.began + REPORT_DELAY_S + 30:
-                with self.promise(runs=None):
-                    self.ask("/function/menu", {}, statuses=(500,))
+                with self.operation(runs=None):
+                    self.post("/function/menu", {}, statuses=(500,))
                 self.pause(1)
-                if self.day.interrupted.is_set():
+                if self.soak.interrupted.is_set():
                     return
-        with self.promise(runs=None):
+        with self.operation(runs=None):
             self.run("rollback", "menu")
             for _ in range(25):
                 assert self.call("menu") == "soup"
 
 
-class Careful(User):
+class CanaryUser(User):
     """Tries new versions on half of the calls first: good ones, and some that fail."""
 
-    every = 90.0
+    interval_s = 90.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("tax", "def handle(): return 'old'", *QUICK)
-        self._turns = 0
+        self._steps = 0
 
-    def turn(self) -> None:
-        self._turns += 1
-        fails = self._turns % 2 == 0
-        code = f"def handle(): return {'1 / 0' if fails else repr(f'v{self._turns}')}"
+    def step(self) -> None:
+        self._steps += 1
+        fails = self._steps % 2 == 0
+        code = f"def handle(): return {'1 / 0' if fails else repr(f'v{self._steps}')}"
         source = self.source("tax", code)
-        trouble = self.trouble(BAD_VERSION, canary_of("tax")) if fails else contextlib.nullcontext()
-        with trouble, self.promise(runs=None) as release:
-            with self.day.place.start("deploy", source, *QUICK, "--canary", "50%") as deploy:
+        fault = self.fault(BAD_VERSION, canary_of("tax")) if fails else contextlib.nullcontext()
+        with fault, self.operation(runs=None) as release:
+            with self.soak.deployment.start("deploy", source, *QUICK, "--canary", "50%") as deploy:
                 while deploy.poll() is None:
-                    with self.promise(runs=None):
-                        self.ask("/function/tax", {}, statuses=(200, 500) if fails else (200,))
+                    with self.operation(runs=None):
+                        self.post("/function/tax", {}, statuses=(200, 500) if fails else (200,))
                     self.pause(0.2)
                 output = deploy.communicate()[0]
             if deploy.returncode != int(fails):
                 symptom = symptoms.of_command(deploy.returncode, output)
                 raise symptoms.Failure(symptom, output, release.at)
-            answer = self.call("tax")
-            assert (answer == f"v{self._turns}") != fails, answer
+            result = self.call("tax")
+            assert (result == f"v{self._steps}") != fails, result
 
 
-class Reviewer(User):
+class PreviewUser(User):
     """Has a preview of each branch, which comes and goes with the branch."""
 
-    every = 25.0
+    interval_s = 25.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._branches: set[str] = set()
-        self._turns = 0
+        self._steps = 0
         self._has_failed = False
         source = self.source("site", "import os\ndef handle(): return os.environ['BRANCH']")
         (source / "funker.yaml").write_text(PREVIEWS)
 
-    def turn(self) -> None:
-        self._turns += 1
-        branch = ("red", "green", "blue")[self._turns % 3]
+    def step(self) -> None:
+        self._steps += 1
+        branch = ("red", "green", "blue")[self._steps % 3]
         words = ("--environment", f"preview/{branch}")
-        options = {"cwd": self.day.place.sources / "site"}
-        with self.promise(runs=None) as change:
+        options = {"cwd": self.soak.deployment.sources / "site"}
+        with self.operation(runs=None) as change:
             if self._has_failed:  # the failed command may have had its effect
                 self._branches = self._listed()
             if branch in self._branches:
@@ -149,28 +149,28 @@ functions:
 """
 
 
-class Commuter(User):
+class InterruptedDeployer(User):
     """Loses the terminal during a deploy, and goes back to the version before."""
 
-    every = 120.0
+    interval_s = 120.0
 
-    def arrive(self) -> None:
-        self._turns = 0
+    def set_up(self) -> None:
+        self._steps = 0
 
-    def turn(self) -> None:
-        self._turns += 1
-        old, new = f"old {self._turns}", f"new {self._turns}"
-        with self.promise(runs=None):
+    def step(self) -> None:
+        self._steps += 1
+        old, new = f"old {self._steps}", f"new {self._steps}"
+        with self.operation(runs=None):
             self.deploy("train", f"def handle(): return {old!r}", *QUICK)
             source = self.source("train", f"def handle(): return {new!r}")
-            with self.day.place.start("deploy", source, *QUICK) as deploy:
+            with self.soak.deployment.start("deploy", source, *QUICK) as deploy:
                 for line in deploy.stdout or ():
                     if "0 of 1" in line:
                         deploy.send_signal(signal.SIGHUP)
             self.pause(8)
-            answer = self.call("train")
-            assert answer in (old, new), answer
-            if answer == new:
-                self.run("deploy", source, *self.day.place.noted, *QUICK)
+            result = self.call("train")
+            assert result in (old, new), result
+            if result == new:
+                self.run("deploy", source, *self.soak.deployment.ledger_options, *QUICK)
                 self.run("rollback", "train")
                 assert self.call("train") == old

@@ -29,43 +29,46 @@ def handle(key, member):
 class Buyer(User):
     """Sends some orders at once. Every third is a member's."""
 
-    every = 6.0
+    interval_s = 6.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("price", PRICE, "--isolation", "process")
         self.deploy("order", ORDER, "--isolation", "process")
 
-    def turn(self) -> None:
+    def step(self) -> None:
         with ThreadPoolExecutor(6) as threads:
             list(threads.map(self._buy, range(6)))
 
     def _buy(self, number: int) -> None:
         member = number % 3 == 0
-        with self.promise(runs=1 + member) as promise:
-            answer = self.call("order", key=promise.key, member=member)
-            assert answer == ("95" if member else "99"), answer
+        with self.operation(runs=1 + member) as operation:
+            result = self.call("order", key=operation.key, member=member)
+            assert result == ("95" if member else "99"), result
 
 
-class Model(User):
+class McpClient(User):
     """Calls tools over MCP: quick ones, and one that takes longer than clients wait in silence."""
 
-    every = 30.0
+    interval_s = 30.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         code = (
             "import time\nfrom notes import begin\n"
             "def handle(key: str, seconds: int):\n    begin(key); time.sleep(seconds); return 'ok'"
         )
         self.deploy("research", code, "--isolation=process", "--no-internet", "--timeout=90s")
 
-    def turn(self) -> None:
-        for seconds in (0, 0, 65 if self.day.seconds >= 600 else 6):
-            with self.promise() as promise:
-                params = {"name": "research", "arguments": {"key": promise.key, "seconds": seconds}}
+    def step(self) -> None:
+        for seconds in (0, 0, 65 if self.soak.seconds >= 600 else 6):
+            with self.operation() as operation:
+                params = {
+                    "name": "research",
+                    "arguments": {"key": operation.key, "seconds": seconds},
+                }
                 request = {"id": 1, "method": "tools/call", "params": params}
-                response = self.ask("/mcp", request, timeout=120)
+                response = self.post("/mcp", request, timeout=120)
                 if '"isError": true' in response:
-                    raise symptoms.Failure(symptoms.of_tool_error(response), response, promise.at)
+                    raise symptoms.Failure(symptoms.of_tool_error(response), response, operation.at)
                 assert '"isError": false' in response, response
                 assert '"text": "ok"' in response, response
 
@@ -82,21 +85,21 @@ def handle(request, key: str, rows: int = 3):
 """
 
 
-class StrictModel(User):
+class StrictMcpClient(User):
     """Calls a tool that returns a file, with `null` for defaults and floats for integers."""
 
-    every = 30.0
+    interval_s = 30.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("tool-report", REPORT, "--isolation=process")
 
-    def turn(self) -> None:
+    def step(self) -> None:
         for rows, size in ((None, 300_000), (1.0, 100_000)):
-            with self.promise() as promise:
-                params = {"name": "tool-report", "arguments": {"key": promise.key, "rows": rows}}
-                response = self.ask("/mcp", {"id": 1, "method": "tools/call", "params": params})
+            with self.operation() as operation:
+                params = {"name": "tool-report", "arguments": {"key": operation.key, "rows": rows}}
+                response = self.post("/mcp", {"id": 1, "method": "tools/call", "params": params})
                 if '"isError": true' in response:
-                    raise symptoms.Failure(symptoms.of_tool_error(response), response, promise.at)
+                    raise symptoms.Failure(symptoms.of_tool_error(response), response, operation.at)
                 message = response.strip().splitlines()[-1].removeprefix("data: ")
                 text, file = json.loads(message)["result"]["content"]
                 assert '"title":"Größe","has_caller":true' in text["text"], text

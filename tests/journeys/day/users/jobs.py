@@ -7,7 +7,7 @@ import math
 import time
 
 from tests.journeys.day.judge import BAD_VERSION
-from tests.journeys.day.ledger import Call, Trouble
+from tests.journeys.day.ledger import Call, Fault
 from tests.journeys.day.user import User
 
 NOTE = """
@@ -22,28 +22,30 @@ def handle(key="", **others):
 class Newsletter(User):
     """Has a function submit 500 jobs for the same moment."""
 
-    every = 240.0
+    interval_s = 240.0
     jobs = 500
     #: At `--load 1`.
     max_replicas = 10
     #: Seconds that the function may run. The client waits longer.
     timeout = 120
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         # Engines that share a machine each report all its cores, so the autoscaler overloads it.
-        replicas = math.ceil(self.max_replicas * self.day.load)
+        replicas = math.ceil(self.max_replicas * self.soak.load)
         self.deploy("letter", NOTE, "--isolation", "process", "--max", str(replicas))
         self.deploy("newsletter", SUBMIT, "--isolation", "process", f"--timeout={self.timeout}s")
 
-    def turn(self) -> None:
+    def step(self) -> None:
         key, due = f"{self.name}-{time.time():.0f}", time.time() + 30
         for _ in range(5):  # until it is sure that all jobs were accepted
-            with self.promise(runs=None) as asked:
+            with self.operation(runs=None) as request:
                 order = {"key": key, "due": due, "jobs": self.jobs}
-                self.ask("/function/newsletter", order, timeout=self.timeout + 60)
+                self.post("/function/newsletter", order, timeout=self.timeout + 60)
                 break
         for number in range(self.jobs):
-            self.accept(f"{key}.{number}", due=due, ended=asked.ended, optional=bool(asked.error))
+            self.expect(
+                f"{key}.{number}", due=due, ended=request.ended, optional=bool(request.error)
+            )
 
 
 SUBMIT = """
@@ -61,35 +63,35 @@ def handle(key, due, jobs):
 """
 
 
-class Accountant(User):
+class RetryingJobUser(User):
     """Submits jobs whose first attempt fails, and fetches the results later."""
 
-    every = 15.0
+    interval_s = 15.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._jobs: list[tuple[str, str]] = []
         self.deploy("invoice", INVOICE, "--isolation", "process")
-        self.day.troubles.append(Trouble(BAD_VERSION, "invoice", time.time()))
+        self.soak.faults.append(Fault(BAD_VERSION, "invoice", time.time()))
 
-    def turn(self) -> None:
-        with self.promise(runs=2, idempotent=True) as promise:
-            job = self.run("submit", "invoice", f"key={promise.key}", "--retries", "9")
-            promise.jobs.append(job)
-            self._jobs.append((job, promise.key))
+    def step(self) -> None:
+        with self.operation(runs=2, idempotent=True) as operation:
+            job = self.run("submit", "invoice", f"key={operation.key}", "--retries", "9")
+            operation.jobs.append(job)
+            self._jobs.append((job, operation.key))
         if len(self._jobs) > 3:
             self._fetch(*self._jobs.pop(0))
 
-    def leave(self) -> None:
+    def tear_down(self) -> None:
         for job in self._jobs:
             self._fetch(*job)
         attempted: set[str] = set()
-        for run in self.day.place.ground.ledger().started:
+        for run in self.soak.deployment.harness.ledger().started:
             if run.key.startswith(f"{self.name}-"):
-                self.day.calls.append(Call("invoice", run.at, failed=run.key not in attempted))
+                self.soak.calls.append(Call("invoice", run.at, failed=run.key not in attempted))
                 attempted.add(run.key)
 
     def _fetch(self, job: str, key: str) -> None:
-        with self.promise(runs=None):
+        with self.operation(runs=None):
             assert self.run("jobs", "result", job) == key
 
 
@@ -115,25 +117,25 @@ def handle(state, value=None, **others):
 """
 
 
-class Shipper(User):
+class CallbackUser(User):
     """Submits jobs whose results go to another function."""
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("ship", NOTE.replace("return key", "return [key]"), "--isolation", "process")
         self.deploy("shipped", SHIPPED, "--isolation", "process")
 
-    def turn(self) -> None:
-        with self.promise(runs=2) as promise:
-            job = self.run("submit", "ship", f"key={promise.key}", "--callback", "shipped")
-            promise.jobs.append(job)
+    def step(self) -> None:
+        with self.operation(runs=2) as operation:
+            job = self.run("submit", "ship", f"key={operation.key}", "--callback", "shipped")
+            operation.jobs.append(job)
 
 
 class Clock(User):
     """Has a function run every minute."""
 
-    every = 60.0
+    interval_s = 60.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         if (second := time.time() % 60) > 30:  # the deploy has to end before the next minute
             self.pause(60 - second)
         code = "import time\n" + NOTE.replace(
@@ -143,33 +145,33 @@ class Clock(User):
         self.deploy("tick", code, *words)
         self._last = int(time.time() / 60)
 
-    def turn(self) -> None:
+    def step(self) -> None:
         """Expect a run in each minute that has passed."""
         for minute in range(self._last + 1, int(time.time() / 60) + 1):
-            self.accept(f"clock-{minute}", due=60.0 * minute, ended=time.time())
+            self.expect(f"clock-{minute}", due=60.0 * minute, ended=time.time())
             self._last = minute
 
-    def leave(self) -> None:
+    def tear_down(self) -> None:
         # The last run needs time to begin, and the removal has to end before the next minute.
         if not 10 <= (second := time.time() % 60) <= 30:
             self.pause((10 - second) % 60)
         self.run("rm", "-y", "tick")
-        self.turn()
+        self.step()
 
 
 class Publisher(User):
     """Publishes events for two subscribers."""
 
-    every = 8.0
+    interval_s = 8.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         for name, isolation in (("packer", "container"), ("greeter", "process")):
             self.deploy(name, NOTE, "--isolation", isolation, "--subscribe", "parcel.*")
         self.pause(5)  # new subscribers get events from a few seconds after their deploy
 
-    def turn(self) -> None:
-        with self.promise(runs=2) as promise:
-            response = self.ask("/events/parcel.new", {"key": promise.key}, statuses=(202,))
+    def step(self) -> None:
+        with self.operation(runs=2) as operation:
+            response = self.post("/events/parcel.new", {"key": operation.key}, statuses=(202,))
             (event,) = json.loads(response)
-            promise.jobs += event["jobs"].values()
+            operation.jobs += event["jobs"].values()
             assert {*event["jobs"]} == {"packer", "greeter"}, event

@@ -17,20 +17,20 @@ def handle(key):
 """
 
 
-class Treasurer(User):
+class KeyRotator(User):
     """Replaces a key while one of its jobs waits for an approval."""
 
-    every = 30.0
+    interval_s = 30.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("payout", PAYOUT, "--isolation", "process")
 
-    def turn(self) -> None:
-        with self.promise(runs=None):
+    def step(self) -> None:
+        with self.operation(runs=None):
             old = self._new_token()
-            with self.promise(idempotent=True) as payout:
+            with self.operation(idempotent=True) as payout:
                 submit = {"function": "payout", "value": {"key": payout.key}, "idempotent": True}
-                job = json.loads(self._ask(old, do="submit", **submit))["id"]
+                job = json.loads(self._call_jobs_api(old, do="submit", **submit))["id"]
                 payout.jobs.append(job)
             if payout.error:
                 return
@@ -40,16 +40,16 @@ class Treasurer(User):
             finally:
                 self.run("jobs", "answer", job, "approved")
                 payout.optional = False
-            self._ask(old, status=403, do="status", id=job)
+            self._call_jobs_api(old, status=403, do="status", id=job)
             assert self.run("jobs", "result", job) == payout.key
-            self._ask(new, do="status", id=job)
+            self._call_jobs_api(new, do="status", id=job)
 
-    def leave(self) -> None:
-        self.day.place.funker("keys", "rm", "treasurer")
+    def tear_down(self) -> None:
+        self.soak.deployment.funker("keys", "rm", "treasurer")
 
     def _new_token(self) -> str:
         words = ("--replace", "--call", "payout,funker.jobs", "--json")
         return str(json.loads(self.run("keys", "create", "treasurer", *words))["token"])
 
-    def _ask(self, token: str, status: int = 200, **fields: object) -> str:
-        return self.ask("/function/funker.jobs", fields, statuses=(status,), token=token)
+    def _call_jobs_api(self, token: str, status: int = 200, **fields: object) -> str:
+        return self.post("/function/funker.jobs", fields, statuses=(status,), token=token)

@@ -22,20 +22,20 @@ def handle(key):
 class PasswordChanger(User):
     """Replaces a function's password, after mistyping it. The function never stops working."""
 
-    every = 90.0
+    interval_s = 90.0
 
-    def arrive(self) -> None:
-        self._turns = 0
+    def set_up(self) -> None:
+        self._steps = 0
         self.run("secret", "create", "vault-password", "--replace", stdin=b"password-0")
         self.deploy("vault", CODE, "--isolation", "process", "--secret", "vault-password")
 
-    def turn(self) -> None:
+    def step(self) -> None:
         replace = ("secret", "create", "vault-password", "--replace")
-        self._turns += 1
-        password = f"password-{self._turns}"
-        with self.promise() as promise:
+        self._steps += 1
+        password = f"password-{self._steps}"
+        with self.operation() as operation:
             self.run(*replace, stdin=b"typo", exit_code=1)
-            assert "password-" in self.call("vault", key=promise.key)
-        with self.promise() as promise:
+            assert "password-" in self.call("vault", key=operation.key)
+        with self.operation() as operation:
             self.run(*replace, stdin=password.encode())
-            assert password in self.call("vault", key=promise.key)
+            assert password in self.call("vault", key=operation.key)

@@ -14,25 +14,30 @@ from tests.journeys.website import Website
 REVERSE = "open('out', 'w').write(open('in').read()[::-1])"
 
 
-class Analyst(User):
+class SandboxUser(User):
     """Uploads a file to a session, runs code on it, and downloads the result a turn later."""
 
-    every = 45.0
+    interval_s = 45.0
 
-    def arrive(self) -> None:
-        place = self.day.place
-        self.day.users_of["sandbox"].add(self.name)
-        storage = place.ground.seen_at  # all nodes have the ledger's directory
+    def set_up(self) -> None:
+        deployment = self.soak.deployment
+        self.soak.users_of["sandbox"].add(self.name)
+        storage = deployment.harness.ledger_path  # all nodes have the ledger's directory
         options = ("--min=0", "--idle=20s", "--slots=1", "-e", f"SESSION_DIRECTORY={storage}")
-        if place.backend.name == "local":
+        if deployment.backend.name == "local":
             options += ("--writable", storage)
-        self.run("deploy", copy_example(place.sources / "sandbox"), *place.noted, *options)
+        self.run(
+            "deploy",
+            copy_example(deployment.sources / "sandbox"),
+            *deployment.ledger_options,
+            *options,
+        )
         self._session = json.loads(self.call("sandbox", code="", session="new"))["session"]
         #: The content of the file `out`. None if a failed run may have changed it.
         self._expected: bytes | None = None
 
-    def turn(self) -> None:
-        with self.promise(runs=None):
+    def step(self) -> None:
+        with self.operation(runs=None):
             if self._expected is not None:
                 assert self._transfer("GET", "out") == self._expected
             self._expected = None
@@ -43,6 +48,6 @@ class Analyst(User):
             self._expected = text[::-1]
 
     def _transfer(self, method: str, name: str, body: bytes | None = None) -> bytes:
-        site = Website("sandbox", self.day.place.address, ledger=Path(os.devnull))
+        site = Website("sandbox", self.soak.deployment.address, ledger=Path(os.devnull))
         path = f"/function/sandbox/files/{self._session}/{name}"
-        return self.visit(site, method, path, body, statuses=(200, 201)).body
+        return self.request(site, method, path, body, statuses=(200, 201)).body

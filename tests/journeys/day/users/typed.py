@@ -22,19 +22,19 @@ def handle(key: str, visit: Visit):
 """
 
 
-class Planner(User):
+class TypedCaller(User):
     """Half of the calls are invalid. They never run, and `funker ls` doesn't report them."""
 
-    every = 10.0
+    interval_s = 10.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self.deploy("planner", PLANNER, "--isolation", "process")
 
-    def turn(self) -> None:
-        with self.promise() as promise:
-            result = self.call("planner", key=promise.key, visit={"day": "2030-12-31"})
+    def step(self) -> None:
+        with self.operation() as operation:
+            result = self.call("planner", key=operation.key, visit={"day": "2030-12-31"})
             assert json.loads(result) == {"day": "2031-01-01", "nights": 0}, result
-        with self.promise(runs=None) as promise:
-            invalid = {"key": promise.key, "visit": {"day": "soon"}}
-            error = self.ask("/function/planner", invalid, statuses=(400,))
+        with self.operation(runs=None) as operation:
+            invalid = {"key": operation.key, "visit": {"day": "soon"}}
+            error = self.post("/function/planner", invalid, statuses=(400,))
             assert "visit.day" in error, error

@@ -23,14 +23,17 @@ SILENT = ("-e", "UVICORN_WS_PING_INTERVAL=9999")
 class Chat(User):
     """Talks over a WebSocket, and is silent for more than a minute (in short days, 35 s)."""
 
-    every = 10.0
+    interval_s = 10.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("chat", *SILENT)
 
-    def turn(self) -> None:
-        silence = 75 if self.day.seconds >= 600 else 35
-        with self.promise(runs=None), self.at(self._site).chat(ping_interval=None) as chat:
+    def step(self) -> None:
+        silence = 75 if self.soak.seconds >= 600 else 35
+        with (
+            self.operation(runs=None),
+            self.at_gateway(self._site).chat(ping_interval=None) as chat,
+        ):
             for number, pause in enumerate((0, 2, silence, 1)):
                 self.pause(pause)
                 chat.send(f"message {number}")
@@ -40,113 +43,121 @@ class Chat(User):
 class Notebook(User):
     """Keeps a WebSocket to its kernel open, and downloads results meanwhile."""
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("notebook", "--timeout", "10s")
 
-    def turn(self) -> None:
-        with self.promise(runs=None), self.at(self._site).chat() as kernel:
+    def step(self) -> None:
+        with self.operation(runs=None), self.at_gateway(self._site).chat() as kernel:
             for _ in range(3):
                 kernel.send("cell")
                 assert kernel.recv(STEP_TIMEOUT_S) == "cell"
-                answer = self.visit(self._site, "GET", "/catalogue.bin")
-                assert answer.body == CATALOGUE, "the download has other bytes"
+                response = self.request(self._site, "GET", "/catalogue.bin")
+                assert response.body == CATALOGUE, "the download has other bytes"
                 self.pause(5)
 
 
-class Photographer(User):
+class Uploader(User):
     """Uploads 100 MB."""
 
-    every = 45.0
+    interval_s = 45.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("photos")
 
-    def turn(self) -> None:
-        with self.promise(runs=None):
-            answer = self.visit(self._site, "PUT", "/upload", PHOTOS)
-            assert answer.body.decode() == PHOTOS_SUM, "the upload has other bytes"
+    def step(self) -> None:
+        with self.operation(runs=None):
+            response = self.request(self._site, "PUT", "/upload", PHOTOS)
+            assert response.body.decode() == PHOTOS_SUM, "the upload has other bytes"
 
 
-class SlowLine(User):
+class SlowDownloader(User):
     """Downloads for longer than the app's `--max-stream`, without a pause."""
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("films", "--max-stream", "15s")
 
-    def turn(self) -> None:
+    def step(self) -> None:
         per_second, received = len(CATALOGUE) // 40, 0
-        with self.promise(runs=None), _stream(self.at(self._site), "/catalogue.bin") as download:
+        with (
+            self.operation(runs=None),
+            _stream(self.at_gateway(self._site), "/catalogue.bin") as download,
+        ):
             while received < len(CATALOGUE):
-                if not (part := download.read1(per_second // 10)):
+                if not (chunk := download.read1(per_second // 10)):
                     raise ConnectionError(f"the download ended after {received} bytes")
-                assert CATALOGUE.startswith(part, received), f"other bytes after {received}"
-                received += len(part)
-                time.sleep(len(part) / per_second)
+                assert CATALOGUE.startswith(chunk, received), f"other bytes after {received}"
+                received += len(chunk)
+                time.sleep(len(chunk) / per_second)
 
 
-class Reader(User):
+class EventStreamReader(User):
     """Reads news as server-sent events, of which some come after a long silence."""
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("news", "--max", "1")
 
-    def turn(self) -> None:
-        with self.promise(runs=None) as promise, _stream(self.at(self._site), "/events") as news:
+    def step(self) -> None:
+        with (
+            self.operation(runs=None) as operation,
+            _stream(self.at_gateway(self._site), "/events") as news,
+        ):
             self._read_until(news, b"welcome")
             for pause in (1, 35):
                 self.pause(pause)
-                self.visit(self._site, "POST", "/events", promise.key.encode())
-                self._read_until(news, promise.key.encode())
+                self.request(self._site, "POST", "/events", operation.key.encode())
+                self._read_until(news, operation.key.encode())
 
     def _read_until(self, news: HTTPResponse, text: bytes) -> None:
         read = b""
         while text not in read:
-            if not (part := news.read1(9999)):
+            if not (chunk := news.read1(9999)):
                 raise ConnectionError(f"the news ended instead of {text!r}")
-            read += part
+            read += chunk
 
 
-class LateVisitor(User):
+class ColdStartVisitor(User):
     """Opens an app that has fallen asleep, and does what a browser does until the app shows."""
 
-    every = 30.0
+    interval_s = 30.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("museum", "--min", "0", "--idle", "5s", "-e", "RELEASE=1")
 
-    def turn(self) -> None:
-        with self.promise(runs=None) as promise:
-            while (page := self.at(self._site).request("GET", "/", **NAVIGATION)).status != 200:
+    def step(self) -> None:
+        with self.operation(runs=None) as operation:
+            while (
+                page := self.at_gateway(self._site).request("GET", "/", **NAVIGATION)
+            ).status != 200:
                 if not page.body.endswith(b"<script>location.reload()</script>"):
-                    raise unexpected(page.status, page.body, promise.at)
+                    raise unexpected(page.status, page.body, operation.at)
             assert page.body == b"release 1", page.body[-300:]
 
 
-class Colleague(User):
+class InvitedUser(User):
     """Is invited to a private app, works there, and loses the access again."""
 
-    every = 60.0
+    interval_s = 60.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._site = self.app("intranet", "--no-public")
 
-    def turn(self) -> None:
-        self.day.place.funker("keys", "rm", "colleague")  # of a turn that has failed
-        with self.promise(runs=None):
+    def step(self) -> None:
+        self.soak.deployment.funker("keys", "rm", "colleague")  # of a turn that has failed
+        with self.operation(runs=None):
             code = self.run("invite", "colleague", "--call", "intranet").partition("#")[2]
             sign_in = (self._site, "GET", "/.funker/sign-in")
-            door = self.visit(*sign_in, statuses=(204,), Funker_Sign_In=code)
-            cookie = door.headers["set-cookie"].partition(";")[0]
+            signed_in = self.request(*sign_in, statuses=(204,), Funker_Sign_In=code)
+            cookie = signed_in.headers["set-cookie"].partition(";")[0]
             for _ in range(8):
                 headers = {"Cookie": cookie, "Range": "bytes=0-9"}
-                answer = self.visit(
+                response = self.request(
                     self._site, "GET", "/catalogue.bin", statuses=(200, 206), **headers
                 )
-                assert answer.body[:10] == CATALOGUE[:10], "the download has other bytes"
+                assert response.body[:10] == CATALOGUE[:10], "the download has other bytes"
                 self.pause(4)
             self.run("keys", "rm", "colleague")
             self.pause(4)
-            self.visit(self._site, "GET", "/", statuses=(401,), Cookie=cookie)
+            self.request(self._site, "GET", "/", statuses=(401,), Cookie=cookie)
 
 
 @contextlib.contextmanager

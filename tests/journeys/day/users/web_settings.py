@@ -14,54 +14,54 @@ from tests.journeys.echo_app import EchoApp
 class GitServerOwner(User):
     """Updates an app that locks and migrates its data, while a webhook keeps arriving."""
 
-    every = 90.0
+    interval_s = 90.0
     OPTIONS = (
         *("-e", "LOCK=1", "--update-order", "stop-first", "--public-path", "/hooks"),
         *("--release-command", "python3 app.py migrate", "--health-path", "/"),
     )
 
-    def arrive(self) -> None:
-        self.day.users_of["forge"].add(self.name)
-        self._app = EchoApp(self.day.hosting.platform, "forge")
+    def set_up(self) -> None:
+        self.soak.users_of["forge"].add(self.name)
+        self._app = EchoApp(self.soak.hosting.platform, "forge")
         self._versions = itertools.count(1)
         self._deploy(next(self._versions))
 
-    def turn(self) -> None:
+    def step(self) -> None:
         version = next(self._versions)
         with ThreadPoolExecutor(1) as thread:
             deploying = thread.submit(self._update, version)
             while not deploying.done():
-                with self.promise(runs=None):
-                    self.visit(self._app, "POST", "/hooks/push", b"{}")
+                with self.operation(runs=None):
+                    self.request(self._app, "POST", "/hooks/push", b"{}")
                 time.sleep(1)
 
     def _update(self, version: int) -> None:
-        with self.promise(runs=None):
+        with self.operation(runs=None):
             self._deploy(version)
-            served = json.loads(self.visit(self._app, "GET", "/hooks").body)["version"]
+            served = json.loads(self.request(self._app, "GET", "/hooks").body)["version"]
             assert served == str(version), f"version {served} serves instead of {version}"
             assert self._app.events().count(f"migrate {version}") == 1, self._app.events()
-            self.visit(self._app, "GET", "/admin", statuses=(401,))
+            self.request(self._app, "GET", "/admin", statuses=(401,))
 
     def _deploy(self, version: int) -> None:
         self._app.edit()
         self.run("deploy", *self._app.arguments, *self.OPTIONS, "-e", f"VERSION={version}")
 
 
-class RegularVisitor(User):
+class StickyVisitor(User):
     """Keeps a sticky session, which may only move together with its cookie."""
 
-    every = 5.0
+    interval_s = 5.0
 
-    def arrive(self) -> None:
-        self.day.users_of["salon"].add(self.name)
-        self._app = EchoApp(self.day.hosting.platform, "salon")
+    def set_up(self) -> None:
+        self.soak.users_of["salon"].add(self.name)
+        self._app = EchoApp(self.soak.hosting.platform, "salon")
         self.run("deploy", *self._app.arguments, "--public", "--sticky", "--replicas", "2")
         self._cookie = self._server = ""
 
-    def turn(self) -> None:
-        with self.promise(runs=None):
-            response = self.visit(self._app, "GET", "/", Cookie=self._cookie)
+    def step(self) -> None:
+        with self.operation(runs=None):
+            response = self.request(self._app, "GET", "/", Cookie=self._cookie)
             server = json.loads(response.body)["server"]
             if cookie := response.headers["set-cookie"]:
                 self._cookie, self._server = cookie.partition(";")[0], server

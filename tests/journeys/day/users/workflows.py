@@ -8,29 +8,29 @@ from tests.journeys.day.user import User
 class Approver(User):
     """Orders, and approves each order some minutes later, whatever has happened meanwhile."""
 
-    every = 30.0
+    interval_s = 30.0
 
-    def arrive(self) -> None:
+    def set_up(self) -> None:
         self._orders: list[str] = []
         self.deploy("purchase", PURCHASE, "--isolation", "process")
 
-    def turn(self) -> None:
-        with self.promise() as promise:
-            key = promise.key
+    def step(self) -> None:
+        with self.operation() as operation:
+            key = operation.key
             words = (f"key={key}", "--idempotency-key", key, "--share", "me")
-            promise.jobs.append(self.run("submit", "purchase", *words))
+            operation.jobs.append(self.run("submit", "purchase", *words))
             self._orders.append(key)
         if len(self._orders) > 10:
             self._approve(self._orders.pop(0))
 
-    def leave(self) -> None:
+    def tear_down(self) -> None:
         for key in self._orders:
             self._approve(key)
 
     def _approve(self, key: str) -> None:
-        with self.promise() as promise:
-            self.run("jobs", "answer", key, "approved", promise.key)
-            assert self.run("jobs", "result", key) == promise.key
+        with self.operation() as operation:
+            self.run("jobs", "answer", key, "approved", operation.key)
+            assert self.run("jobs", "result", key) == operation.key
 
 
 PURCHASE = """
@@ -49,22 +49,22 @@ def handle(key):
 class Traveller(User):
     """Has child jobs quote a trip. Every other trip is paid by a webhook before its deadline."""
 
-    every = 45.0
+    interval_s = 45.0
 
-    def arrive(self) -> None:
-        self._turns = 0
+    def set_up(self) -> None:
+        self._steps = 0
         isolation = ("--isolation", "process")
         self.deploy("quote", QUOTE, *isolation, "--idempotent")
         self.deploy("trip", TRIP, *isolation)
         self.deploy("bank", BANK, *isolation, "--may-call", "funker.jobs,funker.signal:trip")
 
-    def turn(self) -> None:
-        self._turns += 1
-        is_paid = self._turns % 2
-        with self.promise() as promise:
-            key = promise.key
+    def step(self) -> None:
+        self._steps += 1
+        is_paid = self._steps % 2
+        with self.operation() as operation:
+            key = operation.key
             words = (f"key={key}", f"deadline={3600 if is_paid else 2}", "--idempotency-key", key)
-            promise.jobs.append(self.run("submit", "trip", *words))
+            operation.jobs.append(self.run("submit", "trip", *words))
             if is_paid:
                 assert self.call("bank", trip=key).strip() == "true"
             expected = "booked for 3.30" if is_paid else "cancelled"

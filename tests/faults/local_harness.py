@@ -17,32 +17,34 @@ from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from tests.faults import processes
-from tests.faults.ground import Ground, as_word, python
+from tests.faults.harness import Harness, as_word, python
 from tests.faults.processes import Process
 from tests.faults.schedule import DATABASE, KINDS
 from tests.ports import free_port
 from tests.postgres import Postgres
 
 
-class LocalGround(Ground):
+class LocalHarness(Harness):
     def __init__(self, postgres: Postgres | None = None) -> None:
         """With `postgres`, the jobs are in a new database of this server."""
         self._postgres = postgres
         # A short path, because pytest's directories have paths that are too long for sockets.
-        self._place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
-        self.state = StateDirectory(self._place / "state")
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
-        self.environ = {**kept, "FUNKER_STATE_DIR": str(self.state.root)}
+        self._root = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
+        self.state = StateDirectory(self._root / "state")
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")
+        }
+        self.environ = {**inherited, "FUNKER_STATE_DIR": str(self.state.root)}
         if postgres is not None:
             self.environ["FUNKER_STORE"] = postgres.database()
         super().__init__(Local(self.environ))
         self._callers: subprocess.Popen[str] | None = None
         self.backend.up({"FUNKER_HTTP": "off"})
 
-    def call(self, order: dict[str, Any]) -> None:
+    def start_callers(self, workload: dict[str, Any]) -> None:
         self._discard_callers()
         self._callers = subprocess.Popen(
-            python(self._load, as_word(order)),
+            python(self._load, as_word(workload)),
             env=self.environ,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -71,20 +73,20 @@ class LocalGround(Ground):
         root = str(self.state.root)
         return {
             pid: process
-            for pid, process in processes.everything().items()
+            for pid, process in processes.all_processes().items()
             if any(root in value for value in process.variables.values())
             and (self._callers is None or self._callers.pid not in (pid, process.parent))
         }
 
-    def hold_down(self, seconds: float, *modules: str) -> None:
+    def keep_down(self, seconds: float, *modules: str) -> None:
         """Kill the modules again and again, because the agent restarts them at once.
 
         The agent waits longer before each restart, so the outage takes some seconds longer than
         `seconds`.
         """
-        until = time.monotonic() + seconds
+        ends_at = time.monotonic() + seconds
         names = [module.rpartition(".")[2] for module in modules]
-        while time.monotonic() < until:
+        while time.monotonic() < ends_at:
             children = agent_api.send_request(self.state, "status")["children"]
             for pid in filter(None, map(children.get, names)):
                 with contextlib.suppress(ProcessLookupError):  # the agent hasn't noticed yet
@@ -112,7 +114,7 @@ class LocalGround(Ground):
         """Send SIGTERM to a replica, like the agent."""
         while True:
             with contextlib.suppress(ProcessLookupError):  # the replica has just ended by itself
-                os.kill(self.front(function, 0.0).pid, signal.SIGTERM)
+                os.kill(self.main_process(function, 0.0).pid, signal.SIGTERM)
                 return
 
     def _discard_callers(self) -> None:
@@ -130,9 +132,9 @@ class LocalGround(Ground):
             self._discard_callers()
             log = self.state.agent_log
             print(log.read_text()[-20_000:] if log.exists() else "no log of the agent")
-            while still := self.processes():
-                for process in still.values():
+            while remaining := self.processes():
+                for process in remaining.values():
                     processes.kill(process)
-            remove_tree(self._place)
+            remove_tree(self._root)
             super().close()
         assert not left, f"left running: {left}"

@@ -39,7 +39,7 @@ GATEWAY, AGENT = "funker.gateway", "funker.backends.local.agent"
 Find = Callable[[dict[int, Process]], list[Process]]
 
 
-class Ground(ABC):
+class Harness(ABC):
     """A backend under fault injection, with its own ledger."""
 
     #: Seconds that a call takes, and the number of callers. Two cores can't do more.
@@ -57,11 +57,11 @@ class Ground(ABC):
         self.directory.chmod(0o777)
         self._prepared: dict[str, PreparedImage] = {}
         self._load = str(shutil.copy(LOAD, self.directory))
-        self.wipe()
+        self.clear_ledger()
 
     # The ledger
 
-    def wipe(self) -> None:
+    def clear_ledger(self) -> None:
         """Empty the ledger, and let users in containers write to the files."""
         (self.directory / "enough").unlink(missing_ok=True)
         for name in (ledger.CALLS, ledger.RUNS):
@@ -85,8 +85,8 @@ class Ground(ABC):
         if name not in self._prepared:
             self._prepared[name] = self._prepare(name)
         prepared = self._prepared[name]
-        place = str(spec.pop("ledger", self.seen_at))
-        variables = {"LEDGER": place, "GENERATION": str(spec.pop("generation", 0))}
+        ledger_path = str(spec.pop("ledger", self.ledger_path))
+        variables = {"LEDGER": ledger_path, "GENERATION": str(spec.pop("generation", 0))}
         fields = {**self.settings, **spec, "name": name, "env": variables}
         fields |= {"image": prepared.image, "image_name": prepared.image_name}
         self.backend.deploy(FunctionSpec(**fields, platform=prepared.platform))
@@ -100,12 +100,12 @@ class Ground(ABC):
         return {}
 
     @property
-    def seen_at(self) -> str:
+    def ledger_path(self) -> str:
         """The path of the ledger's directory for functions and callers."""
         return str(self.directory)
 
     @abstractmethod
-    def call(self, order: dict[str, Any]) -> None:
+    def start_callers(self, workload: dict[str, Any]) -> None:
         """Start callers with an order for `load.Callers`. `until_over` waits for the end."""
 
     @abstractmethod
@@ -116,14 +116,14 @@ class Ground(ABC):
     def callers_output(self) -> str | None:
         """Return the callers' output, or None while the callers run."""
 
-    def order(self, names: Iterable[tuple[str, bool]], **more) -> dict[str, Any]:
+    def workload(self, names: Iterable[tuple[str, bool]], **more) -> dict[str, Any]:
         """Return an order for `call`.
 
         `names` has the name of each function, and whether its calls are idempotent.
         """
         return {
-            "directory": self.seen_at,
-            "functions": [{"name": name, "idempotent": again} for name, again in names],
+            "directory": self.ledger_path,
+            "functions": [{"name": name, "idempotent": idempotent} for name, idempotent in names],
             "callers": self.callers,
             "takes": self.takes,
             "pause": self.pause,
@@ -132,24 +132,24 @@ class Ground(ABC):
             **more,
         }
 
-    def dismiss(self) -> None:
+    def stop_callers(self) -> None:
         """Tell the callers to start no more calls."""
         (self.directory / "enough").touch()
 
-    def until_over(self, seconds: float) -> None:
+    def wait_for_callers(self, seconds: float) -> None:
         """Wait at most `seconds` until the callers have all outcomes."""
-        give_up = time.monotonic() + seconds
-        while not self.is_over():
+        deadline = time.monotonic() + seconds
+        while not self.callers_are_done():
             ended = self.callers_output()
-            assert ended is None or self.is_over(), f"the callers failed: {ended}"
-            assert time.monotonic() < give_up, "the callers go on and on"
+            assert ended is None or self.callers_are_done(), f"the callers failed: {ended}"
+            assert time.monotonic() < deadline, "the callers go on and on"
             threading.Event().wait(0.1)
 
     def calls_made(self) -> int:
         """Count the calls that the callers have started."""
         return (self.directory / ledger.CALLS).read_bytes().count(b'{"what": "made"')
 
-    def is_over(self) -> bool:
+    def callers_are_done(self) -> bool:
         """Return whether the callers have made all calls and recorded all outcomes."""
         with (self.directory / ledger.CALLS).open("rb") as calls:
             size = calls.seek(0, os.SEEK_END)
@@ -167,44 +167,45 @@ class Ground(ABC):
     def processes(self, node: str = "") -> dict[int, Process]:
         """Return the processes of the controller and the replicas, on one node or on all nodes."""
 
-    def front(self, function: str, pick: float) -> Process:
-        return self._victim(lambda there: processes.fronts(there, function), pick)
+    def main_process(self, function: str, pick: float) -> Process:
+        return self._pick_process(lambda running: processes.main_processes(running, function), pick)
 
     def worker(self, function: str, pick: float) -> Process:
-        return self._victim(
-            lambda there: processes.workers(there, processes.fronts(there, function)), pick
+        return self._pick_process(
+            lambda running: processes.workers(running, processes.main_processes(running, function)),
+            pick,
         )
 
     def kill(self, victim: Callable[[], Process]) -> Process:
         """Kill the process that `victim()` returns, or the next if the process has just ended."""
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while not processes.kill(process := victim()):
-            assert time.monotonic() < give_up
+            assert time.monotonic() < deadline
         return process
 
     def kill_module(self, module: str) -> Process:
         return self.kill(lambda: self.process_of(module))
 
     def process_of(self, module: str) -> Process:
-        return self._victim(lambda there: processes.running(there, module), 0.0)
+        return self._pick_process(lambda running: processes.running(running, module), 0.0)
 
     def kill_modules(self, *modules: str) -> int:
         """Kill all running processes of these modules. Return their number."""
-        there = self.processes()
-        victims = [process for module in modules for process in processes.running(there, module)]
+        running = self.processes()
+        victims = [process for module in modules for process in processes.running(running, module)]
         for process in victims:
             processes.kill(process)
         return len(victims)
 
-    def _victim(self, find: Find, pick: float) -> Process:
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
-        while not (found := find(self.processes())):
-            assert time.monotonic() < give_up, "there is nothing to kill"
+    def _pick_process(self, find: Find, pick: float) -> Process:
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        while not (candidates := find(self.processes())):
+            assert time.monotonic() < deadline, "there is nothing to kill"
             threading.Event().wait(0.05)
-        return found[min(int(pick * len(found)), len(found) - 1)]
+        return candidates[min(int(pick * len(candidates)), len(candidates) - 1)]
 
     @abstractmethod
-    def hold_down(self, seconds: float, *modules: str) -> None:
+    def keep_down(self, seconds: float, *modules: str) -> None:
         """Kill these parts of the controller, and keep them down for this many seconds."""
 
     @abstractmethod
@@ -219,7 +220,7 @@ class Ground(ABC):
         """Pick one of the nodes that may be cut off."""
         raise NotImplementedError("there is one node alone")
 
-    def cut_off(self, node: str, seconds: float) -> None:
+    def partition(self, node: str, seconds: float) -> None:
         """Cut this node off from all other nodes for this many seconds."""
         raise NotImplementedError("there is one node alone")
 
@@ -235,32 +236,32 @@ class Ground(ABC):
             functions = RouterStatus.from_json(controller.query("status")).functions
         return functions.get(name, FunctionStatus())
 
-    def until(self, name: str, **counts: int) -> None:
+    def wait_for_status(self, name: str, **counts: int) -> None:
         """Wait until the router's counts for a function match: free=3."""
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             status = self.status(name)
             if {key: getattr(status, key) for key in counts} == counts:
                 return
-            assert time.monotonic() < give_up, f"{name} never came to {counts}: {status}"
+            assert time.monotonic() < deadline, f"{name} never came to {counts}: {status}"
             threading.Event().wait(0.05)
 
-    def until_calm(self, name: str) -> None:
+    def wait_until_idle(self, name: str) -> None:
         """Wait until all wanted replicas of a function are free and no call waits."""
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             wanted = self.backend.find(name).wanted  # the autoscaler may lower this number
             status = self.status(name)
             if (status.queued, status.busy, status.free) == (0, 0, wanted):
                 return
-            assert time.monotonic() < give_up, f"{name} shall have {wanted} replicas: {status}"
+            assert time.monotonic() < deadline, f"{name} shall have {wanted} replicas: {status}"
             threading.Event().wait(0.2)
 
-    def until_written(self, what: str, count: int) -> None:
+    def wait_for_events(self, what: str, count: int) -> None:
         """Wait until the ledger has this many events of a kind."""
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while (seen := len(getattr(self.ledger(), what))) < count:
-            assert time.monotonic() < give_up, f"{seen} of {count} calls {what}"
+            assert time.monotonic() < deadline, f"{seen} of {count} calls {what}"
             threading.Event().wait(0.02)
 
     def close(self) -> None:
@@ -271,5 +272,5 @@ def python(*words: str) -> list[str]:
     return [sys.executable, "-W", "error", *words]
 
 
-def as_word(order: dict[str, Any]) -> str:
-    return json.dumps(order)
+def as_word(workload: dict[str, Any]) -> str:
+    return json.dumps(workload)

@@ -10,8 +10,8 @@ from pathlib import Path
 from benchmarks.programs.usage import usage
 from funker.protocol.key_files import CONTROL_PORT
 from tests.faults import processes
-from tests.faults.ground import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
-from tests.faults.swarm_ground import MARK
+from tests.faults.harness import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
+from tests.faults.swarm_harness import NODE_VARIABLE
 from tests.journeys.day.growth import ENGINES, SLACK
 from tests.journeys.day.ledger import Listing, Usage
 from tests.journeys.day.user import User
@@ -19,33 +19,33 @@ from tests.journeys.day.user import User
 CONTROLLER = (ROUTER, RECONCILER, JOBS, GATEWAY, AGENT)
 
 
-class Watcher(User):
+class Monitor(User):
     """Takes part in every day."""
 
-    every = 10.0
+    interval_s = 10.0
     has_fixed_rate = True
 
-    def turn(self) -> None:
-        with self.promise(runs=None) as promise:
+    def step(self) -> None:
+        with self.operation(runs=None) as operation:
             functions = json.loads(self.run("ls", "-o", "json"))
-            self.day.listings.append(Listing(promise.at, time.time(), functions))
-        if self.day.listings:
-            self._measure(len(self.day.listings[-1].functions))
+            self.soak.listings.append(Listing(operation.at, time.time(), functions))
+        if self.soak.listings:
+            self._measure(len(self.soak.listings[-1].functions))
 
     def _measure(self, deployed: int) -> None:
-        there = self.day.place.ground.processes()
-        functions = {process.variables.get("FUNKER_FUNCTION") for process in there.values()}
-        replicas = sum(len(processes.fronts(there, name)) for name in functions if name)
+        running = self.soak.deployment.harness.processes()
+        functions = {process.variables.get("FUNKER_FUNCTION") for process in running.values()}
+        replicas = sum(len(processes.main_processes(running, name)) for name in functions if name)
         for module in (*CONTROLLER, *ENGINES):
-            for process in processes.running(there, module):
+            for process in processes.running(running, module):
                 if process.words[0].endswith(("tini", "docker-init")):
                     continue
-                share = _containers(process, there) if module in ENGINES else replicas
+                share = _containers(process, running) if module in ENGINES else replicas
                 held = {**usage([process.pid]), **_threads_and_disk(process.pid)}
                 if held["processes"]:  # otherwise the process has just ended
                     amounts = {resource: held[resource] for resource in SLACK}
                     is_standby = module == ROUTER and _is_standby(process)
-                    self.day.usage.append(
+                    self.soak.usage.append(
                         Usage(
                             time.time(), module, process.pid, share, amounts, deployed, is_standby
                         )
@@ -63,12 +63,12 @@ def _is_standby(router: processes.Process) -> bool:
     return not any(line.split()[1].endswith(f":{CONTROL_PORT:04X}") for line in sockets)
 
 
-def _containers(engine: processes.Process, there: dict[int, processes.Process]) -> int:
+def _containers(engine: processes.Process, running: dict[int, processes.Process]) -> int:
     """Count the containers on an engine's node. Each has a shim."""
     return sum(
         "containerd-shim" in process.words[0]
-        and process.variables.get(MARK) == engine.variables[MARK]
-        for process in there.values()
+        and process.variables.get(NODE_VARIABLE) == engine.variables[NODE_VARIABLE]
+        for process in running.values()
     )
 
 

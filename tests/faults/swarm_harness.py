@@ -24,26 +24,26 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
 from tests.faults import processes
-from tests.faults.ground import PROGRAM, Ground, as_word
+from tests.faults.harness import PROGRAM, Harness, as_word
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS, PARTITION
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 LAB = Path(__file__).parents[2] / "scripts" / "lab"
 #: A variable in the environment of the lab's engines and their child processes.
-MARK = "FUNKER_LAB_NODE"
+NODE_VARIABLE = "FUNKER_LAB_NODE"
 #: The ledger's directory in containers.
-SEEN_AT = "/ledger"
+LEDGER_MOUNT = "/ledger"
 KEY_FILE = "client-key"
 #: Seconds until the first engine declares a silent engine dead, and until all engines have.
-TAKEN_FOR_DEAD_S, NOTICED_S = 4.0, 5.0
+DECLARED_DEAD_S, NOTICED_S = 4.0, 5.0
 
 
 class NoLab(Exception):
     """The engine belongs to no lab, so the tests may not kill its processes."""
 
 
-class SwarmGround(Ground):
+class SwarmHarness(Harness):
     """Raises `NoLab`."""
 
     #: The engine starts about three containers a second on two cores.
@@ -58,11 +58,11 @@ class SwarmGround(Ground):
         self._dockerd()
         self._registry = self._lab("registry").strip() if self._workers() else ""
         super().__init__(Swarm(engine))
-        plane = {
+        settings = {
             "FUNKER_BASE": os.environ.get("FUNKER_BASE", ""),
             "FUNKER_REGISTRY": self._registry,
         }
-        self._was_up = not self.backend.up(plane)
+        self._was_up = not self.backend.up(settings)
         (self.directory / KEY_FILE).write_text(self.backend.client_key())
         (self.directory / KEY_FILE).chmod(0o644)
         self._callers: Container | None = None
@@ -84,8 +84,11 @@ class SwarmGround(Ground):
         ).stdout
 
     def _dockerd(self) -> Process:
-        for process in processes.everything().values():
-            if process.variables.get(MARK) == str(self._node) and process.words[0] == "dockerd":
+        for process in processes.all_processes().values():
+            if (
+                process.variables.get(NODE_VARIABLE) == str(self._node)
+                and process.words[0] == "dockerd"
+            ):
                 return process
         raise NoLab(f"no engine of a lab listens in {self._node}")
 
@@ -98,24 +101,24 @@ class SwarmGround(Ground):
 
     @property
     def settings(self) -> dict[str, Any]:
-        mount = {"type": "bind", "source": str(self.directory), "target": SEEN_AT}
+        mount = {"type": "bind", "source": str(self.directory), "target": LEDGER_MOUNT}
         return {"mounts": [mount]}
 
     @property
-    def seen_at(self) -> str:
-        return SEEN_AT
+    def ledger_path(self) -> str:
+        return LEDGER_MOUNT
 
-    def call(self, order: dict[str, Any]) -> None:
+    def start_callers(self, workload: dict[str, Any]) -> None:
         prepared = next(iter(self._prepared.values()))
         self._discard_callers()
         self._callers = self._engine.client.containers.run(
             prepared.image,
-            ["-W", "error", f"{SEEN_AT}/load.py", as_word(order)],
+            ["-W", "error", f"{LEDGER_MOUNT}/load.py", as_word(workload)],
             name=f"callers-{secrets.token_hex(4)}",
             entrypoint=["python3"],
             network="funker",
-            environment={"FUNKER_KEY_FILE": f"{SEEN_AT}/{KEY_FILE}"},
-            volumes={str(self.directory): {"bind": SEEN_AT, "mode": "rw"}},
+            environment={"FUNKER_KEY_FILE": f"{LEDGER_MOUNT}/{KEY_FILE}"},
+            volumes={str(self.directory): {"bind": LEDGER_MOUNT, "mode": "rw"}},
             detach=True,
         )
 
@@ -132,13 +135,17 @@ class SwarmGround(Ground):
 
     def processes(self, node: str = "") -> dict[int, Process]:
         """Return the processes of the lab's engines and of all containers, with the callers."""
-        there = processes.everything()
+        running_processes = processes.all_processes()
         lab = self._node.parent
         engines = {str(lab / each) for each in ([node] if node else ["node1", *self._workers()])}
-        roots = {pid for pid, each in there.items() if each.variables.get(MARK) in engines}
-        return processes.under(there, roots)
+        roots = {
+            pid
+            for pid, each in running_processes.items()
+            if each.variables.get(NODE_VARIABLE) in engines
+        }
+        return processes.with_descendants(running_processes, roots)
 
-    def hold_down(self, seconds: float, *modules: str) -> None:
+    def keep_down(self, seconds: float, *modules: str) -> None:
         """Scale the services to zero, because the swarm would restart killed tasks at once."""
         ends_at = time.monotonic() + seconds
         self.kill_modules(*modules)
@@ -170,7 +177,7 @@ class SwarmGround(Ground):
         and remove its containers from the network, like in a partition.
         """
         if self._workers():
-            seconds = min(seconds, TAKEN_FOR_DEAD_S)
+            seconds = min(seconds, DECLARED_DEAD_S)
         engine = self._dockerd()
         os.kill(engine.pid, signal.SIGSTOP)
         try:
@@ -185,7 +192,7 @@ class SwarmGround(Ground):
     def node(self, pick: float) -> str:
         return self._workers()[int(pick * len(self._workers()))]
 
-    def cut_off(self, node: str, seconds: float) -> None:
+    def partition(self, node: str, seconds: float) -> None:
         """Take the node's link down, and return when its containers can be reached again.
 
         After 5 s, the engines have removed each other's containers from the network. When the link
@@ -199,9 +206,9 @@ class SwarmGround(Ground):
             self._lab("link", number, "up")
         time.sleep(NOTICED_S)  # the engines may still be removing containers
         hosts = os.environ["FUNKER_LAB_NODES"].split()
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while any(self._peers(host) < len(hosts) for host in hosts):
-            assert time.monotonic() < give_up, f"the network never got {node} back"
+            assert time.monotonic() < deadline, f"the network never got {node} back"
             time.sleep(0.2)  # engines have no events for this
 
     def _peers(self, host: str) -> int:
@@ -214,10 +221,10 @@ class SwarmGround(Ground):
         """Stop a container like `docker stop`, with a grace period of `WAIT_TIMEOUT_S` seconds."""
         while True:
             label = f"com.docker.swarm.service.name={function}"
-            there = self._engine.client.containers.list(
+            running_processes = self._engine.client.containers.list(
                 filters={"label": label}, ignore_removed=True
             )
-            for container in there:
+            for container in running_processes:
                 with contextlib.suppress(NotFound):  # the container has just ended by itself
                     container.stop(timeout=round(WAIT_TIMEOUT_S))
                     return
@@ -230,7 +237,7 @@ class SwarmGround(Ground):
         finally:
             _change(self._engine.client, node, Availability="active")
 
-    def lose(self, node: str, seconds: float) -> None:
+    def lose_node(self, node: str, seconds: float) -> None:
         """Cut a node off, kill its engine and containers, and start the engine again later."""
         number = node.removeprefix("node")
         self._lab("link", number, "down")
@@ -292,12 +299,12 @@ def _change(engine: DockerClient, name: str, **fields: str) -> None:
 
 def _node(engine: DockerClient, name: str):
     """Return a node. Waits for an election, and for the engine to become a manager."""
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         try:
             (node,) = engine.nodes.list(filters={"name": name})
             return node
         except APIError:
-            if time.monotonic() > give_up:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(0.5)

@@ -20,9 +20,9 @@ from funker.protocol.errors import FunkerError
 from tests import engine_guard
 from tests.cluster import new_lab
 from tests.command_line import FUNKER, Funker
-from tests.faults.ground import Ground
-from tests.faults.local_ground import LocalGround
-from tests.faults.swarm_ground import SwarmGround, share_management
+from tests.faults.harness import Harness
+from tests.faults.local_harness import LocalHarness
+from tests.faults.swarm_harness import SwarmHarness, share_management
 from tests.journeys.conftest import Platform
 from tests.notification_servers import Webhook, address_for_containers, webhook
 from tests.ports import free_port
@@ -35,32 +35,32 @@ BACKUP_INTERVAL_S = 30
 BACKUPS_KEPT = 3
 
 
-class Place(Platform):
+class Deployment(Platform):
     """The tools of all users, and a key that may call every function."""
 
-    def __init__(self, ground: Ground, environ: dict[str, str], webhook: Webhook) -> None:
+    def __init__(self, harness: Harness, environ: dict[str, str], webhook: Webhook) -> None:
         #: Receives the controller's notifications.
         self.webhook = webhook
-        self.ground, self.backend = ground, ground.backend
-        self.environ = {**environ, "FUNKER_BACKEND": ground.backend.name, "FUNKER_LOG": "json"}
+        self.harness, self.backend = harness, harness.backend
+        self.environ = {**environ, "FUNKER_BACKEND": harness.backend.name, "FUNKER_LOG": "json"}
         self.funker = Funker(self.environ)
-        self.sources = ground.directory / "sources"
+        self.sources = harness.directory / "sources"
         self.sources.mkdir()
-        self.backups = ground.directory / "backups"
-        self.backup_key = ground.directory / "backup.key"
+        self.backups = harness.directory / "backups"
+        self.backup_key = harness.directory / "backup.key"
         #: Removes what users have created without Funker.
         self.cleanups = contextlib.ExitStack()
-        is_local = isinstance(ground, LocalGround)
+        is_local = isinstance(harness, LocalHarness)
         backend_options = self._prepare_backups() if is_local else self._prepare_proxy_network()
         # The access log shows whether a request without a response has reached a gateway.
         options = ("--http", str(free_port()), "--access-log", "--notify", webhook.url)
         self.funker.ok("up", *options, *backend_options)
         self._address = ("127.0.0.1", 0)
         #: Options of `funker deploy` for functions that write into the ledger.
-        self.noted: tuple[str, ...] = ("-e", f"LEDGER={ground.seen_at}")
-        for mount in ground.settings.get("mounts", ()):
+        self.ledger_options: tuple[str, ...] = ("-e", f"LEDGER={harness.ledger_path}")
+        for mount in harness.settings.get("mounts", ()):
             words = ",".join(f"{name}={value}" for name, value in mount.items())
-            self.noted += ("--mount", words)
+            self.ledger_options += ("--mount", words)
         self.funker("keys", "rm", "users")  # of an earlier day on the same swarm
         created = self.funker.ok("keys", "create", "users", "--call", "*,funker.jobs")
         self.token = next(word for word in created.stderr.split() if word.startswith("funker_"))
@@ -92,12 +92,12 @@ class Place(Platform):
     @property
     def address(self) -> tuple[str, int]:
         """Return the address of a gateway that listens, like a load balancer."""
-        give_up = time.monotonic() + GATEWAY_TIMEOUT_S
+        deadline = time.monotonic() + GATEWAY_TIMEOUT_S
         while True:
             with contextlib.suppress(OSError):
                 socket.create_connection(self._address, 1).close()
                 return self._address
-            if time.monotonic() > give_up:
+            if time.monotonic() > deadline:
                 raise ConnectionRefusedError(f"no gateway listens for {GATEWAY_TIMEOUT_S:g} s")
             time.sleep(0.2)  # nothing tells when a gateway listens again
             with contextlib.suppress(FunkerError):  # the agent is down, or the swarm has no leader
@@ -131,8 +131,8 @@ class Place(Platform):
 
     def save_logs(self, directory: Path) -> None:
         """Copy the logs of the controller, the functions and the engines."""
-        if isinstance(self.ground, LocalGround):
-            shutil.copytree(self.ground.state.logs, directory, dirs_exist_ok=True)
+        if isinstance(self.harness, LocalHarness):
+            shutil.copytree(self.harness.state.logs, directory, dirs_exist_ok=True)
             return
         directory.mkdir(exist_ok=True)
         for host in os.environ["FUNKER_LAB_NODES"].split():
@@ -151,7 +151,7 @@ class Place(Platform):
 
 
 @contextlib.contextmanager
-def place(backend: str, nodes: int) -> Iterator[Place]:
+def start_deployment(backend: str, nodes: int) -> Iterator[Deployment]:
     """Start a controller, and remove everything at the end.
 
     Starts a swarm, too, unless `scripts/lab env` has named one.
@@ -166,24 +166,24 @@ def place(backend: str, nodes: int) -> Iterator[Place]:
             os.environ["FUNKER_LOG"] = "json"  # for the first `up`, or the second restarts all
             if len(os.environ["FUNKER_LAB_NODES"].split()) >= 3:
                 share_management()
-            ground: Ground = SwarmGround(connect())
+            harness: Harness = SwarmHarness(connect())
             environ = {**os.environ}
             with contextlib.closing(docker.from_env()) as engine:
                 host = address_for_containers(engine)
         else:
             engine_guard.confine(os.environ)
-            ground = LocalGround()
-            environ = ground.environ
+            harness = LocalHarness()
+            environ = harness.environ
             host = "127.0.0.1"
-        stack.callback(_close, ground)
-        there = Place(ground, environ, stack.enter_context(webhook(host)))
+        stack.callback(_close, harness)
+        deployment = Deployment(harness, environ, stack.enter_context(webhook(host)))
         try:
-            yield there
+            yield deployment
         finally:
-            there.clear()
+            deployment.clear()
 
 
-def _close(ground: Ground) -> None:
+def _close(harness: Harness) -> None:
     """Remove the functions and the controller, without the log that tests print."""
     with open(os.devnull, "w") as nothing, contextlib.redirect_stdout(nothing):
-        ground.close()
+        harness.close()
