@@ -10,11 +10,11 @@ from tests.conformance.replica import Replica
 from tests.conformance.wire import Caller, Router
 
 #: Starts a replica: start(FUNKER_TIMEOUT="1s", …).
-Start = Callable[..., Replica]
+StartReplica = Callable[..., Replica]
 #: Connects another caller: dial(replica).
-Dial = Callable[[Replica], Caller]
+Connect = Callable[[Replica], Caller]
 #: Starts a replica with a router: routed(FUNKER_TIMEOUT="1s", …).
-Routed = Callable[..., tuple[Replica, Router]]
+StartWithRouter = Callable[..., tuple[Replica, Router]]
 
 
 class Peers:
@@ -22,19 +22,19 @@ class Peers:
 
     def __init__(self) -> None:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._made: list[Caller | Router] = []
+        self._peers: list[Caller | Router] = []
 
     def caller(self, replica: Replica) -> Caller:
         caller = Caller(self._context, replica)
-        self._made.append(caller)
+        self._peers.append(caller)
         return caller
 
     def router(self, *, keys: tuple[bytes, bytes] | None = None, port: int = 0) -> Router:
         router = Router(self._context, keys=keys, port=port)
-        self._made.append(router)
+        self._peers.append(router)
         return router
 
     def close(self) -> None:
-        for one in self._made:
+        for one in self._peers:
             one.close()
         self._context.term()

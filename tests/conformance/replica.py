@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Self
 
 from tests import warm_python
-from tests.conformance.runtimes import ACTS, Runtime
+from tests.conformance.runtimes import HANDLERS_DIR, Runtime
 from tests.conformance.wire import STEP_TIMEOUT_S
 from tests.processes import TOKEN, is_gone, processes_with_token
 
@@ -33,11 +33,11 @@ class Replica:
         self.runtime = runtime
         # Short: the path of a Unix socket has at most 107 bytes.
         self.directory = Path(tempfile.mkdtemp(prefix="fc-"))
-        for acts in runtime.acts:
-            shutil.copytree(ACTS / acts, self.directory / "app", dirs_exist_ok=True)
-        self._news = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self._news.bind(("127.0.0.1", 0))
-        self._told: list[str] = []
+        for handler_dir in runtime.handler_dirs:
+            shutil.copytree(HANDLERS_DIR / handler_dir, self.directory / "app", dirs_exist_ok=True)
+        self._report_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self._report_socket.bind(("127.0.0.1", 0))
+        self._reports: list[str] = []
         self._token = secrets.token_hex(8)
         kept = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
         env = {
@@ -50,7 +50,7 @@ class Replica:
             "FUNKER_STATE_DIR": "/nonexistent",  # the environment of the tests may name a router
             "FUNKER_ROUTER": "direct",
             "TMPDIR": str(self.directory),
-            "TELL": str(self._news.getsockname()[1]),
+            "REPORT_PORT": str(self._report_socket.getsockname()[1]),
             TOKEN: self._token,
             **environment,
         }
@@ -84,30 +84,30 @@ class Replica:
     def signal(self, number: int = signal.SIGTERM) -> None:
         self.process.send_signal(number)
 
-    def status(self, within: float = STEP_TIMEOUT_S) -> int:
+    def wait_for_exit(self, within: float = STEP_TIMEOUT_S) -> int:
         """The exit status, after the replica has ended by itself."""
         return self.process.wait(within)
 
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self.process.poll() is None
 
-    def ran(self) -> list[str]:
+    def actions_run(self) -> list[str]:
         """The handler's acts, in order."""
-        self._listen(0)
-        return [text.removeprefix("ran ") for text in self._told if text.startswith("ran ")]
+        self._receive_reports(0)
+        return [text.removeprefix("ran ") for text in self._reports if text.startswith("ran ")]
 
-    def told(self, word: str) -> str:
+    def wait_for_report(self, word: str) -> str:
         """The texts after a word in the handler's reports."""
         give_up = time.monotonic() + STEP_TIMEOUT_S
-        while not (found := [text for text in self._told if text.split()[0] == word]):
+        while not (found := [text for text in self._reports if text.split()[0] == word]):
             left = give_up - time.monotonic()
             assert left > 0, f"the handler never told {word!r}"
-            self._listen(left)
+            self._receive_reports(left)
         return found[0].removeprefix(word).strip()
 
-    def _listen(self, seconds: float) -> None:
-        while select.select([self._news], [], [], seconds)[0]:
-            self._told.append(self._news.recv(1024).decode())
+    def _receive_reports(self, seconds: float) -> None:
+        while select.select([self._report_socket], [], [], seconds)[0]:
+            self._reports.append(self._report_socket.recv(1024).decode())
             seconds = 0
 
     def output(self) -> str:
@@ -118,7 +118,7 @@ class Replica:
 
     def stop(self) -> None:
         """End the replica. Raises AssertionError for processes left behind."""
-        if self.runs():
+        if self.is_running():
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait(STEP_TIMEOUT_S)
         left = [pid for pid in processes_with_token(self._token) if not is_gone(pid)]
@@ -126,5 +126,5 @@ class Replica:
             os.kill(pid, signal.SIGKILL)
         print(f"--- {self.runtime.id} wrote\n{self.output()[-4000:]}")
         shutil.rmtree(self.directory, ignore_errors=True)
-        self._news.close()
+        self._report_socket.close()
         assert not left, "the replica has left processes running"

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-ACTS = Path(__file__).parent / "acts"
+HANDLERS_DIR = Path(__file__).parent / "acts"
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,7 @@ class Runtime:
     #: Starts a replica, in a directory with the files of `acts`.
     command: tuple[str, ...]
     #: Directories in `acts/`.
-    acts: tuple[str, ...]
+    handler_dirs: tuple[str, ...]
     #: The variable for the handler, with the values for a handler that raises while loading, and
     #: for a missing one.
     handler_variable: str
@@ -35,39 +35,39 @@ class Runtime:
     absent: str
     environment: Mapping[str, str] = field(default_factory=dict)
     #: Another entry has the same front, and runs the tests of the front.
-    borrows_front: bool = False
+    shares_main_process: bool = False
     #: A program needed besides the command; without it, the runtime is skipped.
-    needs: str = ""
+    required_program: str = ""
     #: The content type of an answer follows from the returned value.
-    typed: bool = True
+    has_typed_results: bool = True
     #: Errors have the exception's name and stack.
-    raises: bool = True
+    has_exceptions: bool = True
     #: The error code after the handler exits with a status other than 0.
-    exits: str = "function_crashed"
+    exit_error_code: str = "function_crashed"
     #: An exit with status 0 before the answer is an error.
-    silence_is_a_crash: bool = True
+    early_exit_is_a_crash: bool = True
     #: Marks for each test of this runtime.
     marks: tuple[pytest.MarkDecorator, ...] = ()
     #: The tests to pass; none: all tests.
-    promises: frozenset[str] = frozenset()
+    required_tests: frozenset[str] = frozenset()
 
     @property
     def id(self) -> str:
         return f"{self.name}-{self.isolation}"
 
     @property
-    def once(self) -> bool:
+    def is_single_use(self) -> bool:
         """One call, then the replica exits."""
         return self.isolation == "container"
 
     @property
-    def clears_up(self) -> bool:
+    def kills_child_processes(self) -> bool:
         """All processes of a call end with the call."""
         return self.isolation != "none"
 
-    def missing(self) -> str:
+    def missing_program(self) -> str:
         """A program missing on this machine, or an empty string."""
-        for program in (self.command[0], self.needs):
+        for program in (self.command[0], self.required_program):
             if program and shutil.which(program) is None:
                 return f"there is no {program}: scripts/test installs it"
         return ""
@@ -79,7 +79,7 @@ def _python(isolation: str) -> Runtime:
         isolation=isolation,
         command=(sys.executable, "-m", "funker_runtime"),
         environment={"PYTHONPATH": f"{ROOT}:{ROOT / 'runtime' / 'python'}"},
-        acts=("python",),
+        handler_dirs=("python",),
         handler_variable="FUNKER_HANDLER",
         broken="broken:handle",
         absent="absent:handle",
@@ -91,16 +91,16 @@ def _exec(isolation: str) -> Runtime:
     return replace(
         python,
         name="exec",
-        borrows_front=True,
+        shares_main_process=True,
         environment={**python.environment, "FUNKER_COMMAND": "./act"},
-        acts=("python", "exec"),
+        handler_dirs=("python", "exec"),
         handler_variable="FUNKER_COMMAND",
         broken="./broken",
         absent="./absent",
-        typed=False,  # a program's output is always bytes
-        raises=False,
-        exits="function_error",
-        silence_is_a_crash=False,
+        has_typed_results=False,  # a program's output is always bytes
+        has_exceptions=False,
+        exit_error_code="function_error",
+        early_exit_is_a_crash=False,
     )
 
 
@@ -113,10 +113,10 @@ def _node(isolation: str) -> Runtime:
     return replace(
         python,
         name="node",
-        borrows_front=True,
+        shares_main_process=True,
         environment={**python.environment, "FUNKER_JAVASCRIPT": _NODE},
-        acts=("node",),
-        needs=_NODE,
+        handler_dirs=("node",),
+        required_program=_NODE,
     )
 
 
@@ -127,7 +127,7 @@ def _example() -> Runtime:
         name="example",
         command=(_NODE, str(ROOT / "examples" / "replica" / "replica.mjs")),
         environment={},
-        promises=frozenset(
+        required_tests=frozenset(
             {
                 "test_other_bodies_than_json_reach_the_handler_unchanged",
                 "test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits",
@@ -147,8 +147,8 @@ def _service() -> Runtime:
         _python("process"),
         name="service",
         command=(sys.executable, "serve.py"),
-        acts=("python", "service"),
-        promises=frozenset(
+        handler_dirs=("python", "service"),
+        required_tests=frozenset(
             {
                 "test_a_router_that_falls_silent_is_dialled_anew",
                 "test_a_router_that_refuses_the_key_is_dialled_anew",

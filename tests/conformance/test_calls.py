@@ -19,19 +19,19 @@ from funker.protocol.messages import (
     Result,
     media_type,
 )
-from tests.conformance.peers import Dial, Start
+from tests.conformance.peers import Connect, StartReplica
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import Runtime
-from tests.conformance.wire import Caller, made
+from tests.conformance.wire import Caller, new_call
 from tests.ports import free_port
 
-MEBI = 1024 * 1024
+MIB = 1024 * 1024
 
 
 def test_a_call_is_accepted_answered_and_acknowledged(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
-    before = caller.state("idle")
+    before = caller.wait_for_state("idle")
     call = caller.call("echo", n=[1, 2.5, None, "ü"])
     assert caller.receive(Accept, Result) == Accept(id=call.id, replica="act.1")
     answer = caller.outcome(call)
@@ -39,12 +39,12 @@ def test_a_call_is_accepted_answered_and_acknowledged(
     assert json.loads(answer.body or b"") == {"n": [1, 2.5, None, "ü"]}
     assert answer.replica == "act.1"
     assert set(answer.times) >= {"run"}
-    if runtime.typed:
+    if runtime.has_typed_results:
         assert media_type(answer.content_type) == JSON
-    if runtime.once:
-        assert replica.status() == 0
+    if runtime.is_single_use:
+        assert replica.wait_for_exit() == 0
     else:
-        assert caller.state("idle").session == before.session
+        assert caller.wait_for_state("idle").session == before.session
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_answers_are_json_text_or_bytes(
 ) -> None:
     answer = caller.outcome(caller.call(do, **given))
     assert isinstance(answer, Result)
-    if runtime.typed:
+    if runtime.has_typed_results:
         assert (answer.content_type, answer.body) == (content_type, body)
     else:
         assert (answer.body or b"") == body
@@ -101,58 +101,60 @@ def test_invalid_json_is_an_error_of_the_function(caller: Caller) -> None:
     assert error.code == "function_error"
 
 
-def test_a_large_body_and_a_large_answer(start: Start, dial: Dial) -> None:
+def test_a_large_body_and_a_large_answer(start_replica: StartReplica, connect: Connect) -> None:
     listen = f"tcp://127.0.0.1:{free_port()}"
-    caller = dial(start(FUNKER_LISTEN=listen, FUNKER_MAX_BODY=str(64 * MEBI)))
-    body = secrets.token_bytes(MEBI) * 64
+    caller = connect(start_replica(FUNKER_LISTEN=listen, FUNKER_MAX_BODY=str(64 * MIB)))
+    body = secrets.token_bytes(MIB) * 64
     answer = caller.outcome(caller.call(_content_type=BYTES, _body=body))
     assert isinstance(answer, Result), answer
     assert (answer.body == body) is True  # without 64 MiB in the report
 
 
-def test_bodies_above_the_limit_are_refused(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_MAX_BODY="1000")
-    caller = dial(replica)
+def test_bodies_above_the_limit_are_refused(start_replica: StartReplica, connect: Connect) -> None:
+    replica = start_replica(FUNKER_MAX_BODY="1000")
+    caller = connect(replica)
     refused = caller.outcome(caller.call(_body=b"x" * 1001, _content_type=BYTES), ack=False)
     assert isinstance(refused, Error)
     assert (refused.code, refused.retry_safe) == ("payload_too_large", True)
-    assert replica.ran() == []
+    assert replica.actions_run() == []
     error = caller.outcome(caller.call("bytes", count=1001))
     assert isinstance(error, Error)
     assert (error.code, error.retry_safe) == ("payload_too_large", False)
 
 
-def test_a_replica_names_itself_and_refuses_calls_for_others(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_FUNCTION="shop_act", FUNKER_ALIASES="deed, do")
+def test_a_replica_names_itself_and_refuses_calls_for_others(
+    start_replica: StartReplica, connect: Connect
+) -> None:
+    replica = start_replica(FUNKER_FUNCTION="shop_act", FUNKER_ALIASES="deed, do")
     replica.function = "shop_act"
-    caller = dial(replica)
-    pong = caller.state("idle")
+    caller = connect(replica)
+    pong = caller.wait_for_state("idle")
     assert (pong.function, pong.replica, pong.protocol) == ("shop_act", "act.1", 1)
     assert tuple(pong.names) == ("shop_act", "act", "deed", "do")
 
-    stale = made("act", secrets.token_hex(16), body=b"{}")
+    stale = new_call("act", secrets.token_hex(16), body=b"{}")
     caller.send(stale)
     assert caller.receive(Busy, Error) == Busy(id=stale.id, session=pong.session)
-    other = made("multiply", pong.session, body=b"{}")
+    other = new_call("multiply", pong.session, body=b"{}")
     caller.send(other)
     refused = caller.receive(Busy, Error)
     assert (refused.id, refused.code, refused.retry_safe) == (other.id, "function_not_found", True)
-    late = made("act", pong.session, body=b"{}", deadline_ms=0)
+    late = new_call("act", pong.session, body=b"{}", deadline_ms=0)
     caller.send(late)
     refused = caller.receive(Busy, Error)
     assert (refused.id, refused.code, refused.retry_safe) == (late.id, "deadline_exceeded", True)
-    question = made("act", pong.session, resend=True)
+    question = new_call("act", pong.session, resend=True)
     caller.send(question)
     assert caller.receive(Busy, Error) == Busy(id=question.id, session=pong.session)
-    assert caller.state("idle").session == pong.session
-    assert replica.ran() == []
-    call = made("deed", pong.session, body=b'{"do": "null"}')
+    assert caller.wait_for_state("idle").session == pong.session
+    assert replica.actions_run() == []
+    call = new_call("deed", pong.session, body=b'{"do": "null"}')
     caller.send(call)
     assert isinstance(caller.outcome(call), Result)
 
 
 def test_a_repeated_call_repeats_what_was_said_and_runs_nothing(
-    replica: Replica, caller: Caller, dial: Dial, runtime: Runtime
+    replica: Replica, caller: Caller, connect: Connect, runtime: Runtime
 ) -> None:
     go = replica.directory / "go"
     call = caller.call("wait", file=str(go))
@@ -165,15 +167,15 @@ def test_a_repeated_call_repeats_what_was_said_and_runs_nothing(
     answer = caller.outcome(call, ack=False)
     caller.send(call.replace(resend=True, body=None))
     assert caller.receive(Result) == answer
-    other = dial(replica)
+    other = connect(replica)
     other.send(call.replace(resend=True))
     assert other.receive(Result) == answer
-    assert replica.ran() == ["wait"]
+    assert replica.actions_run() == ["wait"]
     other.send(Ack(id=call.id))
-    if runtime.once:
-        assert replica.status() == 0
+    if runtime.is_single_use:
+        assert replica.wait_for_exit() == 0
     else:
-        other.ask()
+        other.ping()
         other.send(call.replace(resend=True, body=None))
         # Acknowledged, so only the id is left. BUSY would mean that the call hasn't run.
         error = other.receive(Busy, Result, Error)
@@ -185,36 +187,36 @@ def test_an_outcome_is_held_until_it_is_acknowledged(
 ) -> None:
     call = caller.call("text", text="kept")
     answer = caller.outcome(call, ack=False)
-    if not runtime.once:  # another call may run meanwhile
+    if not runtime.is_single_use:  # another call may run meanwhile
         assert isinstance(caller.outcome(caller.call("null")), Result)
-    assert not list(caller.until(Result, within=0.4))
-    assert replica.runs()
+    assert not list(caller.receive_all(Result, within=0.4))
+    assert replica.is_running()
     caller.send(call.replace(resend=True))
     assert caller.receive(Result) == answer
     caller.send(Ack(id=call.id))
-    assert replica.status() == 0 if runtime.once else caller.state("idle")
+    assert replica.wait_for_exit() == 0 if runtime.is_single_use else caller.wait_for_state("idle")
 
 
 def test_a_busy_replica_answers_other_callers_with_busy(
-    start: Start, dial: Dial, runtime: Runtime
+    start_replica: StartReplica, connect: Connect, runtime: Runtime
 ) -> None:
-    replica = start(FUNKER_SLOTS="1")
-    caller, other = dial(replica), dial(replica)
-    session = other.state("idle").session
+    replica = start_replica(FUNKER_SLOTS="1")
+    caller, other = connect(replica), connect(replica)
+    session = other.wait_for_state("idle").session
     go = replica.directory / "go"
     call = caller.call("wait", file=str(go))
     caller.receive(Accept)
-    second = made(replica.function, session, body=b'{"do": "null"}')
+    second = new_call(replica.function, session, body=b'{"do": "null"}')
     other.send(second)
     assert other.receive(Busy, Accept) == Busy(id=second.id, session=session)
-    assert other.ask().state == "busy"
+    assert other.ping().state == "busy"
     go.touch()
     assert isinstance(caller.outcome(call), Result)
-    if runtime.once:
-        assert replica.status() == 0
+    if runtime.is_single_use:
+        assert replica.wait_for_exit() == 0
     else:
         assert isinstance(other.outcome(other.call("null")), Result)
-    assert replica.ran()[0] == "wait"
+    assert replica.actions_run()[0] == "wait"
 
 
 def test_the_caller_hears_signs_of_life(replica: Replica, caller: Caller) -> None:

@@ -7,14 +7,14 @@ import time
 import pytest
 
 from funker.protocol.messages import Accept, Ack, Cancel, Error, Result
-from tests.conformance.peers import Dial, Start
+from tests.conformance.peers import Connect, StartReplica
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import Runtime
-from tests.conformance.wire import Caller, Router, made
+from tests.conformance.wire import Caller, Router, new_call
 from tests.processes import is_gone
 
 
-def failed(caller: Caller | Router, call: object, code: str) -> Error:
+def assert_fails(caller: Caller | Router, call: object, code: str) -> Error:
     error = caller.outcome(call)  # type: ignore[arg-type]
     assert isinstance(error, Error), error
     assert (error.code, error.retry_safe) == (code, False), error
@@ -22,10 +22,10 @@ def failed(caller: Caller | Router, call: object, code: str) -> Error:
     return error
 
 
-def check_goes_on(replica: Replica, caller: Caller) -> None:
+def assert_exits_or_serves_next_call(replica: Replica, caller: Caller) -> None:
     """After an error, as after an answer, the replica ends in order or takes the next call."""
-    if replica.runtime.once:
-        assert replica.status() == 0
+    if replica.runtime.is_single_use:
+        assert replica.wait_for_exit() == 0
     else:
         assert isinstance(caller.outcome(caller.call("null")), Result)
 
@@ -33,102 +33,108 @@ def check_goes_on(replica: Replica, caller: Caller) -> None:
 def test_the_caller_gets_an_exception_with_its_stack(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
-    error = failed(caller, caller.call("raise"), "function_error")
+    error = assert_fails(caller, caller.call("raise"), "function_error")
     assert "nothing is there" in error.message + error.output_tail
-    if runtime.raises:
+    if runtime.has_exceptions:
         assert error.exception_type
         assert error.exception_type in error.traceback
         assert "handler" in error.traceback
         assert "funker_runtime" not in error.traceback
     assert not error.permanent
-    check_goes_on(replica, caller)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 def test_the_caller_hears_that_an_answer_can_never_be_sent(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
-    if not runtime.typed:
+    if not runtime.has_typed_results:
         pytest.skip("a program's output can always be sent")
-    error = failed(caller, caller.call("nan"), "function_error")
+    error = assert_fails(caller, caller.call("nan"), "function_error")
     assert "can't be sent" in error.message
     assert error.permanent
-    check_goes_on(replica, caller)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 def test_a_handler_that_ends_its_process_is_reported_with_its_last_words(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
-    error = failed(caller, caller.call("exit", status=3), runtime.exits)
+    error = assert_fails(caller, caller.call("exit", status=3), runtime.exit_error_code)
     assert "exited with status 3" in error.message
     assert "about to leave" in error.output_tail
-    check_goes_on(replica, caller)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 def test_ending_well_before_answering_is_no_answer(caller: Caller, runtime: Runtime) -> None:
-    if not runtime.silence_is_a_crash:
+    if not runtime.early_exit_is_a_crash:
         pytest.skip("for a program, that is an empty answer")
-    error = failed(caller, caller.call("exit", status=0), "function_crashed")
+    error = assert_fails(caller, caller.call("exit", status=0), "function_crashed")
     assert "exited with status 0" in error.message
 
 
 def test_a_crash_is_reported_with_the_end_of_the_output(replica: Replica, caller: Caller) -> None:
-    error = failed(caller, caller.call("abort"), "function_crashed")
+    error = assert_fails(caller, caller.call("abort"), "function_crashed")
     assert "was killed by SIGABRT" in error.message
     assert "on stderr" in error.output_tail
-    check_goes_on(replica, caller)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 @pytest.mark.parametrize("do", ["loop", "sleep"])
 def test_a_call_that_takes_too_long_is_killed(replica: Replica, caller: Caller, do: str) -> None:
     call = caller.call(do, seconds=60, _timeout_ms=300)
     caller.receive(Accept)
-    error = failed(caller, call, "function_timeout")
+    error = assert_fails(caller, call, "function_timeout")
     assert "0.3 s" in error.message
-    check_goes_on(replica, caller)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_the_function_s_own_timeout_counts_if_it_is_shorter(start: Start, dial: Dial) -> None:
-    caller = dial(start(FUNKER_TIMEOUT="200ms"))
-    error = failed(caller, caller.call("sleep", seconds=60, _timeout_ms=60_000), "function_timeout")
+def test_the_function_s_own_timeout_counts_if_it_is_shorter(
+    start_replica: StartReplica, connect: Connect
+) -> None:
+    caller = connect(start_replica(FUNKER_TIMEOUT="200ms"))
+    error = assert_fails(
+        caller, caller.call("sleep", seconds=60, _timeout_ms=60_000), "function_timeout"
+    )
     assert "0.2 s" in error.message
 
 
 def test_the_caller_s_deadline_ends_a_running_call(replica: Replica, caller: Caller) -> None:
-    failed(caller, caller.call("sleep", seconds=60, _deadline_ms=300), "deadline_exceeded")
-    check_goes_on(replica, caller)
+    assert_fails(caller, caller.call("sleep", seconds=60, _deadline_ms=300), "deadline_exceeded")
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 def test_cancel_stops_the_call_and_what_it_started(replica: Replica, caller: Caller) -> None:
     call = caller.call("child", hang=True)
-    child = int(replica.told("child"))
+    child = int(replica.wait_for_report("child"))
     caller.send(Cancel(id="0" * 32))  # another caller's, so this changes nothing
     caller.send(call.replace(resend=True))
     caller.receive(Accept)
     caller.send(Cancel(id=call.id))
-    failed(caller, call, "cancelled")
-    assert not replica.runtime.clears_up or is_gone(child)
-    check_goes_on(replica, caller)
+    assert_fails(caller, call, "cancelled")
+    assert not replica.runtime.kills_child_processes or is_gone(child)
+    assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_a_caller_that_goes_cancels_its_call(replica: Replica, dial: Dial) -> None:
-    caller, other = dial(replica), dial(replica)
+def test_a_caller_that_goes_cancels_its_call(replica: Replica, connect: Connect) -> None:
+    caller, other = connect(replica), connect(replica)
     caller.call("child", hang=True)
-    child = int(replica.told("child"))
+    child = int(replica.wait_for_report("child"))
     began = time.monotonic()
     caller.close()
-    if replica.runtime.clears_up:
+    if replica.runtime.kills_child_processes:
         assert is_gone(child)  # the call's timeout is longer than the patience
         assert time.monotonic() - began > 1  # the caller might have come back
-    check_goes_on(replica, other)
+    assert_exits_or_serves_next_call(replica, other)
 
 
-def test_a_caller_that_comes_back_in_time_gets_its_answer(replica: Replica, dial: Dial) -> None:
+def test_a_caller_that_comes_back_in_time_gets_its_answer(
+    replica: Replica, connect: Connect
+) -> None:
     go = replica.directory / "go"
-    caller = dial(replica)
+    caller = connect(replica)
     call = caller.call("wait", file=str(go))
     caller.receive(Accept)
     caller.close()
-    again = dial(replica)
+    again = connect(replica)
     again.send(call.replace(resend=True, body=None))
     assert again.receive(Accept).id == call.id
     go.touch()
@@ -138,35 +144,37 @@ def test_a_caller_that_comes_back_in_time_gets_its_answer(replica: Replica, dial
 def test_processes_left_by_a_call_end_with_the_call(replica: Replica, caller: Caller) -> None:
     answer = caller.outcome(caller.call("child"))
     assert isinstance(answer, Result), answer
-    assert not replica.runtime.clears_up or is_gone(int(answer.body or b""))
-    check_goes_on(replica, caller)
+    assert not replica.runtime.kills_child_processes or is_gone(int(answer.body or b""))
+    assert_exits_or_serves_next_call(replica, caller)
 
 
 @pytest.mark.parametrize("kind", ["broken", "absent"])
 def test_callers_learn_that_a_handler_can_t_be_loaded(
-    start: Start, dial: Dial, runtime: Runtime, kind: str
+    start_replica: StartReplica, connect: Connect, runtime: Runtime, kind: str
 ) -> None:
-    replica = start(**{runtime.handler_variable: getattr(runtime, kind)})
-    caller = dial(replica)
-    pong = caller.state("failed")
+    replica = start_replica(**{runtime.handler_variable: getattr(runtime, kind)})
+    caller = connect(replica)
+    pong = caller.wait_for_state("failed")
     assert pong.message
-    call = made(replica.function, pong.session, body=b"{}")
+    call = new_call(replica.function, pong.session, body=b"{}")
     caller.send(call)
     error = caller.receive(Error)
     assert (error.id, error.code, error.retry_safe) == (call.id, "init_failed", True)
     assert error.message == pong.message
-    if kind == "broken" and runtime.raises:
+    if kind == "broken" and runtime.has_exceptions:
         assert "no luck today" in error.message
         assert "no luck today" in error.traceback
     caller.send(Ack(id=pong.session, wait_ms=0))
-    assert replica.status() == 1
+    assert replica.wait_for_exit() == 1
 
 
-def test_callers_learn_about_an_invalid_variable_as_well(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_TIMEOUT="soon")
-    caller = dial(replica)
-    pong = caller.state("failed")
+def test_callers_learn_about_an_invalid_variable_as_well(
+    start_replica: StartReplica, connect: Connect
+) -> None:
+    replica = start_replica(FUNKER_TIMEOUT="soon")
+    caller = connect(replica)
+    pong = caller.wait_for_state("failed")
     assert "FUNKER_TIMEOUT" in pong.message
     assert "soon" in pong.message
     replica.signal()
-    assert replica.status() == 1
+    assert replica.wait_for_exit() == 1

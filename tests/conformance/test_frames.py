@@ -11,15 +11,15 @@ import pytest
 import zmq
 
 from funker.protocol.messages import Error, Pong, Result
-from tests.conformance.peers import Dial
+from tests.conformance.peers import Connect
 from tests.conformance.replica import Replica
 from tests.conformance.wire import STEP_TIMEOUT_S, Caller
 from tests.vectors import VECTORS, frame
 
-OF_THE_FRONT = True
+TESTS_MAIN_PROCESS = True
 
 
-def replies(caller: Caller, frames: list[bytes]) -> list[Any]:
+def replies_to(caller: Caller, frames: list[bytes]) -> list[Any]:
     """Return all messages before the answer to a final PING."""
     caller.socket.send_multipart(frames)
     caller.socket.send_multipart([b"PING", b'{"number": 4711}'])
@@ -32,38 +32,40 @@ def replies(caller: Caller, frames: list[bytes]) -> list[Any]:
 
 
 @pytest.mark.parametrize("valid", [True, False], ids=["valid", "invalid"])
-def test_every_vector_is_understood_or_refused(replica: Replica, dial: Dial, valid: bool) -> None:
-    session = dial(replica).state("idle").session
-    caller = dial(replica)
+def test_every_vector_is_understood_or_refused(
+    replica: Replica, connect: Connect, valid: bool
+) -> None:
+    session = connect(replica).wait_for_state("idle").session
+    caller = connect(replica)
     wrong = []
     # ZeroMQ can't send a message without frames.
     for vector in (v for v in VECTORS if ("message" in v) is valid and v["frames"]):
         frames = [frame(written) for written in vector["frames"]]
-        said = replies(caller, frames)
+        said = replies_to(caller, frames)
         refused = [m for m in said if isinstance(m, Error) and m.code == "protocol_error"]
         # The replica never answers an ERROR with an ERROR.
         expected = 0 if valid or frames[:1] == [b"ERROR"] else 1
         if len(refused) != expected or any(error.id is not None for error in refused):
             wrong.append((vector["name"], said))
     assert not wrong
-    assert dial(replica).state("idle").session == session
+    assert connect(replica).wait_for_state("idle").session == session
 
 
 @pytest.mark.parametrize(
     "frames", [[b""], [b"CALL"], [b"call", b"{}"], [b"\0" * 100_000] * 2, [b""] * 1000]
 )
 def test_an_invalid_message_gets_a_typed_error(caller: Caller, frames: list[bytes]) -> None:
-    caller.state("idle")
-    (error,) = replies(caller, frames)
+    caller.wait_for_state("idle")
+    (error,) = replies_to(caller, frames)
     assert isinstance(error, Error)
     assert (error.code, error.id) == ("protocol_error", None)
     assert error.message
 
 
-def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, dial: Dial) -> None:
+def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, connect: Connect) -> None:
     """The flood only ends after the answer."""
-    flooder, caller = dial(replica), dial(replica)
-    flooder.state("idle")
+    flooder, caller = connect(replica), connect(replica)
+    flooder.wait_for_state("idle")
     answered = threading.Event()
     ping = [b"PING", b'{"number": 0}']
 

@@ -10,36 +10,36 @@ import time
 import pytest
 
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Result
-from tests.conformance.peers import Dial, Start
+from tests.conformance.peers import Connect, StartReplica
 from tests.conformance.replica import Replica
-from tests.conformance.wire import STEP_TIMEOUT_S, Caller, made
+from tests.conformance.wire import STEP_TIMEOUT_S, Caller, new_call
 
-OF_THE_FRONT = True
+TESTS_MAIN_PROCESS = True
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_an_idle_replica_with_a_bye(
     replica: Replica, caller: Caller, number: int
 ) -> None:
-    session = caller.state("idle").session
+    session = caller.wait_for_state("idle").session
     replica.signal(number)
     bye = caller.receive(Bye)
     assert (bye.session, bye.replica, tuple(bye.held)) == (session, "act.1", ())
-    crossing = made(replica.function, session, body=b"{}")
+    crossing = new_call(replica.function, session, body=b"{}")
     caller.send(crossing)
     assert caller.receive(Busy, Accept) == Busy(id=crossing.id, session=session)
     caller.send(Ack(id=session))
-    assert replica.status() == 0
-    assert replica.ran() == []
+    assert replica.wait_for_exit() == 0
+    assert replica.actions_run() == []
 
 
 def test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits(
     replica: Replica, caller: Caller
 ) -> None:
-    caller.state("idle")
+    caller.wait_for_state("idle")
     began = time.monotonic()
     replica.signal()
-    assert replica.status() == 0
+    assert replica.wait_for_exit() == 0
     assert time.monotonic() - began > 0.2
 
 
@@ -57,40 +57,42 @@ def test_sigterm_lets_a_call_end_and_its_answer_arrive(
     caller.send(call.replace(resend=True))
     assert caller.receive(Accept if state == "running" else Result).id == call.id
     if state == "running":
-        session = caller.state("busy").session
-        second = made(replica.function, session, body=b"{}")
+        session = caller.wait_for_state("busy").session
+        second = new_call(replica.function, session, body=b"{}")
         caller.send(second)
         assert caller.receive(Busy, Accept).id == second.id
         go.touch()
         assert caller.receive(Result).id == call.id
-    assert replica.runs()
+    assert replica.is_running()
     caller.send(Ack(id=call.id))
     # With more than one call, too, the replica says BYE to peers with an «idle».
-    for bye in caller.until(Bye, within=0.2):
+    for bye in caller.receive_all(Bye, within=0.2):
         assert isinstance(bye, Bye)
         caller.send(Ack(id=bye.session))
-    assert replica.status() == 0
-    assert replica.ran() == ["wait"]
+    assert replica.wait_for_exit() == 0
+    assert replica.actions_run() == ["wait"]
 
 
-def test_the_lifeline_reports_the_replica_and_ends_it(start: Start, dial: Dial) -> None:
+def test_the_lifeline_reports_the_replica_and_ends_it(
+    start_replica: StartReplica, connect: Connect
+) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        replica = start(FUNKER_LIFELINE=str(theirs.fileno()), pass_fds=(theirs.fileno(),))
+        replica = start_replica(FUNKER_LIFELINE=str(theirs.fileno()), pass_fds=(theirs.fileno(),))
         theirs.close()
-        dial(replica).state("idle")
+        connect(replica).wait_for_state("idle")
         words = b""
         ours.settimeout(STEP_TIMEOUT_S)
         while b'"idle"' not in words.replace(b" ", b""):
             words += ours.recv(4096)
         assert b'"worker"' in words
         ours.close()
-        assert replica.status() == 0
+        assert replica.wait_for_exit() == 0
 
 
 def test_no_process_of_a_replica_that_is_killed_lives_on(replica: Replica, caller: Caller) -> None:
     caller.call("sleep", seconds=60)
     caller.receive(Accept)
     os.kill(replica.process.pid, signal.SIGKILL)
-    assert replica.status() == -signal.SIGKILL
+    assert replica.wait_for_exit() == -signal.SIGKILL
     # `stop` finds remaining processes.

@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 
 from funker.protocol.messages import Accept, Ack, Busy, Result
-from tests.conformance.peers import Dial, Routed, Start
+from tests.conformance.peers import Connect, StartReplica, StartWithRouter
 from tests.conformance.replica import Replica
-from tests.conformance.wire import Caller, body_of, made
+from tests.conformance.wire import Caller, body_of, new_call
 from tests.processes import is_gone
 from tests.waiting import until
 
@@ -27,26 +27,28 @@ def test_nothing_is_remembered_from_call_to_call(caller: Caller) -> None:
     assert [answer.body for answer in answers if isinstance(answer, Result)] == [b"1"] * 3
 
 
-def test_concurrent_calls_are_limited_by_the_slots(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_SLOTS="2")
-    caller = dial(replica)
+def test_concurrent_calls_are_limited_by_the_slots(
+    start_replica: StartReplica, connect: Connect
+) -> None:
+    replica = start_replica(FUNKER_SLOTS="2")
+    caller = connect(replica)
     go = replica.directory / "go"
-    session = caller.state("idle").session
+    session = caller.wait_for_state("idle").session
     waits = body_of({"do": "wait", "file": str(go)})
-    calls = [made(replica.function, session, body=waits) for _ in range(2)]
+    calls = [new_call(replica.function, session, body=waits) for _ in range(2)]
     for call in calls:
         caller.send(call)
     assert {caller.receive(Accept).id for _ in range(2)} == {call.id for call in calls}
-    third = made(replica.function, session, body=body_of({"do": "null"}))
+    third = new_call(replica.function, session, body=body_of({"do": "null"}))
     caller.send(third)
     assert caller.receive(Busy, Accept) == Busy(id=third.id, session=session)
     go.touch()
     assert {caller.receive(Result).id for _ in range(2)} == {call.id for call in calls}
-    assert replica.ran() == ["wait", "wait"]
+    assert replica.actions_run() == ["wait", "wait"]
 
 
-def test_ready_reports_free_slots_and_the_residue(routed: Routed) -> None:
-    replica, router = routed(FUNKER_SLOTS="3")
+def test_ready_reports_free_slots_and_the_residue(start_with_router: StartWithRouter) -> None:
+    replica, router = start_with_router(FUNKER_SLOTS="3")
     ready = router.ready()
     assert (ready.free, ready.slots, ready.once) == (3, 3, False)
     assert ready.residue.partition(":")[0] in ("enforced", "partial", "off")
@@ -79,10 +81,12 @@ def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
     assert is_gone(daemon)
 
 
-def test_a_burst_is_served_one_after_the_other(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_SLOTS="1")
-    caller = dial(replica)
+def test_a_burst_is_served_one_after_the_other(
+    start_replica: StartReplica, connect: Connect
+) -> None:
+    replica = start_replica(FUNKER_SLOTS="1")
+    caller = connect(replica)
     for number in range(10):
         answer = caller.outcome(caller.call("echo", n=number))
         assert isinstance(answer, Result), answer
-    assert replica.ran() == ["echo"] * 10
+    assert replica.actions_run() == ["echo"] * 10

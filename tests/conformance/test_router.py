@@ -24,19 +24,23 @@ from funker.protocol.messages import (
     Ready,
     Result,
 )
-from tests.conformance.peers import Dial, Peers, Routed, Start
+from tests.conformance.peers import Connect, Peers, StartReplica, StartWithRouter
 from tests.conformance.runtimes import Runtime
 from tests.conformance.wire import STEP_TIMEOUT_S
 from tests.limits import NEVER_S
 from tests.processes import is_gone
 from tests.waiting import until
 
-OF_THE_FRONT = True
+TESTS_MAIN_PROCESS = True
 
 
 @pytest.mark.parametrize("secure", [True, False], ids=["keys", "plain"])
-def test_a_replica_joins_and_takes_a_call(routed: Routed, runtime: Runtime, secure: bool) -> None:
-    replica, router = routed(secure=secure, FUNKER_NODE="n1", FUNKER_VERSION="v1", FUNKER_SLOTS="2")
+def test_a_replica_joins_and_takes_a_call(
+    start_with_router: StartWithRouter, runtime: Runtime, secure: bool
+) -> None:
+    replica, router = start_with_router(
+        secure=secure, FUNKER_NODE="n1", FUNKER_VERSION="v1", FUNKER_SLOTS="2"
+    )
     ready = router.ready()
     assert (ready.function, ready.replica, ready.node, ready.version) == (
         "act",
@@ -44,23 +48,25 @@ def test_a_replica_joins_and_takes_a_call(routed: Routed, runtime: Runtime, secu
         "n1",
         "v1",
     )
-    assert (ready.protocol, tuple(ready.held), ready.once) == (1, (), runtime.once)
-    assert ready.free == (1 if runtime.once else 2)
+    assert (ready.protocol, tuple(ready.held), ready.once) == (1, (), runtime.is_single_use)
+    assert ready.free == (1 if runtime.is_single_use else 2)
     call = router.call(ready, "echo", n=1)
     answer = router.outcome(call, ack=False)
     assert isinstance(answer, Result)
     assert json.loads(answer.body or b"") == {"n": 1}
     router.send(Ack(id=call.id))
-    if runtime.once:
-        assert not list(router.until(Bye, within=0.2))  # READY announced a single call
-        assert replica.status() == 0
+    if runtime.is_single_use:
+        assert not list(router.receive_all(Bye, within=0.2))  # READY announced a single call
+        assert replica.wait_for_exit() == 0
     else:
         again = router.call(ready, "echo", n=2)
         assert isinstance(router.outcome(again), Result)
 
 
-def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(routed: Routed) -> None:
-    replica, router = routed()
+def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(
+    start_with_router: StartWithRouter,
+) -> None:
+    replica, router = start_with_router()
     ready = router.ready()
     go = replica.directory / "go"
     call = router.call(ready, "wait", file=str(go))
@@ -71,8 +77,8 @@ def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(routed: Rout
     assert isinstance(router.outcome(call), Result)
 
 
-def test_the_output_of_a_call_follows_the_answer(routed: Routed) -> None:
-    _, router = routed()
+def test_the_output_of_a_call_follows_the_answer(start_with_router: StartWithRouter) -> None:
+    _, router = start_with_router()
     call = router.call(router.ready(), "print", text="fine words")
     assert isinstance(router.outcome(call), Result)
     output = router.receive(Output)
@@ -80,96 +86,102 @@ def test_the_output_of_a_call_follows_the_answer(routed: Routed) -> None:
     assert "fine words" in output.text
 
 
-def test_the_router_learns_that_a_handler_can_t_be_loaded(routed: Routed, runtime: Runtime) -> None:
-    _, router = routed(**{runtime.handler_variable: runtime.broken})
+def test_the_router_learns_that_a_handler_can_t_be_loaded(
+    start_with_router: StartWithRouter, runtime: Runtime
+) -> None:
+    _, router = start_with_router(**{runtime.handler_variable: runtime.broken})
     failed = router.receive(Failed, Ready)
     assert isinstance(failed, Failed)
     assert (failed.function, failed.replica) == ("act", "act.1")
     assert failed.message
 
 
-def test_the_router_decides_when_a_failed_replica_exits(routed: Routed, runtime: Runtime) -> None:
+def test_the_router_decides_when_a_failed_replica_exits(
+    start_with_router: StartWithRouter, runtime: Runtime
+) -> None:
     """With a fixed wait, the replica that fails first would exit first."""
     broken = {runtime.handler_variable: runtime.broken}
-    first, first_router = routed(secure=False, **broken)
+    first, first_router = start_with_router(secure=False, **broken)
     first_router.send(Ack(id=first_router.receive(Failed).session, wait_ms=NEVER_S * 1000))
-    second, second_router = routed(secure=False, **broken)
+    second, second_router = start_with_router(secure=False, **broken)
     second_router.send(Ack(id=second_router.receive(Failed).session, wait_ms=50))
-    assert second.status() == 1
-    assert first.runs()
+    assert second.wait_for_exit() == 1
+    assert first.is_running()
 
 
-def test_pings_echo_the_stamp_that_came_last(routed: Routed) -> None:
-    _, router = routed()
+def test_pings_echo_the_stamp_that_came_last(start_with_router: StartWithRouter) -> None:
+    _, router = start_with_router()
     router.ready()
 
     def has_pinged_twice() -> bool:
-        assert not list(router.until(Ready, within=0.1))
+        assert not list(router.receive_all(Ready, within=0.1))
         return router.stamp >= 2
 
     until(has_pinged_twice)
     assert router.echoes == [0, *range(1, router.stamp)]
 
 
-def test_a_forgetful_router_learns_which_calls_the_replica_holds(routed: Routed) -> None:
-    replica, router = routed(FUNKER_SLOTS="2")
+def test_a_forgetful_router_learns_which_calls_the_replica_holds(
+    start_with_router: StartWithRouter,
+) -> None:
+    replica, router = start_with_router(FUNKER_SLOTS="2")
     ready = router.ready()
-    assert ready.slots == (1 if replica.runtime.once else 2)
+    assert ready.slots == (1 if replica.runtime.is_single_use else 2)
     go = replica.directory / "go"
     call = router.call(ready, "wait", file=str(go))
     router.receive(Accept)
     router.known = False
     again = router.ready()
     assert (again.session, tuple(again.held)) == (ready.session, (call.id,))
-    assert again.free == (0 if replica.runtime.once else 1)
+    assert again.free == (0 if replica.runtime.is_single_use else 1)
     go.touch()
     assert isinstance(router.outcome(call, ack=False), Result)
     router.epoch = "another"
     assert tuple(router.ready().held) == (call.id,)  # the outcome is unacknowledged
     router.send(Ack(id=call.id))
-    if replica.runtime.once:
-        assert replica.status() == 0
+    if replica.runtime.is_single_use:
+        assert replica.wait_for_exit() == 0
     else:
         assert isinstance(router.outcome(router.call(ready, "null")), Result)
 
 
 def test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage(
-    routed: Routed, peers: Peers
+    start_with_router: StartWithRouter, peers: Peers
 ) -> None:
-    replica, router = routed(secure=False)
+    replica, router = start_with_router(secure=False)
     ready = router.ready()
     go = replica.directory / "go"
     call = router.call(ready, "wait", file=str(go))
     router.receive(Accept)
     router.close()
     go.touch()
-    replica.told("waited")
+    replica.wait_for_report("waited")
     time.sleep(0.1)  # the answer may come before the router or after it
     another = peers.router(port=router.port)
     assert tuple(another.ready().held) == (call.id,)
     another.send(call.replace(resend=True, body=None))
     assert isinstance(another.outcome(call), Result)
-    assert replica.ran() == ["wait"]
+    assert replica.actions_run() == ["wait"]
 
 
-def test_a_router_that_falls_silent_is_dialled_anew(routed: Routed) -> None:
-    replica, router = routed(secure=False)
+def test_a_router_that_falls_silent_is_dialled_anew(start_with_router: StartWithRouter) -> None:
+    replica, router = start_with_router(secure=False)
     ready = router.ready()
     go = replica.directory / "go"
     began = time.monotonic()
     call = router.call(ready, "wait", file=str(go))
     router.receive(Accept)
-    router.mute = True
+    router.is_muted = True
     again = router.ready()
     assert time.monotonic() - began > 1.5
     assert (again.session, tuple(again.held)) == (ready.session, (call.id,))
-    router.mute = False
+    router.is_muted = False
     go.touch()
     assert isinstance(router.outcome(call), Result)
 
 
 def test_a_router_that_refuses_the_key_is_dialled_anew(
-    start: Start, peers: Peers, tmp_path: Path
+    start_replica: StartReplica, peers: Peers, tmp_path: Path
 ) -> None:
     """A router learns the keys of new functions a moment after they start."""
     own, given = make_keys()
@@ -182,7 +194,7 @@ def test_a_router_that_refuses_the_key_is_dialled_anew(
     doorman.start()
     try:
         doorman.configure_curve(location=tmp_path)  # a directory without certificates
-        start(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
+        start_replica(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
         assert refusals.poll(int(STEP_TIMEOUT_S * 1000))
         doorman.configure_curve(location=CURVE_ALLOW_ANY)
         router.ready()
@@ -192,53 +204,55 @@ def test_a_router_that_refuses_the_key_is_dialled_anew(
         refusals.close()
 
 
-def test_the_router_s_cancel_stops_a_call(routed: Routed) -> None:
-    replica, router = routed()
+def test_the_router_s_cancel_stops_a_call(start_with_router: StartWithRouter) -> None:
+    replica, router = start_with_router()
     call = router.call(router.ready(), "child", hang=True)
-    child = int(replica.told("child"))
+    child = int(replica.wait_for_report("child"))
     router.send(Cancel(id=call.id))
     error = router.outcome(call)
     assert isinstance(error, Error)
     assert error.code == "cancelled"
-    assert not replica.runtime.clears_up or is_gone(child)
+    assert not replica.runtime.kills_child_processes or is_gone(child)
 
 
-def test_sigterm_says_bye_to_the_router(routed: Routed) -> None:
-    replica, router = routed()
+def test_sigterm_says_bye_to_the_router(start_with_router: StartWithRouter) -> None:
+    replica, router = start_with_router()
     ready = router.ready()
     replica.signal()
     bye = router.receive(Bye)
     assert (bye.session, tuple(bye.held)) == (ready.session, ())
     router.send(Ack(id=bye.session))
-    assert replica.status() == 0
+    assert replica.wait_for_exit() == 0
 
 
-def test_direct_callers_are_served_beside_a_router(routed: Routed, dial: Dial) -> None:
-    replica, router = routed(FUNKER_SLOTS="1")
+def test_direct_callers_are_served_beside_a_router(
+    start_with_router: StartWithRouter, connect: Connect
+) -> None:
+    replica, router = start_with_router(FUNKER_SLOTS="1")
     ready = router.ready()
-    caller = dial(replica)
+    caller = connect(replica)
     go = replica.directory / "go"
     call = caller.call("wait", file=str(go))
     caller.receive(Accept)
     crossing = router.call(ready, "null")
-    if replica.runtime.once:
+    if replica.runtime.is_single_use:
         bye = router.receive(Bye, Busy)
         assert (bye.session, tuple(bye.held)) == (ready.session, (call.id,))
     assert router.receive(Busy) == Busy(id=crossing.id, session=ready.session)
     go.touch()
     assert isinstance(caller.outcome(call), Result)
-    if not replica.runtime.once:
+    if not replica.runtime.is_single_use:
         assert isinstance(router.outcome(router.call(ready, "null")), Result)
 
 
 def test_direct_calls_work_if_the_router_refuses_the_replica(
-    start: Start, dial: Dial, peers: Peers, tmp_path: Path
+    start_replica: StartReplica, connect: Connect, peers: Peers, tmp_path: Path
 ) -> None:
     fields = parse(make_keys()[0])
     router = peers.router(keys=(fields["ROUTER_PUBLIC"].encode(), fields["ROUTER_SECRET"].encode()))
     file = tmp_path / "another-key"
     file.write_text(make_keys()[1])
-    replica = start(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
-    caller = dial(replica)
+    replica = start_replica(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
+    caller = connect(replica)
     assert isinstance(caller.outcome(caller.call("null")), Result)
-    assert not list(router.until(Ready, within=0))
+    assert not list(router.receive_all(Ready, within=0))

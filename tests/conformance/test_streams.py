@@ -9,16 +9,18 @@ import pytest
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import BYTES, Cancel, Error, Message, More, Part, Result
-from tests.conformance.peers import Dial, Start
+from tests.conformance.peers import Connect, StartReplica
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import Runtime
 from tests.conformance.wire import Caller
 
 
-def taken(caller: Caller, *, until: type[Message] = Result) -> tuple[list[bytes], Message]:
+def receive_stream(
+    caller: Caller, *, final_type: type[Message] = Result
+) -> tuple[list[bytes], Message]:
     """Take all parts, with room for each, and return them with the final message."""
     reader, parts, seen = ChunkReader(), [], 0
-    while isinstance(message := caller.receive(Part, until), Part):
+    while isinstance(message := caller.receive(Part, final_type), Part):
         assert message.at == seen
         seen += len(message.body or b"")
         parts += reader.chunks(message.body or b"")
@@ -56,19 +58,19 @@ def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) ->
     while len(got) < 100:
         got += caller.receive(Part).body
     assert len(got) == 100
-    assert not list(caller.until(Part, within=0.2))
+    assert not list(caller.receive_all(Part, within=0.2))
 
 
 def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
-    if not runtime.typed:
+    if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
     caller.call("items", count=3, _stream=WINDOW_BYTES)
-    parts, _ = taken(caller)
+    parts, _ = receive_stream(caller)
     assert [json.loads(part) for part in parts] == [{"n": 0}, {"n": 1}, {"n": 2}]
 
 
 def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> None:
-    if not runtime.typed:
+    if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
     answer = caller.outcome(caller.call("items", count=2))
     assert isinstance(answer, Result)
@@ -78,7 +80,7 @@ def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> N
 
 def test_an_error_follows_the_parts_so_far(caller: Caller) -> None:
     caller.call("parts", count=2, fail=True, _stream=WINDOW_BYTES)
-    parts, error = taken(caller, until=Error)
+    parts, error = receive_stream(caller, final_type=Error)
     assert b"".join(parts) == b"part 0\npart 1\n"
     assert isinstance(error, Error)
     assert (error.code, error.retry_safe) == ("function_error", False)
@@ -91,13 +93,13 @@ def test_a_caller_that_wants_no_more_stops_the_handler(caller: Caller, runtime: 
     while not isinstance(message := caller.receive(Part, Error), Error):
         pass
     assert (message.id, message.code) == (call.id, "cancelled")
-    if not runtime.once:
+    if not runtime.is_single_use:
         assert isinstance(caller.outcome(caller.call("null")), Result)
 
 
-def test_a_body_comes_in_parts(start: Start, dial: Dial) -> None:
+def test_a_body_comes_in_parts(start_replica: StartReplica, connect: Connect) -> None:
     """All handlers of the suite except programs read the whole body."""
-    caller = dial(start(FUNKER_MAX_BODY="1000000"))
+    caller = connect(start_replica(FUNKER_MAX_BODY="1000000"))
     body = bytes(range(256)) * 2000
     call = caller.call(_upload=True, _content_type=BYTES, _body=b"")
     sent = 0
@@ -113,11 +115,11 @@ def test_a_body_comes_in_parts(start: Start, dial: Dial) -> None:
 
 
 def test_a_handler_without_streams_refuses_a_body_above_the_limit(
-    start: Start, dial: Dial, runtime: Runtime
+    start_replica: StartReplica, connect: Connect, runtime: Runtime
 ) -> None:
     if runtime.name == "exec":
         pytest.skip("a program reads every body as a stream")
-    caller = dial(start(FUNKER_MAX_BODY="1000"))
+    caller = connect(start_replica(FUNKER_MAX_BODY="1000"))
     call = caller.call(_upload=True, _content_type=BYTES, _body=b"")
     caller.receive(More)
     caller.send(Part(id=call.id, last=True, body=b"x" * 1001))

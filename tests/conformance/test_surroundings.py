@@ -7,12 +7,12 @@ import time
 from typing import Any
 
 from funker.protocol.messages import Result
-from tests.conformance.peers import Dial, Start
+from tests.conformance.peers import Connect, StartReplica
 from tests.conformance.replica import Replica
 from tests.conformance.wire import STEP_TIMEOUT_S, Caller
 
 
-def lines(replica: Replica, count: int) -> list[dict[str, Any]]:
+def wait_for_log_lines(replica: Replica, count: int) -> list[dict[str, Any]]:
     """Return the first lines of the log."""
     give_up = time.monotonic() + STEP_TIMEOUT_S
     while len(found := [line for line in replica.output().split("\n") if line]) < count:
@@ -24,26 +24,26 @@ def lines(replica: Replica, count: int) -> list[dict[str, Any]]:
 def test_each_line_of_the_log_names_its_call(replica: Replica, caller: Caller) -> None:
     call = caller.call("print", text="one\ntwo ü")
     assert isinstance(caller.outcome(call), Result)
-    first, second = lines(replica, 2)
+    first, second = wait_for_log_lines(replica, 2)
     assert [first["text"], second["text"]] == ["one", "two ü"]
     assert (first["function"], first["call"]) == ("act", call.id)
     assert first["stream"] in ("stdout", "stderr")
     assert first["time"].endswith("Z")
 
 
-def test_the_log_of_a_call_is_bounded(start: Start, dial: Dial) -> None:
-    replica = start(FUNKER_LOG_LIMIT="100")
-    caller = dial(replica)
+def test_the_log_of_a_call_is_bounded(start_replica: StartReplica, connect: Connect) -> None:
+    replica = start_replica(FUNKER_LOG_LIMIT="100")
+    caller = connect(replica)
     call = caller.call("print", text="x" * 50_000)
     assert isinstance(caller.outcome(call), Result)
-    cut, told = lines(replica, 2)
+    cut, told = wait_for_log_lines(replica, 2)
     assert cut["text"] == "x" * 100
     assert "49901 bytes" in told["text"]
     assert told["call"] == call.id
 
 
-def test_limits_are_the_worker_s(start: Start, dial: Dial) -> None:
-    caller = dial(start(FUNKER_ULIMITS="nofile=200, cpu=60"))
+def test_limits_are_the_worker_s(start_replica: StartReplica, connect: Connect) -> None:
+    caller = connect(start_replica(FUNKER_ULIMITS="nofile=200, cpu=60"))
     answer = caller.outcome(caller.call("descriptors"))
     assert isinstance(answer, Result), answer
     assert answer.body == b"200"

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 #: Seconds to wait for a message. Nothing here takes nearly as long.
 STEP_TIMEOUT_S = 20.0
 #: Bytes of the largest body that these peers accept.
-LARGEST = 80 * 1024 * 1024
+MAX_BODY_BYTES = 80 * 1024 * 1024
 
 
 def body_of(given: dict[str, Any]) -> bytes:
@@ -73,7 +73,7 @@ class Peer:
         assert isinstance(outcome, Result | Error)
         return outcome
 
-    def until(self, *kinds: type[Message], within: float) -> Iterator[Message]:
+    def receive_all(self, *kinds: type[Message], within: float) -> Iterator[Message]:
         """Return the messages of some kinds within a time."""
         give_up = time.monotonic() + within
         while (message := self.next(max(0.0, give_up - time.monotonic()))) is not None:
@@ -90,7 +90,7 @@ class Caller(Peer):
         self.socket = context.socket(zmq.DEALER)
         self.socket.setsockopt(zmq.RECONNECT_IVL, 5)
         self.socket.setsockopt(zmq.LINGER, 0)
-        set_socket_limits(self.socket, LARGEST)
+        set_socket_limits(self.socket, MAX_BODY_BYTES)
         self.socket.connect(replica.listen)
 
     def send(self, message: Message) -> None:
@@ -101,7 +101,7 @@ class Caller(Peer):
             return None
         return decode(self.socket.recv_multipart())
 
-    def ask(self) -> Pong:
+    def ping(self) -> Pong:
         """Send a PING and return the PONG: the replica has handled all earlier messages by then."""
         self._pings += 1
         self.send(Ping(number=self._pings, function=self._replica.function))
@@ -110,10 +110,10 @@ class Caller(Peer):
         assert isinstance(pong, Pong)
         return pong
 
-    def state(self, *states: str) -> Pong:
+    def wait_for_state(self, *states: str) -> Pong:
         """Return the PONG of a replica in one of these states."""
         give_up = time.monotonic() + STEP_TIMEOUT_S
-        while (pong := self.ask()).state not in states:
+        while (pong := self.ping()).state not in states:
             if time.monotonic() > give_up:
                 raise TimeoutError(f"the replica is {pong.state}, not {' or '.join(states)}")
             time.sleep(0.005)
@@ -122,9 +122,9 @@ class Caller(Peer):
     def call(self, do: str | None = None, /, **given) -> Call:
         """Wait for an idle replica, and send a call. Keywords with `_` set header fields."""
         fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
-        session = self.state("idle").session
+        session = self.wait_for_state("idle").session
         body = body_of(given if do is None else {"do": do, **given})
-        call = made(self._replica.function, session, **{"body": body, **fields})
+        call = new_call(self._replica.function, session, **{"body": body, **fields})
         self.send(call)
         return call
 
@@ -145,7 +145,7 @@ class Router(Peer):
         self.epoch = secrets.token_hex(8)
         self.known = True
         self.stamp = 0
-        self.mute = False
+        self.is_muted = False
         #: The echoes in PINGs.
         self.echoes: list[int] = []
         #: The routing id of the last sender.
@@ -156,7 +156,7 @@ class Router(Peer):
         self.socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self.socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
         self.socket.setsockopt(zmq.LINGER, 0)
-        set_socket_limits(self.socket, LARGEST)
+        set_socket_limits(self.socket, MAX_BODY_BYTES)
         if keys is not None:
             self.socket.setsockopt(zmq.CURVE_SERVER, 1)
             self.socket.setsockopt(zmq.CURVE_PUBLICKEY, keys[0])
@@ -180,7 +180,7 @@ class Router(Peer):
             if not isinstance(message, Ping):
                 return message
             self.echoes.append(message.echo)
-            if not self.mute:
+            if not self.is_muted:
                 self.stamp += 1
                 self.send(
                     Pong(
@@ -202,7 +202,7 @@ class Router(Peer):
         """Send a call to the replica after its READY. Keywords with `_` set header fields."""
         fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
         body = body_of({"do": do, **given})
-        call = made(ready.function, ready.session, **{"body": body, **fields})
+        call = new_call(ready.function, ready.session, **{"body": body, **fields})
         self.send(call)
         return call
 
@@ -210,7 +210,7 @@ class Router(Peer):
         self.socket.close(linger=0)
 
 
-def made(function: str, session: str, **fields) -> Call:
+def new_call(function: str, session: str, **fields) -> Call:
     """Return a CALL with a new id."""
     defaults = {"id": secrets.token_hex(16), "content_type": JSON}
     return Call(**{**defaults, "function": function, "session": session, **fields})

@@ -189,7 +189,7 @@ def _steps(block: re.Match[str], line: int) -> Iterator[Step]:
     elif path := _PATH.match(text):
         yield Write(line, path[1], text)
     elif language == "console":
-        yield from _typed(text, line)
+        yield from _console_commands(text, line)
     elif language == "console running":
         first, _, rest = text.partition("\n")
         command, output = (first[2:], rest) if first.startswith("$ ") else ("", text)
@@ -213,7 +213,7 @@ def _tree(text: str, line: int) -> Tree:
     return Tree(line, text.split()[0], frozenset(files))
 
 
-def _typed(text: str, line: int) -> Iterator[Type]:
+def _console_commands(text: str, line: int) -> Iterator[Type]:
     lines = text.splitlines()
     while lines:
         at, first = line + text.count("\n") - len(lines), lines.pop(0)
@@ -230,16 +230,18 @@ def _typed(text: str, line: int) -> Iterator[Type]:
         yield Type(at, "\n".join(command), "\n".join(output).strip("\n"))
 
 
-def shows(shown: str, printed: str) -> bool:
+def output_matches(shown: str, printed: str) -> bool:
     """Return whether the printed output matches the page, except for the variable parts."""
     there = "\n".join(line.rstrip() for line in printed.strip("\n").splitlines())
     # re.split() returns fixed parts and variable parts in turn.
     parts = _VARIABLE.split(shown.strip("\n"))
-    pattern = "".join(_any(part) if n % 2 else re.escape(part) for n, part in enumerate(parts))
+    pattern = "".join(
+        _pattern_for(part) if n % 2 else re.escape(part) for n, part in enumerate(parts)
+    )
     return re.fullmatch(pattern, there, re.DOTALL) is not None
 
 
-def _any(part: str) -> str:
+def _pattern_for(part: str) -> str:
     """Return a pattern for all values of a variable part."""
     if part == "...":
         return ".*"

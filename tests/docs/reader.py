@@ -13,7 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import NamedTuple
 
-from tests.docs.pages import Run, Step, Tree, Type, Watch, Write, shows
+from tests.docs.pages import Run, Step, Tree, Type, Watch, Write, output_matches
 from tests.warm_python import FUNKER, IS_ENABLED, loaded
 
 #: Seconds until a test gives up waiting. No step takes nearly as long.
@@ -30,7 +30,7 @@ wait
 """
 
 
-class Said(NamedTuple):
+class CommandOutput(NamedTuple):
     status: int | None
     stdout: str
     stderr: str
@@ -42,21 +42,21 @@ class Said(NamedTuple):
 class _Terminal:
     """A command that runs until the reader interrupts it."""
 
-    def __init__(self, command: str, process: int, notes: Path) -> None:
+    def __init__(self, command: str, process: int, step_files: Path) -> None:
         self._command = command
         self._process = process
-        self._notes = notes
-        self._seen = Said(None, "", "")
+        self._step_files = step_files
+        self._seen = CommandOutput(None, "", "")
 
     def wait_for(self, where: str, output: str) -> None:
         """Wait until what the command has printed since the last wait matches `output`."""
         give_up = time.monotonic() + STEP_TIMEOUT_S
         while True:
-            is_running = _lives(self._process)
-            said = _read(self._notes)
+            is_running = _is_running(self._process)
+            said = _read(self._step_files)
             stdout = said.stdout.removeprefix(self._seen.stdout)
             stderr = said.stderr.removeprefix(self._seen.stderr)
-            if shows(output, stdout) or shows(output, stderr):
+            if output_matches(output, stdout) or output_matches(output, stderr):
                 self._seen = said
                 return
             assert is_running, f"{where}: {self._command} has ended\n{said}"
@@ -65,11 +65,11 @@ class _Terminal:
 
     def interrupt(self, where: str) -> None:
         give_up = time.monotonic() + STEP_TIMEOUT_S
-        while _lives(self._process):  # like a reader, press Ctrl-C again if nothing happens
+        while _is_running(self._process):  # like a reader, press Ctrl-C again if nothing happens
             assert time.monotonic() < give_up, f"{where}: {self._command}: Ctrl-C doesn't end it"
             os.kill(self._process, signal.SIGINT)
             again = time.monotonic() + 3.0
-            while _lives(self._process) and time.monotonic() < again:
+            while _is_running(self._process) and time.monotonic() < again:
                 time.sleep(0.02)
 
 
@@ -77,13 +77,13 @@ class Reader:
     """Follows the steps of a page. `known` replaces a page's values, such as the port 8080."""
 
     def __init__(
-        self, place: Path, environ: Mapping[str, str], known: Callable[[str], str] = str
+        self, place: Path, environ: Mapping[str, str], substitute: Callable[[str], str] = str
     ) -> None:
         self.directory = place / "here"
-        self._notes = place / "notes"
-        self._known = known
+        self._step_files = place / "notes"
+        self._substitute = substitute
         programs = place / "programs"
-        for directory in (self.directory, self._notes, programs):
+        for directory in (self.directory, self._step_files, programs):
             directory.mkdir()
         warm, orders = {}, []
         if IS_ENABLED:
@@ -94,7 +94,7 @@ class Reader:
             orders = [loaded(()).fileno()]
             warm = {"LOADED_FUNKER": str(orders[0]), "INSTALLED_FUNKER": str(FUNKER)}
         steps, self._steps = os.pipe()
-        self._ended, ended = os.pipe()
+        self._status_pipe, ended = os.pipe()
         self._shell = subprocess.Popen(
             ["bash", "-c", f"exec 3<&{steps} 4>&{ended} {steps}<&- {ended}>&-\n{_SHELL}"],
             cwd=self.directory,
@@ -110,7 +110,7 @@ class Reader:
         )
         os.close(steps)
         os.close(ended)
-        self._typed = 0
+        self._command_count = 0
         self._terminal: _Terminal | None = None
 
     def __enter__(self) -> Reader:
@@ -124,7 +124,7 @@ class Reader:
     ) -> None:
         os.close(self._steps)
         self._shell.wait(STEP_TIMEOUT_S)
-        os.close(self._ended)
+        os.close(self._status_pipe)
 
     def follow(self, page: str, steps: Sequence[Step]) -> None:
         """Take all steps in order. Fails at the first step with another result than on the page."""
@@ -134,55 +134,57 @@ class Reader:
                 case Write(path=path, text=text):
                     file = self.directory / path
                     file.parent.mkdir(parents=True, exist_ok=True)
-                    file.write_text(self._known(text))
+                    file.write_text(self._substitute(text))
                 case Type(command=command, output=output):
                     self._type(where, command, output, fails=step.fails)
                 case Watch(command=command, output=output):
-                    self._watch(where, self._known(command), self._known(output))
+                    self._watch(where, self._substitute(command), self._substitute(output))
                 case Tree(directory=directory, files=files):
                     assert _files_in(self.directory / directory) == files, where
                 case Run(code=code):
-                    program = self._notes / "program.py"
-                    program.write_text(self._known(code))
+                    program = self._step_files / "program.py"
+                    program.write_text(self._substitute(code))
                     self._type(where, f"python '{program}'", step.output, fails=False)
 
     def _type(self, where: str, command: str, output: str, *, fails: bool) -> None:
-        command, output = self._known(command), self._known(output)
+        command, output = self._substitute(command), self._substitute(output)
         if output.endswith("^C"):
             terminal = self._start(command)
             terminal.wait_for(where, f"...{output.removesuffix('^C')}")
             terminal.interrupt(where)
             return
-        said = self._say(command)
-        assert (said.status != 0) == fails, f"{where}: {command}\n{said}{self._beside()}"
+        said = self._run(command)
+        assert (said.status != 0) == fails, f"{where}: {command}\n{said}{self._background_output()}"
         if output:
             whole = (said.stdout, said.stderr, said.stderr + said.stdout, said.stdout + said.stderr)
-            assert any(shows(output, each) for each in whole), (
+            assert any(output_matches(output, each) for each in whole), (
                 f"{where}: {command}\n--- the page has\n{output}\n{said}"
             )
 
-    def _beside(self) -> str:
+    def _background_output(self) -> str:
         """Return the output of the page's background commands."""
-        steps = [self._notes / f"{number + 1}" for number in range(self._typed)]
+        steps = [self._step_files / f"{number + 1}" for number in range(self._command_count)]
         beside = [step for step in steps if step.read_text().endswith("&\n")]
         return "".join(f"\n--- {step.read_text()}{_read(step)}" for step in beside)
 
-    def _say(self, command: str) -> Said:
-        step = self._next(command)
+    def _run(self, command: str) -> CommandOutput:
+        step = self._send_command(command)
         # Reading single bytes is fast enough, because each step sends one short line.
         status = b""
         while not status.endswith(b"\n"):
-            status += os.read(self._ended, 1) or b"-1\n"
+            status += os.read(self._status_pipe, 1) or b"-1\n"
         return _read(step, int(status))
 
     def _start(self, command: str) -> _Terminal:
         """Start a command, and let it run."""
-        notes = self._notes / f"running-{self._typed + 1}"
+        step_files = self._step_files / f"running-{self._command_count + 1}"
         for end in ("out", "err"):
-            Path(f"{notes}.{end}").touch()
+            Path(f"{step_files}.{end}").touch()
         # After `&`, a shell without job control would make the command ignore SIGINT.
-        self._say(f"env --default-signal=INT {command} >>'{notes}.out' 2>>'{notes}.err' &")
-        return _Terminal(command, int(self._say("echo $!").stdout), notes)
+        self._run(
+            f"env --default-signal=INT {command} >>'{step_files}.out' 2>>'{step_files}.err' &"
+        )
+        return _Terminal(command, int(self._run("echo $!").stdout), step_files)
 
     def _watch(self, where: str, command: str, output: str) -> None:
         if command:
@@ -195,9 +197,9 @@ class Reader:
             self._terminal.interrupt(where)
             self._terminal = None
 
-    def _next(self, command: str) -> Path:
-        self._typed += 1
-        step = self._notes / f"{self._typed}"
+    def _send_command(self, command: str) -> Path:
+        self._command_count += 1
+        step = self._step_files / f"{self._command_count}"
         step.write_text(f"{command}\n")
         os.write(self._steps, f"{step}\n".encode())
         return step
@@ -209,20 +211,20 @@ def _files_in(directory: Path) -> set[str]:
     return {str(file) for file in files if not {"__pycache__", ".pytest_cache"} & {*file.parts}}
 
 
-def _lives(process: int) -> bool:
+def _is_running(process: int) -> bool:
     try:
         return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
-def _read(step: Path, status: int | None = None) -> Said:
+def _read(step: Path, status: int | None = None) -> CommandOutput:
     out, err = (Path(f"{step}.{end}") for end in ("out", "err"))
-    return Said(status, out.read_text(errors="replace"), err.read_text(errors="replace"))
+    return CommandOutput(status, out.read_text(errors="replace"), err.read_text(errors="replace"))
 
 
-def ports(text: str, known: Mapping[int, int]) -> str:
+def replace_ports(text: str, free_ports: Mapping[int, int]) -> str:
     """Replace a page's ports with free ports of this machine."""
-    for port, free in known.items():
+    for port, free in free_ports.items():
         text = re.sub(rf"\b{port}\b", str(free), text)
     return text

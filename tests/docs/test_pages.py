@@ -21,11 +21,11 @@ from tests.docs.pages import (
     name_of,
     sections,
 )
-from tests.docs.reader import Reader, ports
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.docs.reader import Reader, replace_ports
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 
-PROGRAM = (ROOT / "funker", ROOT / "runtime" / "python")
+SOURCE_DIRS = (ROOT / "funker", ROOT / "runtime" / "python")
 FIRST_PAGES = (ROOT / "README.md", QUICKSTART, TUTORIAL)
 STREAMS = ROOT / "docs" / "guides" / "streams.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
@@ -34,7 +34,7 @@ TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
     """One controller for all pages, except for pages that start a controller themselves."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.environ["FUNKER_HTTP"] = f"127.0.0.1:{free_port()}"
         # Pages delete files below `~`.
         machine.environ["HOME"] = str(machine.sources)
@@ -43,17 +43,17 @@ def machine() -> Iterator[Machine]:
 
 
 @pytest.fixture
-def place(machine: Machine) -> Iterator[Path]:
+def page_dir(machine: Machine) -> Iterator[Path]:
     """An empty directory for a page's reader. Functions and keys are removed after the page."""
-    place = machine.sources / "page"
-    place.mkdir()
-    yield place
+    page_dir = machine.sources / "page"
+    page_dir.mkdir()
+    yield page_dir
     for function in machine.backend.functions():
         machine.backend.remove(function.name)
     keys = machine.backend.keys()
     for name in {key.name for key in keys} - {"funker-gateway"}:
         machine.backend.remove_key(name)
-    shutil.rmtree(place)
+    shutil.rmtree(page_dir)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def place(machine: Machine) -> Iterator[Path]:
     [pytest.param(page, marks=pytest.mark.smoke if page in FIRST_PAGES else ()) for page in PAGES],
     ids=name_of,
 )
-def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path) -> None:
+def test_a_page_works_as_it_is_written(page: Path, machine: Machine, page_dir: Path) -> None:
     if "$ curl" in page.read_text("utf-8") and not shutil.which("curl"):
         pytest.skip("needs curl")
     parts = sections(page.read_text("utf-8"))
@@ -76,31 +76,31 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
     numbers[8090] = numbers[8080]  # `funker dev` listens at FUNKER_HTTP, too
     numbers |= {port: free_port() for port in (5570, 8000, 8443)}
 
-    def known(text: str) -> str:
-        return ports(text, numbers).replace("~/.local/state/funker", str(machine.root))
+    def substitute(text: str) -> str:
+        return replace_ports(text, numbers).replace("~/.local/state/funker", str(machine.root))
 
-    with Reader(place, machine.environ, known) as reader:
+    with Reader(page_dir, machine.environ, substitute) as reader:
         reader.follow(name_of(page), steps)
 
 
 @pytest.mark.release
 def test_the_page_for_events_shows_them_in_a_browser(
-    machine: Machine, place: Path, page: Page
+    machine: Machine, page_dir: Path, page: Page
 ) -> None:
     machine.funker.ok("up", "--backend", "local")
     steps = [step for part in sections(STREAMS.read_text("utf-8")) for step in part.steps]
     files = {step.path: step.text for step in steps if isinstance(step, Write)}
     for name in ("countdown", "page"):
-        (place / name).mkdir()
-        (place / name / "handler.py").write_text(files[f"{name}/handler.py"])
-        machine.funker.ok("deploy", "--public", place / name)
+        (page_dir / name).mkdir()
+        (page_dir / name / "handler.py").write_text(files[f"{name}/handler.py"])
+        machine.funker.ok("deploy", "--public", page_dir / name)
     page.goto(f"http://page.localhost:{machine.environ['FUNKER_HTTP'].rpartition(':')[2]}/")
     expect(page.locator("ol > li")).to_have_text(["3", "2", "1"])
     page.wait_for_function("() => events.readyState === EventSource.CLOSED")
 
 
 def test_troubleshooting_has_the_programs_own_messages() -> None:
-    files = [file for part in PROGRAM for file in part.rglob("*.py")]
+    files = [file for part in SOURCE_DIRS for file in part.rglob("*.py")]
     # Join messages that the source splits into several strings.
     program = re.sub(r'"\n\s*f?"', "", "\n".join(file.read_text("utf-8") for file in files))
     tables = re.findall(r"^\| message \|.*?\n\n", TROUBLESHOOTING.read_text("utf-8"), re.M | re.S)

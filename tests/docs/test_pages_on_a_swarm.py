@@ -16,7 +16,7 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
 from tests.command_line import Funker
 from tests.docs.pages import PAGES, Section, Step, Type, Write, name_of, sections
-from tests.docs.reader import Reader, ports
+from tests.docs.reader import Reader, replace_ports
 from tests.ports import free_port
 from tests.swarm import kept_controller
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
@@ -24,7 +24,7 @@ from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
 pytestmark = pytest.mark.swarm
 
 
-def _parts() -> Iterator[object]:
+def _swarm_sections() -> Iterator[object]:
     """Yield each swarm section with the files of all earlier sections."""
     for page in PAGES:
         files: list[Step] = []
@@ -46,7 +46,7 @@ def funker(engine: docker.DockerClient) -> Iterator[Funker]:  # noqa: F811
 
 
 @pytest.fixture
-def _nothing_stays(funker: Funker, engine: docker.DockerClient) -> Iterator[None]:  # noqa: F811
+def _remove_stacks_and_functions(funker: Funker, engine: docker.DockerClient) -> Iterator[None]:  # noqa: F811
     yield
     for stack in {_stack(service) for service in engine.services.list()} - {"", "funker"}:
         subprocess.run(["docker", "stack", "rm", stack], check=True)
@@ -58,18 +58,18 @@ def _stack(service: docker.models.services.Service) -> str:
     return str(service.attrs["Spec"]["Labels"].get("com.docker.stack.namespace", ""))
 
 
-@pytest.mark.usefixtures("_nothing_stays")
-@pytest.mark.parametrize(("page", "part", "files"), [*_parts()])
+@pytest.mark.usefixtures("_remove_stacks_and_functions")
+@pytest.mark.parametrize(("page", "part", "files"), [*_swarm_sections()])
 def test_a_section_works_as_it_is_written(page: Path, part: Section, files: list[Step]) -> None:
     typed = [step.command for step in part.steps if isinstance(step, Type)]
     if any("docker " in command for command in typed) and shutil.which("docker") is None:
         pytest.skip("needs the docker command")
     numbers = {port: free_port() for port in (5571, 8080)}
 
-    def known(text: str) -> str:
+    def substitute(text: str) -> str:
         """Replace the gateway's address, which the swarm knows once the gateway is up."""
         if "127.0.0.1:8080" not in text:
-            return ports(text, numbers)
+            return replace_ports(text, numbers)
         connection = connect()
         try:
             return text.replace("127.0.0.1:8080", Swarm(connection).gateway())
@@ -77,5 +77,5 @@ def test_a_section_works_as_it_is_written(page: Path, part: Section, files: list
             connection.close()
 
     environ = {**os.environ, "FUNKER_BACKEND": "swarm", "DOCKER_BUILDKIT": "0"}
-    with tempfile.TemporaryDirectory() as place, Reader(Path(place), environ, known) as reader:
+    with tempfile.TemporaryDirectory() as place, Reader(Path(place), environ, substitute) as reader:
         reader.follow(name_of(page), [*files, *part.steps])

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.pages import ROOT, Write, sections
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -50,7 +50,7 @@ http {{
 
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.environ["FUNKER_HTTP"] = str(free_port())
         machine.funker.ok("up", "--backend", "local", env=machine.environ)
         machine.deploy(SHOP, "shop", public=True, http_host="shop.apps.example.com")

@@ -39,15 +39,15 @@ from tests.waiting import SHORT_TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 #: A missing state directory, so that tests don't find the user's router.
-NOWHERE = "/nonexistent"
+MISSING_STATE_DIR = "/nonexistent"
 
-#: The module `news`, with which handlers report their progress to the test.
-NEWS = """
+#: The module `reporting`, with which handlers report their progress to the test.
+REPORTING_MODULE = """
 import os, socket
 
-def tell(text):
+def report(text):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.sendto(str(text).encode(), ("127.0.0.1", int(os.environ["FUNKER_TEST_NEWS"])))
+        sock.sendto(str(text).encode(), ("127.0.0.1", int(os.environ["FUNKER_TEST_REPORT_PORT"])))
 """
 
 
@@ -58,8 +58,8 @@ class Exited(NamedTuple):
     status: int
 
 
-class News:
-    """Receives the handlers' reports, in order. Handlers use `from news import tell`."""
+class HandlerReports:
+    """Receives the handlers' reports, in order. Handlers use `from reporting import report`."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -74,7 +74,7 @@ class News:
         self._socket.close()
 
 
-class Served:
+class SupervisedReplica:
     """A replica under a process manager, which restarts the replica after each exit."""
 
     def __init__(
@@ -105,17 +105,17 @@ class Served:
         return funker.function(self.name, **options)
 
     @property
-    def front(self) -> int:
+    def main_pid(self) -> int:
         with self._starting:
             return self._process.pid
 
     @property
-    def worker(self) -> int:
-        (worker,) = _children(self.front)
+    def worker_pid(self) -> int:
+        (worker,) = _children(self.main_pid)
         return worker
 
-    def runs(self, worker: int) -> bool:
-        return worker in _children(self.front)
+    def has_worker(self, worker: int) -> bool:
+        return worker in _children(self.main_pid)
 
     def next_exit(self) -> Exited:
         """Return the next exit, and wait for it if necessary."""
@@ -166,12 +166,12 @@ class Served:
 class Peer:
     """A raw DEALER socket to a replica. Sends what callers send, and what no caller should."""
 
-    def __init__(self, context: zmq.Context[zmq.Socket[bytes]], served: Served) -> None:
-        self._function = served.name
+    def __init__(self, context: zmq.Context[zmq.Socket[bytes]], replica: SupervisedReplica) -> None:
+        self._function = replica.name
         self._pings = 0
         self.socket = context.socket(zmq.DEALER)
         self.socket.setsockopt(zmq.RECONNECT_IVL, 5)
-        self.socket.connect(f"tcp://{served.address}")
+        self.socket.connect(f"tcp://{replica.address}")
 
     def send(self, message: Message) -> None:
         self.socket.send_multipart(encode(message))
@@ -185,11 +185,11 @@ class Peer:
                 return message
         raise TimeoutError(f"no {' or '.join(kind.kind for kind in kinds) or 'message'}")
 
-    def quiet(self, seconds: float) -> bool:
+    def receives_nothing(self, seconds: float) -> bool:
         """Return whether no message arrives within `seconds`."""
         return not self.socket.poll(int(seconds * 1000))
 
-    def state(self, *states: str) -> Pong:
+    def wait_for_state(self, *states: str) -> Pong:
         """Wait until the replica is in one of these states, and return its PONG."""
         give_up, state = time.monotonic() + SHORT_TIMEOUT_S, "silent"
         while time.monotonic() < give_up:
@@ -207,7 +207,7 @@ class Peer:
 
     def call(self, body: bytes | None = b"{}", **fields) -> Call:
         """Wait until the replica is idle, then send a CALL and return it."""
-        session = self.state("idle").session
+        session = self.wait_for_state("idle").session
         fields = {"id": secrets.token_hex(16), "session": session, **fields}
         call = Call(**{"function": self._function, "body": body, **fields})
         self.send(call)
@@ -231,7 +231,7 @@ def _parents() -> Iterator[tuple[int, int]]:
             yield int(directory.name), int(stat[1])
 
 
-def answers_while(replicas, sent, call):
+def call_while_signalling(replicas, sent, call):
     """Make 40 calls while the replicas get a signal in turn, and return the answers.
 
     Each answer triggers the next signal, so that calls get through on slow machines, too.
@@ -244,7 +244,7 @@ def answers_while(replicas, sent, call):
             if over.is_set():
                 return
             with contextlib.suppress(ProcessLookupError):
-                os.kill(replica.front, sent)
+                os.kill(replica.main_pid, sent)
 
     def make(n):
         answer = call(n)
@@ -268,35 +268,35 @@ def is_gone() -> Callable[[int], bool]:
 
 
 @pytest.fixture
-def environment(news: News) -> Iterator[dict[str, str]]:
+def environment(reports: HandlerReports) -> Iterator[dict[str, str]]:
     """The environment for the test's processes, which must end with the test."""
     token = secrets.token_hex(8)
-    yield _environment(token, news)
-    _check_gone(token)
+    yield _environment(token, reports)
+    _assert_no_process_remains(token)
 
 
 @pytest.fixture(scope="module")
-def shared_environment(shared_news: News) -> Iterator[dict[str, str]]:
+def shared_environment(shared_reports: HandlerReports) -> Iterator[dict[str, str]]:
     """The environment for processes of a whole file."""
     token = secrets.token_hex(8)
-    yield _environment(token, shared_news)
-    _check_gone(token)
+    yield _environment(token, shared_reports)
+    _assert_no_process_remains(token)
 
 
-def _environment(token: str, news: News) -> dict[str, str]:
+def _environment(token: str, reports: HandlerReports) -> dict[str, str]:
     kept = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
     path = os.pathsep.join([str(ROOT), str(ROOT / "runtime" / "python")])
     return {
         **kept,
         processes.TOKEN: token,
-        "FUNKER_TEST_NEWS": str(news.port),
-        "FUNKER_STATE_DIR": NOWHERE,
+        "FUNKER_TEST_REPORT_PORT": str(reports.port),
+        "FUNKER_STATE_DIR": MISSING_STATE_DIR,
         "FUNKER_LOG": "plain",
         "PYTHONPATH": path,
     }
 
 
-def _check_gone(token: str) -> None:
+def _assert_no_process_remains(token: str) -> None:
     left = [pid for pid in processes.processes_with_token(token) if not processes.is_gone(pid)]
     for pid in left:
         os.kill(pid, signal.SIGKILL)
@@ -304,58 +304,64 @@ def _check_gone(token: str) -> None:
 
 
 @pytest.fixture
-def news() -> Iterator[News]:
-    news = News()
-    yield news
-    news.close()
+def reports() -> Iterator[HandlerReports]:
+    reports = HandlerReports()
+    yield reports
+    reports.close()
 
 
 @pytest.fixture(scope="module")
-def shared_news() -> Iterator[News]:
-    news = News()
-    yield news
-    news.close()
+def shared_reports() -> Iterator[HandlerReports]:
+    reports = HandlerReports()
+    yield reports
+    reports.close()
 
 
 @pytest.fixture
-def serve(tmp_path: Path, environment: dict[str, str]) -> Iterator[Callable[..., Served]]:
+def start_replica(
+    tmp_path: Path, environment: dict[str, str]
+) -> Iterator[Callable[..., SupervisedReplica]]:
     """Start a supervised replica: serve(code of handler.py, name=…, command=…, **variables).
 
     `variables` are environment variables: FUNKER_TIMEOUT="1s".
     """
-    with _serving(tmp_path, environment) as start:
+    with _replica_starter(tmp_path, environment) as start:
         yield start
 
 
 @pytest.fixture
-def shared(serve: Callable[..., Served]) -> Callable[..., Served]:
+def start_unisolated(
+    start_replica: Callable[..., SupervisedReplica],
+) -> Callable[..., SupervisedReplica]:
     """As `serve`, with one process for call after call."""
-    return functools.partial(serve, FUNKER_ISOLATION="none")
+    return functools.partial(start_replica, FUNKER_ISOLATION="none")
 
 
 @pytest.fixture(scope="module")
-def serve_all(
+def start_module_replica(
     tmp_path_factory: pytest.TempPathFactory, shared_environment: dict[str, str]
-) -> Iterator[Callable[..., Served]]:
+) -> Iterator[Callable[..., SupervisedReplica]]:
     """As `serve`, for all tests of a file."""
-    with _serving(tmp_path_factory.mktemp("served"), shared_environment) as start:
+    with _replica_starter(tmp_path_factory.mktemp("served"), shared_environment) as start:
         yield start
 
 
 @contextlib.contextmanager
-def _serving(place: Path, environment: dict[str, str]) -> Iterator[Callable[..., Served]]:
-    started: list[Served] = []
+def _replica_starter(
+    place: Path, environment: dict[str, str]
+) -> Iterator[Callable[..., SupervisedReplica]]:
+    started: list[SupervisedReplica] = []
     # Killed replicas can't remove their calls' directories. Not below `place`, whose path is too
     # long for Unix sockets.
     temporary = tempfile.TemporaryDirectory(prefix="fs-", ignore_cleanup_errors=True)
 
     def start(
         code: str, *, name: str = "echo", command: list[str] | None = None, **variables: str
-    ) -> Served:
+    ) -> SupervisedReplica:
         directory = place / f"{name}-{len(started)}"
         directory.mkdir()
         (directory / "handler.py").write_text(textwrap.dedent(code))
-        (directory / "news.py").write_text(NEWS)
+        (directory / "reporting.py").write_text(REPORTING_MODULE)
         port = free_port()
         own = {
             "FUNKER_FUNCTION": name,
@@ -364,25 +370,25 @@ def _serving(place: Path, environment: dict[str, str]) -> Iterator[Callable[...,
         }
         env = {k: v for k, v in {**environment, **own, **variables}.items() if v}
         command = command or [sys.executable, "-m", "funker_runtime"]
-        started.append(Served(name, command, directory, port, env))
+        started.append(SupervisedReplica(name, command, directory, port, env))
         return started[-1]
 
     try:
         yield start
     finally:
-        for served in started:
-            served.stop()
+        for replica in started:
+            replica.stop()
         temporary.cleanup()
 
 
 @pytest.fixture
-def peer() -> Iterator[Callable[[Served], Peer]]:
+def connect_peer() -> Iterator[Callable[[SupervisedReplica], Peer]]:
     """Connect a raw peer: peer(served)."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     connected: list[Peer] = []
 
-    def connect(served: Served) -> Peer:
-        connected.append(Peer(context, served))
+    def connect(replica: SupervisedReplica) -> Peer:
+        connected.append(Peer(context, replica))
         return connected[-1]
 
     yield connect
@@ -393,7 +399,7 @@ def peer() -> Iterator[Callable[[Served], Peer]]:
 
 @pytest.fixture(autouse=True)
 def _no_router(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("FUNKER_STATE_DIR", NOWHERE)
+    monkeypatch.setenv("FUNKER_STATE_DIR", MISSING_STATE_DIR)
 
 
 @pytest.fixture(autouse=True)

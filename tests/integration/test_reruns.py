@@ -36,7 +36,7 @@ def test_flaky(text):
 FLAKY = "tests/unit/test_sample.py::test_flaky[a b::[c]]"
 FLAKY_LINE = f"FLAKY (failed, then passed alone): {FLAKY}"
 #: A suite runs in parallel, and a path in one process.
-PLACES = ["unit", "tests/unit"]
+TARGETS = ["unit", "tests/unit"]
 
 
 @pytest.fixture
@@ -71,9 +71,9 @@ def test_without_the_option_nothing_is_rerun(project):
     assert "1 failed, 1 passed" in lines[-1]
 
 
-@pytest.mark.parametrize("place", PLACES)
-def test_a_flaky_test_is_rerun_alone_and_named_in_the_last_line(project, place):
-    code, lines = run(project, place, "--rerun", "flaky")
+@pytest.mark.parametrize("target", TARGETS)
+def test_a_flaky_test_is_rerun_alone_and_named_in_the_last_line(project, target):
+    code, lines = run(project, target, "--rerun", "flaky")
     assert (code, lines[-1]) == (0, FLAKY_LINE)
     assert any("1 failed, 1 passed in" in line for line in lines)
     assert "1 passed in" in lines[-3]
@@ -119,24 +119,24 @@ EARLY_EXIT = "def test_exit(): pytest.exit('stop', returncode=1)\n"
 
 
 @pytest.mark.parametrize(
-    ("place", "tests", "reason"),
+    ("target", "tests", "reason"),
     [
-        *((place, CRASH, "crashed or hung") for place in PLACES),
-        *((place, SHARED_TEARDOWN, "teardown of shared fixtures") for place in PLACES),
+        *((target, CRASH, "crashed or hung") for target in TARGETS),
+        *((target, SHARED_TEARDOWN, "teardown of shared fixtures") for target in TARGETS),
         ("tests/unit", EARLY_EXIT, "only 2 of 3 tests ran"),
     ],
 )
-def test_a_failure_that_is_not_one_tests_is_final(project, place, tests, reason):
-    code, lines = run(project, place, "--rerun", "flaky", tests=tests)
+def test_a_failure_that_is_not_one_tests_is_final(project, target, tests, reason):
+    code, lines = run(project, target, "--rerun", "flaky", tests=tests)
     assert code != 0
     assert lines[-1].startswith("not rerun: ")
     assert reason in lines[-1]
 
 
-@pytest.mark.parametrize("place", PLACES)
-def test_a_collection_error_is_final(project, place):
+@pytest.mark.parametrize("target", TARGETS)
+def test_a_collection_error_is_final(project, target):
     (project / "tests/unit/test_broken.py").write_text("import no_such_module\n")
-    code, lines = run(project, place, "--rerun", "flaky")
+    code, lines = run(project, target, "--rerun", "flaky")
     assert code != 0
     assert "tests/unit/test_broken.py can't be collected" in lines[-1]
 

@@ -86,7 +86,7 @@ def _local() -> Iterator[LocalPlatform]:
             platform.backend.up({"FUNKER_HTTP": str(port)})
             yield platform
             platform.down()
-            assert platform.is_clear(), platform.processes()
+            assert platform.is_clean(), platform.processes()
         finally:
             platform.kill_all()
             remove_tree(directory)

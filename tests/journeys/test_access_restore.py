@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.backends.local.process import remove_tree
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.journeys import test_backup
 from tests.journeys.access import SETTINGS, TRUSTED_PROXIES, App
 from tests.ports import free_port
@@ -27,7 +27,7 @@ def installation(request):
             site.funker.ok("up", "--http", "8080", env=TRUSTED_PROXIES)
             yield site.funker, f"{site.host}:8080", lambda: test_backup.wipe(site, manager)
         return
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.environ["FUNKER_BACKEND"] = "local"
         address = f"127.0.0.1:{free_port()}"
         machine.funker.ok("up", "--http", address, env=TRUSTED_PROXIES)

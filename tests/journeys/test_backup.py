@@ -22,7 +22,7 @@ import pytest
 
 from tests.cluster import Cluster, another_lab
 from tests.command_line import Finished, Funker
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.notification_servers import address_for_containers, webhook
 from tests.ports import free_port
 from tests.s3_server import LOGIN, OTHER_LOGIN, READ_ONLY_LOGIN, SECRET, s3_server
@@ -191,14 +191,14 @@ def local_site(machine: Machine, https: int) -> Site:
 
 def test_a_lost_machine_comes_back_in_another_directory(tmp_path: Path) -> None:
     require_caddy()
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         site = local_site(machine, free_port())
         ports = {"FUNKER_HTTPS_PORT": str(site.https), "FUNKER_REDIRECT_PORT": str(free_port())}
         site.funker.ok("up", "--http", str(site.http), "--https", env=ports)
         shop = open_shop(site, tmp_path)
     assert not machine.root.exists()
 
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         site = local_site(machine, site.https)
         with socket.create_server(("127.0.0.1", site.http)):
             failed = site.funker(*shop.restore, "--http", str(site.http))

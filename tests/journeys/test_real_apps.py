@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from funker.gateway.http.parser import READ_TIMEOUT_S
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.integration.local.test_https import Https
 
 pytestmark = pytest.mark.release
@@ -47,7 +47,7 @@ BELOW_FUNCTION = "http://localhost:{http}/function/{name}/"
 @pytest.fixture(scope="module")
 def address() -> Iterator[Callable[[str, str], str]]:
     """Deploys an app unless it runs already, and fills in a pattern for its address."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         https, deployed = Https(machine), set()
         https.up("--https", "--http", str(https.http))
 

@@ -18,7 +18,7 @@ import pytest
 from funker.spec.canary import weight_of
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT_S, Finished, Funker
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.journeys.access import App
 from tests.journeys.waiting_workflows import ORDER, Order
 from tests.ports import free_port
@@ -49,7 +49,7 @@ def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         yield machine
 
 

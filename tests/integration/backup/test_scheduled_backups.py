@@ -21,7 +21,7 @@ from funker.backup.scheduled import names
 from funker.backup.scheduled.task import WORKER_MODULE, Request
 from funker.notifications.alerts import FIRING_DELAY_S, RESOLVE_DELAY_S
 from tests.command_line import FUNKER, Funker
-from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
+from tests.integration.local.conftest import Machine, TemporaryMachine, kill
 from tests.integration.local.test_backup import ADD, MEASURE
 from tests.integration.notifications.test_local_controller import notifier_for
 from tests.notification_servers import webhook
@@ -49,7 +49,7 @@ def key(tmp_path: Path) -> Path:
 @pytest.fixture
 def machine(key: Path) -> Iterator[Machine]:
     """A machine with a backup key, and without a controller."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         local(machine).ok("backup", "--new-key", key)
         yield machine
 
@@ -96,7 +96,7 @@ def test_a_backup_goes_to_a_directory_and_is_found_there(
 def test_a_destination_that_fails_its_test_changes_nothing(
     machine: Machine, directory: Path, s3: S3Server, closed_port: int
 ) -> None:
-    with MachineOfItsOwn() as keyless:
+    with TemporaryMachine() as keyless:
         assert "there is no key" in local(keyless)(*UP, "--backup", directory).stderr
         assert keyless.processes() == []
     funker = local(machine)
@@ -151,7 +151,7 @@ def test_a_machine_comes_back_from_a_bucket_and_stays_silent_until_it_is_resumed
         assert len(names.archives(stored)) in (2, 3)  # `down` may have preceded the retention
 
         requests = len(monitor.received)
-        with MachineOfItsOwn() as other:
+        with TemporaryMachine() as other:
             restore = ("restore", url, "--key", key, "--json")
             assert "needs a login" in local(other)(*restore).stderr
             restored = local(other).ok(*restore, env=with_login(READ_ONLY_LOGIN)).json

@@ -14,10 +14,10 @@ import pytest
 
 from tests.command_line import FUNKER
 
-ACTS = """
+HANDLER = """
     import sys, time
 
-    from news import tell
+    from reporting import report
 
     def handle(act="add", **given):
         print("this is", act)
@@ -29,7 +29,7 @@ ACTS = """
             case "exit":
                 sys.exit(3)
             case "sleep":
-                tell("asleep")
+                report("asleep")
                 time.sleep(60)
             case "bytes":
                 return bytes(range(256))
@@ -39,31 +39,31 @@ ACTS = """
 
 
 @pytest.fixture
-def acts(serve):
+def replica(start_replica):
     """A function that does what its argument `act` says."""
-    return serve(ACTS, name="acts", FUNKER_REPLICA="acts.1")
+    return start_replica(HANDLER, name="acts", FUNKER_REPLICA="acts.1")
 
 
 @pytest.fixture
-def call(funker, acts) -> Callable[..., Any]:
+def call(funker, replica) -> Callable[..., Any]:
     """Runs `funker call acts ...` on the replica."""
     return lambda *words, **options: funker(
-        "call", "acts", "--address", acts.address, *words, **options
+        "call", "acts", "--address", replica.address, *words, **options
     )
 
 
 @pytest.fixture
-def asleep(acts, news) -> Callable[..., subprocess.Popen[bytes]]:
+def start_sleeping_call(replica, reports) -> Callable[..., subprocess.Popen[bytes]]:
     """Starts a command whose call sleeps, and returns when the handler runs."""
 
     def start(*words: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
-            [FUNKER, "call", "acts", "--address", acts.address, "act=sleep", *words],
+            [FUNKER, "call", "acts", "--address", replica.address, "act=sleep", *words],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         )
-        assert news.wait() == "asleep"
+        assert reports.wait() == "asleep"
         return process
 
     return start
@@ -97,10 +97,10 @@ def test_an_answer_has_the_form_that_was_asked_for(call):
     assert call("act=nested").stdout == '{"list":[1,null],"text":"\\u00fc"}\n'
 
 
-def test_a_terminal_gets_readable_json_and_is_spared_bytes(acts):
+def test_a_terminal_gets_readable_json_and_is_spared_bytes(replica):
     def shown(*words: str) -> str:
         ours, theirs = pty.openpty()
-        command = [FUNKER, "call", "acts", "--address", acts.address, *words]
+        command = [FUNKER, "call", "acts", "--address", replica.address, *words]
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs, timeout=60, check=True
         )
@@ -140,9 +140,11 @@ def test_each_outcome_has_its_exit_code(call, words, exit_code, code):
     assert call("x=1", "y=2").stdout == "3\n"
 
 
-def test_a_replica_killed_in_mid_call_is_lost_and_the_next_call_is_served(call, acts, asleep):
-    process = asleep()
-    os.kill(acts.front, signal.SIGKILL)
+def test_a_replica_killed_in_mid_call_is_lost_and_the_next_call_is_served(
+    call, replica, start_sleeping_call
+):
+    process = start_sleeping_call()
+    os.kill(replica.main_pid, signal.SIGKILL)
     _, err = process.communicate(timeout=30)
     assert process.returncode == 125
     assert err.startswith(b"error: replica_lost: ")
@@ -150,12 +152,14 @@ def test_a_replica_killed_in_mid_call_is_lost_and_the_next_call_is_served(call, 
 
 
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_an_interrupted_call_is_cancelled_and_ends_quietly(call, acts, asleep, signal_number):
-    process = asleep()
+def test_an_interrupted_call_is_cancelled_and_ends_quietly(
+    call, replica, start_sleeping_call, signal_number
+):
+    process = start_sleeping_call()
     process.send_signal(signal_number)
     out, err = process.communicate(timeout=30)
     assert (process.returncode, out, err) == (130, b"", b"")
-    assert acts.next_exit().status == 0  # otherwise the handler would sleep for a minute
+    assert replica.next_exit().status == 0  # otherwise the handler would sleep for a minute
     assert call("x=1", "y=2").stdout == "3\n"
 
 
@@ -185,13 +189,15 @@ def test_many_calls_give_figures_and_succeed_only_together(call):
     assert finished.stderr.count("error: function_error: ") == 1
 
 
-def test_an_interrupted_run_cancels_what_is_open_and_prints_what_it_has(acts, asleep):
-    process = asleep("--repeat", "5", "-o", "json")
+def test_an_interrupted_run_cancels_what_is_open_and_prints_what_it_has(
+    replica, start_sleeping_call
+):
+    process = start_sleeping_call("--repeat", "5", "-o", "json")
     process.send_signal(signal.SIGINT)
     out, _ = process.communicate(timeout=30)
     assert process.returncode == 130
     assert json.loads(out)["ok"] == 0
-    assert acts.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
 def test_an_address_without_a_port_number_is_refused(funker):

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from funker.cli import main
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 
 #: Modules that none of these commands needs, and that take 3 ms or more with their dependencies.
 HEAVY = {
@@ -36,7 +36,7 @@ print(*sys.modules, file=sys.stderr)
 
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.up()
         machine.deploy("def handle(): return 1", isolation="none")
         yield machine

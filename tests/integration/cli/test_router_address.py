@@ -16,22 +16,22 @@ from tests.ports import free_port
 from tests.waiting import until
 from tests.warm_python import Popen
 
-ACTS = """
+HANDLER = """
     import time
 
-    from news import tell
+    from reporting import report
 
     def handle(x, y, wait=False):
         print("adding", x, "and", y)
         if wait:
-            tell("asleep")
+            report("asleep")
             time.sleep(60)
         return x + y
 """
 
 
 @pytest.fixture
-def router(tmp_path, environment):
+def router_variables(tmp_path, environment):
     """Start a router, and return the variables for its address and key. No Docker engine."""
     pair, client = zmq.curve_keypair(), zmq.curve_keypair()
     keys = {
@@ -64,95 +64,97 @@ def router(tmp_path, environment):
 
 
 @pytest.fixture
-def typed(funker, router):
+def run_funker(funker, router_variables):
     """Runs a command with the router's variables: typed("calls")."""
-    return lambda *words, **options: funker(*words, env=router, **options)
+    return lambda *words, **options: funker(*words, env=router_variables, **options)
 
 
 @pytest.fixture
-def known(router):
+def function_status(router_variables):
     """Returns the router's status of the function: known()."""
     with zmq.Context() as context, context.socket(zmq.DEALER) as sock:
         sock.setsockopt(zmq.LINGER, 0)
-        enable_curve(sock, client_keys(router))
-        sock.connect(f"tcp://{router['FUNKER_ROUTER']}")
+        enable_curve(sock, client_keys(router_variables))
+        sock.connect(f"tcp://{router_variables['FUNKER_ROUTER']}")
 
-        def ask():
+        def query():
             sock.send_multipart(encode(Query(number=1, what="status")))
             assert sock.poll(30_000)
             return json.loads(decode(sock.recv_multipart()).body)["functions"].get("acts")
 
-        yield ask
+        yield query
 
 
 @pytest.fixture
-def acts(serve, router, known):
-    served = serve(ACTS, name="acts", **router)
+def acts_replica(start_replica, router_variables, function_status):
+    replica = start_replica(HANDLER, name="acts", **router_variables)
     until(
-        lambda: (known() or {}).get("free"), within=30
+        lambda: (function_status() or {}).get("free"), within=30
     )  # the router has no event for a free replica
-    return served
+    return replica
 
 
-def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(typed, acts):
-    called = typed("call", "acts", "x=1", "y=2", "-v")
+def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(run_funker, acts_replica):
+    called = run_funker("call", "acts", "x=1", "y=2", "-v")
     assert (called.code, called.stdout) == (0, "3\n")
     id = called.stderr.split()[1]
     assert called.stderr == f"call {id} of acts, served by {called.stderr.split()[-1]}\n"
 
-    (record,) = typed("calls", "acts", "--json").json
+    (record,) = run_funker("calls", "acts", "--json").json
     assert (record["id"], record["outcome"]) == (id, "ok")
-    acts.next_exit()  # the router keeps the output of exited replicas
+    acts_replica.next_exit()  # the router keeps the output of exited replicas
 
-    logs = typed("logs", "acts", "--call", id[:8])
+    logs = run_funker("logs", "acts", "--call", id[:8])
     assert (logs.code, logs.stdout) == (0, "adding 1 and 2\n")
     warning, told = logs.stderr.splitlines()
     assert warning.startswith("warning: earlier calls are missing")  # without jobs' process
     assert told.startswith(f"call {id} of acts: ok on ")
 
 
-def test_a_call_that_runs_is_told_as_such(typed, acts, router, known, news, environment):
+def test_a_call_that_runs_is_told_as_such(
+    run_funker, acts_replica, router_variables, function_status, reports, environment
+):
     with Popen(
         [sys.executable, "-m", "funker.cli.main", "call", "acts", "x=1", "y=2", "wait=true"],
-        env={**environment, **router},
+        env={**environment, **router_variables},
         stdin=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
     ) as caller:
-        assert news.wait() == "asleep"
-        (replica,) = known()["replicas"]
+        assert reports.wait() == "asleep"
+        (replica,) = function_status()["replicas"]
         (id,) = replica["calls"]
-        logs = typed("logs", "acts", "--call", id)
+        logs = run_funker("logs", "acts", "--call", id)
         assert (logs.code, logs.stdout) == (0, "")
         assert logs.stderr.startswith(f"call {id} of acts: running")
         caller.send_signal(signal.SIGINT)
         caller.communicate(timeout=30)
 
 
-def test_a_flag_is_above_the_environment(funker, router, acts):
-    elsewhere = {**router, "FUNKER_ROUTER": "127.0.0.1:9"}
-    flag = ["--router", router["FUNKER_ROUTER"]]
+def test_a_flag_is_above_the_environment(funker, router_variables, acts_replica):
+    elsewhere = {**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"}
+    flag = ["--router", router_variables["FUNKER_ROUTER"]]
     called = funker("call", "acts", "x=1", "y=2", *flag, env=elsewhere)
     assert (called.code, called.stdout) == (0, "3\n")
     assert len(funker("calls", "--json", *flag, env=elsewhere).json) == 1
 
 
-def test_a_misspelled_name_gets_a_suggestion(typed, acts):
-    assert typed("call", "acts", "x=1", "y=2").code == 0
+def test_a_misspelled_name_gets_a_suggestion(run_funker, acts_replica):
+    assert run_funker("call", "acts", "x=1", "y=2").code == 0
     for words in (["calls", "act"], ["logs", "act", "--call", "a"]):
-        missed = typed(*words)
+        missed = run_funker(*words)
         assert (missed.code, missed.stdout) == (127, "")
         assert missed.stderr.splitlines()[-1] == "hint: Did you mean acts?"
 
 
-def test_a_key_that_is_none_is_told_and_not_authorised(funker, router, tmp_path):
+def test_a_key_that_is_none_is_told_and_not_authorised(funker, router_variables, tmp_path):
     (tmp_path / "wrong").write_text("ROUTER_PUBLIC=short\n")
-    refused = funker("calls", env={**router, "FUNKER_KEY_FILE": str(tmp_path / "wrong")})
+    refused = funker("calls", env={**router_variables, "FUNKER_KEY_FILE": str(tmp_path / "wrong")})
     assert (refused.code, refused.stdout) == (4, "")
     assert f"{tmp_path}/wrong is not a key file" in refused.stderr.splitlines()[0]
 
 
-def test_where_no_router_is_one_line_says_so(funker, router):
-    nobody = funker("calls", env={**router, "FUNKER_ROUTER": "127.0.0.1:9"})
+def test_where_no_router_is_one_line_says_so(funker, router_variables):
+    nobody = funker("calls", env={**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"})
     assert (nobody.code, nobody.stdout) == (125, "")
     error, hint = nobody.stderr.splitlines()
     assert error.startswith("error: router_unavailable: no router at 127.0.0.1:9")

@@ -19,12 +19,12 @@ from tests.warm_python import Popen
 
 WORK = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(n=0, wait=False):
         with open("../ledger", "a") as ledger:
             ledger.write(f"{n}\\n")
-        tell(f"started {n} {os.getpid()}")
+        report(f"started {n} {os.getpid()}")
         while wait:
             time.sleep(1)
         return n
@@ -41,7 +41,7 @@ def run_in_thread(coroutine):
         return thread.submit(asyncio.run, coroutine).result()
 
 
-class Hub:
+class RouterProcess:
     """A router's process that can stop and start, and its key files."""
 
     def __init__(self, place, environment, endpoint):
@@ -58,7 +58,7 @@ class Hub:
         }
         self.process = None
 
-    def start(self, *, is_told=True, without=()):
+    def start(self, *, with_catalogue=True, without=()):
         """`without` names time limits, as for `without_limits`."""
         self.process = Popen(
             without_limits("funker.router", *without),
@@ -67,16 +67,16 @@ class Hub:
         )
         first = self.process.stderr.readline().decode()
         assert "serving" in first, first + self.process.stderr.read().decode()
-        if is_told:
-            run_in_thread(self._tell())
+        if with_catalogue:
+            run_in_thread(self._send_catalogue())
 
-    def move(self):
+    def restart_without_state(self):
         """Start the router on another node, where it knows neither notes nor functions."""
         self.stop()
         shutil.rmtree(self.environment["FUNKER_HANDOUTS"])
-        self.start(is_told=False)
+        self.start(with_catalogue=False)
 
-    async def _tell(self):
+    async def _send_catalogue(self):
         """Send the router's first SNAPSHOT. Before that, a router refuses no key.
 
         Calls of these functions wait for a replica, however long its start takes.
@@ -96,24 +96,26 @@ class Hub:
 
 
 @pytest.fixture
-def hub(tmp_path, environment, monkeypatch, request):
+def router(tmp_path, environment, monkeypatch, request):
     """A router for the calls of this process. `start` starts the router."""
-    hub = Hub(tmp_path, environment, getattr(request, "param", None) or f"ipc://{tmp_path}/router")
-    monkeypatch.setenv("FUNKER_KEY_FILE", str(hub.client_file))
+    router = RouterProcess(
+        tmp_path, environment, getattr(request, "param", None) or f"ipc://{tmp_path}/router"
+    )
+    monkeypatch.setenv("FUNKER_KEY_FILE", str(router.client_file))
     # On a busy machine, a call must not give up a living router and go directly.
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "30")
-    yield hub
-    hub.stop()
+    yield router
+    router.stop()
 
 
 @pytest.fixture
-def impatient(hub, monkeypatch):
+def short_router_wait(router, monkeypatch):
     """Let calls go directly soon after their router is gone."""
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0.3")
 
 
 @pytest.fixture
-def pool(serve, hub, monkeypatch):
+def start_replicas(start_replica, router, monkeypatch):
     """Start replicas for calls through the router, and for direct calls by name."""
     known = {}
     found = direct._addresses
@@ -124,9 +126,9 @@ def pool(serve, hub, monkeypatch):
     monkeypatch.setattr(direct, "_addresses", addresses)
 
     def start(number=1, code=WORK, name="work", **variables):
-        variables = {"FUNKER_KEY_FILE": str(hub.client_file), **variables}
-        served = [serve(code, name=name, **variables) for _ in range(number)]
-        known[name] = [*known.get(name, []), *(one.address for one in served)]
-        return served
+        variables = {"FUNKER_KEY_FILE": str(router.client_file), **variables}
+        replica = [start_replica(code, name=name, **variables) for _ in range(number)]
+        known[name] = [*known.get(name, []), *(one.address for one in replica)]
+        return replica
 
     return start

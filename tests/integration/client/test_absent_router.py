@@ -33,7 +33,7 @@ def from_coroutine(call, body):
 
 
 @pytest.fixture
-def router_address(request, hub, tmp_path, monkeypatch):
+def router_address(request, router, tmp_path, monkeypatch):
     """Let calls find no router, in the way that the parameter names."""
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0.05")
     with socket.socket() as closed_port, socket.socket(socket.AF_UNIX) as agent:
@@ -48,7 +48,7 @@ def router_address(request, hub, tmp_path, monkeypatch):
                 agent.listen()
             if request.param == "local, before a reboot":
                 os.utime(tmp_path / name, (0, 0))
-            address = hub.endpoint
+            address = router.endpoint
         monkeypatch.setenv("FUNKER_ROUTER", address)
         yield
 
@@ -94,14 +94,16 @@ def test_the_timeout_for_a_result_limits_the_wait_for_a_router(router_address, m
         result_of(lambda: funker.Job("any").result(timeout=0.1), within=jobs.REQUEST_TIMEOUT_S / 2)
 
 
-def test_an_upload_that_waited_for_the_next_router_is_complete(pool, hub, impatient, monkeypatch):
+def test_an_upload_that_waited_for_the_next_router_is_complete(
+    start_replicas, router, short_router_wait, monkeypatch
+):
     monkeypatch.setenv("FUNKER_MAX_BODY", "1000")
-    hub.start()
-    hub.stop()
+    router.start()
+    router.stop()
     with ThreadPoolExecutor(1) as thread:
         answer = thread.submit(funker.function("work", deadline=30), io.BytesIO(b"x" * 5000))
         with pytest.raises(TimeoutError):
             answer.result(timeout=1)
-        hub.start()
-        pool(code="def handle(body): return len(body)")
+        router.start()
+        start_replicas(code="def handle(body): return len(body)")
         assert answer.result() == 5000

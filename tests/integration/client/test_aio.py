@@ -18,17 +18,17 @@ from tests.waiting import SHORT_TIMEOUT_S
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "calling.md"
 WORK = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(n=0, wait=False):
         if wait:
-            tell(f"started {n} {os.getpid()}")
+            report(f"started {n} {os.getpid()}")
         while wait:
             time.sleep(1)
         return n
 """
 #: A replica that takes eight calls at a time.
-EIGHT = {"code": WORK, "FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "8"}
+EIGHT_SLOTS = {"code": WORK, "FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "8"}
 
 
 async def until_free(client, function):
@@ -43,9 +43,9 @@ async def until_free(client, function):
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
-def test_concurrent_calls_of_a_loop_share_one_connection(pool, hub, run):
-    hub.start()
-    pool(**EIGHT)
+def test_concurrent_calls_of_a_loop_share_one_connection(start_replicas, router, run):
+    router.start()
+    start_replicas(**EIGHT_SLOTS)
 
     async def main():
         async with funker.aio.Client() as client:
@@ -64,18 +64,18 @@ def test_concurrent_calls_of_a_loop_share_one_connection(pool, hub, run):
     assert not event_loop._transports
 
 
-def test_the_guides_example_works(pool, hub, monkeypatch, capsys):
-    hub.start()
+def test_the_guides_example_works(start_replicas, router, monkeypatch, capsys):
+    router.start()
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S))
-    pool(name="add", **{**EIGHT, "code": "def handle(x, y): return x + y"})
+    start_replicas(name="add", **{**EIGHT_SLOTS, "code": "def handle(x, y): return x + y"})
     section = GUIDE.read_text().partition("## From asyncio")[2]
     exec(section.partition("```python\n")[2].partition("```")[0], {})
     assert capsys.readouterr().out == f"3\n{list(range(1, 11))}\n7\n11\n"
 
 
-def test_a_call_too_large_to_send_fails_alone(pool, hub):
-    hub.start()
-    pool(**EIGHT)
+def test_a_call_too_large_to_send_fails_alone(start_replicas, router):
+    router.start()
+    start_replicas(**EIGHT_SLOTS)
 
     async def main():
         async with funker.aio.Client() as client:
@@ -91,22 +91,22 @@ def test_a_call_too_large_to_send_fails_alone(pool, hub):
     asyncio.run(main())
 
 
-def test_an_error_is_raised_where_the_call_is_awaited(pool, hub):
-    hub.start()
-    pool(code="def handle(): raise ValueError('no')")
+def test_an_error_is_raised_where_the_call_is_awaited(start_replicas, router):
+    router.start()
+    start_replicas(code="def handle(): raise ValueError('no')")
     with pytest.raises(funker.FunctionError, match="no"):
         asyncio.run(funker.aio.call("work"))
 
 
-def test_a_cancelled_task_cancels_its_call_and_no_other(pool, hub, news, is_gone):
-    hub.start()
-    pool(**EIGHT)
+def test_a_cancelled_task_cancels_its_call_and_no_other(start_replicas, router, reports, is_gone):
+    router.start()
+    start_replicas(**EIGHT_SLOTS)
 
     async def main():
         waiting = [asyncio.create_task(funker.aio.call("work", n=n, wait=True)) for n in (1, 2)]
         workers = {}
         for _ in waiting:
-            _, n, pid = (await asyncio.to_thread(news.wait)).split()
+            _, n, pid = (await asyncio.to_thread(reports.wait)).split()
             workers[n] = int(pid)
         waiting[0].cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -120,9 +120,9 @@ def test_a_cancelled_task_cancels_its_call_and_no_other(pool, hub, news, is_gone
     assert is_gone(asyncio.run(main()))  # the end of the loop cancels the rest
 
 
-def test_each_loop_has_a_connection_that_closes_with_it(pool, hub):
-    hub.start()
-    pool(**EIGHT)
+def test_each_loop_has_a_connection_that_closes_with_it(start_replicas, router):
+    router.start()
+    start_replicas(**EIGHT_SLOTS)
     assert [asyncio.run(funker.aio.call("work", n=n)) for n in range(3)] == [0, 1, 2]
     assert not event_loop._transports
     left = asyncio.new_event_loop()
@@ -143,9 +143,9 @@ def test_each_loop_has_a_connection_that_closes_with_it(pool, hub):
     assert asyncio.run(two()) == [5, 6]
 
 
-@pytest.mark.usefixtures("impatient")
-def test_without_a_router_calls_go_directly(pool, hub, monkeypatch):
-    pool(2)
+@pytest.mark.usefixtures("short_router_wait")
+def test_without_a_router_calls_go_directly(start_replicas, router, monkeypatch):
+    start_replicas(2)
     assert asyncio.run(funker.aio.call("work", n=1)) == 1  # the key file names a router
     monkeypatch.setenv("FUNKER_ROUTER", "direct")
     assert asyncio.run(funker.aio.call("work", n=2)) == 2
@@ -157,47 +157,47 @@ def test_without_a_router_calls_go_directly(pool, hub, monkeypatch):
         asyncio.run(own())
 
 
-def test_news_of_calls_comes_when_a_call_ends(pool, hub, monkeypatch):
+def test_news_of_calls_comes_when_a_call_ends(start_replicas, router, monkeypatch):
     monkeypatch.setattr(event_loop, "LONG_POLL_S", NEVER_S)
-    hub.start(without=["funker.router.core.long_polls:MAX_LONG_POLL_S"])
-    pool(**EIGHT)
+    router.start(without=["funker.router.core.long_polls:MAX_LONG_POLL_S"])
+    start_replicas(**EIGHT_SLOTS)
 
     async def main():
         async with funker.aio.Client() as client:
             await until_free(client, "work")
-            news = client.watch("calls", function="work")
-            assert await anext(news) == []
-            waiting = asyncio.ensure_future(anext(news))
+            updates = client.watch("calls", function="work")
+            assert await anext(updates) == []
+            waiting = asyncio.ensure_future(anext(updates))
             assert await client.call("work", n=1) == 1
             (record,) = await asyncio.wait_for(waiting, SHORT_TIMEOUT_S)
             assert record["outcome"] == "ok"
-            await news.aclose()
+            await updates.aclose()
 
     asyncio.run(main())
 
 
-def test_calls_outlive_their_router(pool, hub, news):
-    hub.start()
-    pool(**EIGHT)
+def test_calls_outlive_their_router(start_replicas, router, reports):
+    router.start()
+    start_replicas(**EIGHT_SLOTS)
 
     async def main():
         async with funker.aio.Client() as client:
             calls = [asyncio.create_task(client.call("work", n=n)) for n in range(20)]
-            hub.stop()
-            await asyncio.to_thread(hub.start)
+            router.stop()
+            await asyncio.to_thread(router.start)
             assert await asyncio.gather(*calls) == list(range(20))
 
     asyncio.run(main())
 
 
-def test_closing_a_connection_ends_its_open_calls(pool, hub, news):
-    hub.start()
-    pool()
+def test_closing_a_connection_ends_its_open_calls(start_replicas, router, reports):
+    router.start()
+    start_replicas()
 
     async def main():
-        client = funker.aio.Client(hub.endpoint)
+        client = funker.aio.Client(router.endpoint)
         waiting = asyncio.create_task(client.call("work", n=1, wait=True))
-        await asyncio.to_thread(news.wait)
+        await asyncio.to_thread(reports.wait)
         client.close()
         with pytest.raises(funker.RouterUnavailable, match="the connection was closed"):
             await waiting

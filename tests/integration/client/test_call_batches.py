@@ -33,17 +33,17 @@ CONTINUE_MAIN = "os.kill(replica, signal.SIGCONT)"
 
 
 @pytest.fixture
-def run_batch(pool, hub, tmp_path):
+def run_batch(start_replicas, router, tmp_path):
     """Run this code in each call. Return the replica, the outcomes, and each run's call id."""
-    ledger = tmp_path / "ledger"
-    ledger.touch()
+    run_log = tmp_path / "ledger"
+    run_log.touch()
 
     def runs():
-        return [(int(n), id) for n, id in map(str.split, ledger.read_text().splitlines())]
+        return [(int(n), id) for n, id in map(str.split, run_log.read_text().splitlines())]
 
-    async def call_all(replica, code):
+    async def call_all(main_pid, code):
         async with funker.aio.Client() as client, asyncio.timeout(WAIT_TIMEOUT_S):
-            calls = [client.call("work", n=n, replica=replica, code=code) for n in range(CALLS)]
+            calls = [client.call("work", n=n, replica=main_pid, code=code) for n in range(CALLS)]
             outcomes = asyncio.gather(*calls, return_exceptions=True)
             for n in (0, 1):
                 while (
@@ -56,15 +56,17 @@ def run_batch(pool, hub, tmp_path):
             return await outcomes
 
     def run(code, *, has_window=False):
-        hub.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
+        router.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
         limits = ["funker_runtime.replica:MAX_WAIT_S"]
         if not has_window:
             limits.append("funker_runtime.isolation.call_batch:BATCH_WINDOW_S")
         command = without_limits("funker_runtime", *limits)
-        (served,) = pool(code=WORK, command=command, FUNKER_ISOLATION="none", FUNKER_LOG="json")
-        outcomes = asyncio.run(call_all(served.front, code))
+        (replica,) = start_replicas(
+            code=WORK, command=command, FUNKER_ISOLATION="none", FUNKER_LOG="json"
+        )
+        outcomes = asyncio.run(call_all(replica.main_pid, code))
         assert [n for n, _ in runs()] == [*range(CALLS)]
-        return served, outcomes, dict(runs())
+        return replica, outcomes, dict(runs())
 
     return run
 
@@ -80,10 +82,12 @@ def test_a_batch_runs_without_the_main_process(run_batch):
     ids=["print", "an unterminated line", "a subprocess"],
 )
 def test_output_in_a_batch_belongs_to_its_own_call(run_batch, statement):
-    served, outcomes, ids = run_batch(f"{STOP_MAIN}if n == {SPECIAL}: {statement}; {CONTINUE_MAIN}")
+    replica, outcomes, ids = run_batch(
+        f"{STOP_MAIN}if n == {SPECIAL}: {statement}; {CONTINUE_MAIN}"
+    )
 
     assert outcomes == [*range(CALLS)]
-    line = json.loads(until(served.stdout))
+    line = json.loads(until(replica.stdout))
     assert (line["text"], line["call"]) == ("hello", ids[SPECIAL])
 
 

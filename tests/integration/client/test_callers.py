@@ -16,17 +16,17 @@ import pytest
 import funker
 from funker.client.transport import direct
 from tests.effort import case_count
-from tests.integration.conftest import answers_while
+from tests.integration.conftest import call_while_signalling
 from tests.waiting import result_of
 
 ENTER = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(n, wait_for="", seconds=0, error=None):
         with open("../ledger", "a") as ledger:
             ledger.write(f"{n}\\n")
-        tell(os.getpid())
+        report(os.getpid())
         time.sleep(seconds)
         while wait_for and not os.path.exists("../" + wait_for):
             time.sleep(0.01)
@@ -37,11 +37,11 @@ ENTER = """
 
 
 @pytest.fixture
-def pool(serve, monkeypatch):
+def start_replicas(start_replica, monkeypatch):
     """Start replicas with a common name: pool(4)."""
 
     def start(number, code=ENTER):
-        replicas = [serve(code, name="enter") for _ in range(number)]
+        replicas = [start_replica(code, name="enter") for _ in range(number)]
         addresses = tuple(replica.address for replica in replicas)
         known = {"enter": addresses, **{address: (address,) for address in addresses}}
         monkeypatch.setattr(direct, "_addresses", lambda name: known.get(name, ()))
@@ -50,108 +50,110 @@ def pool(serve, monkeypatch):
     return start
 
 
-def ledger(replicas):
+def run_counts(replicas):
     text = (replicas[0].directory.parent / "ledger").read_text()
     return collections.Counter(int(line) for line in text.split())
 
 
 #: Calls of each caller.
-EACH = case_count(30)
+CALLS_PER_CALLER = case_count(30)
 
 
-def go(replicas, name):
+def open_gate(replicas, name):
     (replicas[0].directory.parent / name).touch()
 
 
 @pytest.mark.release
-def test_sixteen_callers_on_four_replicas_are_all_answered_once_each(pool):
-    replicas = pool(4)
+def test_sixteen_callers_on_four_replicas_are_all_answered_once_each(start_replicas):
+    replicas = start_replicas(4)
     enter = funker.function("enter", deadline=90)
 
     def calls(caller):
-        return [enter(n=n) for n in range(caller * EACH, (caller + 1) * EACH)]
+        return [
+            enter(n=n) for n in range(caller * CALLS_PER_CALLER, (caller + 1) * CALLS_PER_CALLER)
+        ]
 
     with ThreadPoolExecutor(16) as threads:
         answers = [answer for some in threads.map(calls, range(16)) for answer in some]
-    assert [n for n, _ in answers] == list(range(16 * EACH))
-    assert len({pid for _, pid in answers}) == 16 * EACH
-    assert ledger(replicas) == collections.Counter(range(16 * EACH))
+    assert [n for n, _ in answers] == list(range(16 * CALLS_PER_CALLER))
+    assert len({pid for _, pid in answers}) == 16 * CALLS_PER_CALLER
+    assert run_counts(replicas) == collections.Counter(range(16 * CALLS_PER_CALLER))
 
 
 @pytest.mark.release
-def test_replicas_that_stop_lose_no_call(pool):
-    replicas = pool(4)
+def test_replicas_that_stop_lose_no_call(start_replicas):
+    replicas = start_replicas(4)
     enter = funker.function("enter", deadline=90)
-    answers = answers_while(replicas, signal.SIGTERM, lambda n: enter(n=n))
+    answers = call_while_signalling(replicas, signal.SIGTERM, lambda n: enter(n=n))
     assert [n for n, _ in answers] == list(range(40))
-    assert ledger(replicas) == collections.Counter(range(40))
+    assert run_counts(replicas) == collections.Counter(range(40))
 
 
 @pytest.mark.release
-def test_idempotent_calls_survive_replicas_that_are_killed(pool):
-    replicas = pool(4)
+def test_idempotent_calls_survive_replicas_that_are_killed(start_replicas):
+    replicas = start_replicas(4)
     enter = funker.function("enter", deadline=90, idempotent=True)
-    answers = answers_while(replicas, signal.SIGKILL, lambda n: enter(n=n, seconds=0.05))
+    answers = call_while_signalling(replicas, signal.SIGKILL, lambda n: enter(n=n, seconds=0.05))
     assert [n for n, _ in answers] == list(range(40))
-    assert set(ledger(replicas)) == set(range(40))
+    assert set(run_counts(replicas)) == set(range(40))
 
 
 @pytest.mark.parametrize("replaced", [True, False])
-def test_a_replica_killed_during_a_call_is_reported_as_lost(pool, news, replaced):
-    replicas = pool(1)
-    served = replicas[0]
+def test_a_replica_killed_during_a_call_is_reported_as_lost(start_replicas, reports, replaced):
+    replicas = start_replicas(1)
+    replica = replicas[0]
     with ThreadPoolExecutor() as threads:
-        calling = threads.submit(served, n=1, wait_for="go")
-        news.wait()
+        calling = threads.submit(replica, n=1, wait_for="go")
+        reports.wait()
         if not replaced:
-            served.restarts = False
-        os.kill(served.front, signal.SIGKILL)
+            replica.restarts = False
+        os.kill(replica.main_pid, signal.SIGKILL)
         with pytest.raises(funker.ReplicaLost, match="may have run") as caught:
             calling.result()
     # The closed connection ends the call. A silent replica would have "no heartbeat".
     assert re.search("stopped responding|another replica has its address", str(caught.value))
     assert not caught.value.retry_safe
-    assert served.next_exit().status == -signal.SIGKILL
-    assert ledger(replicas) == {1: 1}
-    go(replicas, "go")
+    assert replica.next_exit().status == -signal.SIGKILL
+    assert run_counts(replicas) == {1: 1}
+    open_gate(replicas, "go")
     if replaced:
-        assert served(n=2)[0] == 2
+        assert replica(n=2)[0] == 2
 
 
-def test_an_idempotent_call_goes_to_the_next_replica(pool, news):
-    replicas = pool(2)
+def test_an_idempotent_call_goes_to_the_next_replica(start_replicas, reports):
+    replicas = start_replicas(2)
     enter = funker.function("enter", deadline=30, idempotent=True)
     with ThreadPoolExecutor() as threads:
         calling = threads.submit(enter, n=1, wait_for="go")
-        worker = int(news.wait())
-        (front,) = [r.front for r in replicas if r.runs(worker)]
+        worker = int(reports.wait())
+        (front,) = [r.main_pid for r in replicas if r.has_worker(worker)]
         os.kill(front, signal.SIGKILL)
-        assert int(news.wait()) != worker
-        go(replicas, "go")
+        assert int(reports.wait()) != worker
+        open_gate(replicas, "go")
         assert calling.result()[0] == 1
-    assert ledger(replicas) == {1: 2}
+    assert run_counts(replicas) == {1: 2}
 
 
-def test_a_call_waits_for_a_busy_pool_until_the_deadline(pool, news):
-    replicas = pool(1)
+def test_a_call_waits_for_a_busy_pool_until_the_deadline(start_replicas, reports):
+    replicas = start_replicas(1)
     enter = funker.function("enter")
     with ThreadPoolExecutor() as threads:
         first = threads.submit(enter, n=1, wait_for="go")
-        news.wait()
+        reports.wait()
         with pytest.raises(funker.DeadlineExceeded, match="its replicas: busy") as caught:
             funker.function("enter", deadline=5)(n=2)
         assert caught.value.retry_safe
         third = threads.submit(enter, n=3)
-        go(replicas, "go")
+        open_gate(replicas, "go")
         assert [first.result()[0], third.result()[0]] == [1, 3]
-    assert ledger(replicas) == {1: 1, 3: 1}
+    assert run_counts(replicas) == {1: 1, 3: 1}
 
 
-def test_a_name_that_fits_two_functions_is_ambiguous(serve, peer, monkeypatch):
+def test_a_name_that_fits_two_functions_is_ambiguous(start_replica, connect_peer, monkeypatch):
     code = "def handle(): return 'answered'"
-    replicas = [serve(code, name=name) for name in ("shop_add", "math_add")]
+    replicas = [start_replica(code, name=name) for name in ("shop_add", "math_add")]
     for replica in replicas:
-        peer(replica).state("idle")
+        connect_peer(replica).wait_for_state("idle")
     addresses = tuple(replica.address for replica in replicas)
     monkeypatch.setattr(direct, "_addresses", lambda _: addresses)
     with pytest.raises(funker.AmbiguousFunction, match="'add' may be math_add or shop_add"):
@@ -159,21 +161,21 @@ def test_a_name_that_fits_two_functions_is_ambiguous(serve, peer, monkeypatch):
     assert funker.call("shop_add") == "answered"
 
 
-def test_an_unknown_name_is_reported_by_the_deadline(pool):
-    pool(1)
+def test_an_unknown_name_is_reported_by_the_deadline(start_replicas):
+    start_replicas(1)
     with pytest.raises(funker.FunctionNotFound, match="no function 'exit' on this network"):
         result_of(funker.function("exit", deadline=0.4))
 
 
-def test_another_function_at_the_address_is_never_called(pool):
-    replicas = pool(1)
+def test_another_function_at_the_address_is_never_called(start_replicas):
+    replicas = start_replicas(1)
     with pytest.raises(funker.FunctionNotFound, match="is a replica of 'enter', not of 'other'"):
         funker.function("other", address=replicas[0].address)(n=1)
     assert not (replicas[0].directory.parent / "ledger").exists()
 
 
-async def test_coroutines_call_side_by_side(pool):
-    pool(3)
+async def test_coroutines_call_side_by_side(start_replicas):
+    start_replicas(3)
     enter = funker.function("enter", deadline=30)
     answers = await asyncio.gather(*(enter.aio(n=n) for n in range(6)))
     assert [n for n, _ in answers] == list(range(6))
@@ -181,41 +183,43 @@ async def test_coroutines_call_side_by_side(pool):
         await enter.aio(n=0, error="on purpose")
 
 
-async def test_a_cancelled_coroutine_stops_the_handler(pool, news, is_gone):
-    (served,) = pool(1)
+async def test_a_cancelled_coroutine_stops_the_handler(start_replicas, reports, is_gone):
+    (replica,) = start_replicas(1)
     calling = asyncio.create_task(funker.function("enter").aio(n=1, wait_for="never"))
-    worker = int(await asyncio.to_thread(news.wait))
+    worker = int(await asyncio.to_thread(reports.wait))
     calling.cancel()
     with pytest.raises(asyncio.CancelledError):
         await calling
     assert await asyncio.to_thread(is_gone, worker)
-    assert (await asyncio.to_thread(served.next_exit)).status == 0
+    assert (await asyncio.to_thread(replica.next_exit)).status == 0
     assert (await funker.function("enter").aio(n=2))[0] == 2
 
 
-async def test_wait_for_can_abandon_a_waiting_call(pool, news):
-    replicas = pool(1)
+async def test_wait_for_can_abandon_a_waiting_call(start_replicas, reports):
+    replicas = start_replicas(1)
     enter = funker.function("enter")
     first = asyncio.create_task(enter.aio(n=1, wait_for="go"))
-    await asyncio.to_thread(news.wait)
+    await asyncio.to_thread(reports.wait)
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(enter.aio(n=2), timeout=0.2)
-    go(replicas, "go")
+    open_gate(replicas, "go")
     assert (await first)[0] == 1
     assert (await enter.aio(n=3))[0] == 3
-    assert set(ledger(replicas)) == {1, 3}
+    assert set(run_counts(replicas)) == {1, 3}
 
 
-def test_map_keeps_the_order_of_the_values(pool):
-    pool(3)
+def test_map_keeps_the_order_of_the_values(start_replicas):
+    start_replicas(3)
     values = [{"n": n, "seconds": 0.3 if n == 0 else 0} for n in range(8)]
     enter = funker.function("enter", deadline=60)
     assert [n for n, _ in enter.map(values, concurrency=3)] == list(range(8))
     assert list(enter.map([])) == []
 
 
-def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(pool, news, is_gone):
-    replicas = pool(4)
+def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(
+    start_replicas, reports, is_gone
+):
+    replicas = start_replicas(4)
     values = [
         {"n": 0},
         {"n": 1, "wait_for": "go", "error": "the first"},
@@ -226,17 +230,17 @@ def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(pool, news
     ]
     answers = funker.function("enter", deadline=60).map(iter(values), concurrency=4)
     assert next(answers)[0] == 0
-    workers = [int(news.wait()) for _ in range(4)]
-    go(replicas, "go")
+    workers = [int(reports.wait()) for _ in range(4)]
+    open_gate(replicas, "go")
     with pytest.raises(funker.FunctionError, match="the first"):
         next(answers)
     assert all(is_gone(worker) for worker in workers)
     assert funker.function("enter")(n=6)[0] == 6
-    assert ledger(replicas)[5] == 0
+    assert run_counts(replicas)[5] == 0
 
 
-def test_a_forked_child_has_its_own_connections(serve, environment):
-    served = serve("def handle(n): return n")
+def test_a_forked_child_has_its_own_connections(start_replica, environment):
+    replica = start_replica("def handle(n): return n")
     code = """if True:
         import funker, os, sys
 
@@ -250,14 +254,14 @@ def test_a_forked_child_has_its_own_connections(serve, environment):
     """
     subprocess.run(
         [sys.executable, "-W", "error", "-c", code],
-        env={**environment, "ADDRESS": served.address},
+        env={**environment, "ADDRESS": replica.address},
         check=True,
         timeout=60,
     )
 
 
-def test_a_program_that_abandons_a_coroutine_s_call_ends_quietly(pool, environment):
-    (served,) = pool(1)
+def test_a_program_that_abandons_a_coroutine_s_call_ends_quietly(start_replicas, environment):
+    (replica,) = start_replicas(1)
     code = """if True:
         import asyncio, funker, os
 
@@ -275,7 +279,7 @@ def test_a_program_that_abandons_a_coroutine_s_call_ends_quietly(pool, environme
     """
     done = subprocess.run(
         [sys.executable, "-X", "dev", "-W", "error", "-c", code],
-        env={**environment, "ADDRESS": served.address},
+        env={**environment, "ADDRESS": replica.address},
         capture_output=True,
         check=True,
         timeout=60,

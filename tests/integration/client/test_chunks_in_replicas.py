@@ -19,19 +19,19 @@ def function(name="work", **options):
 
 
 @pytest.fixture
-def behind(hub, pool):
+def start_routed_replica(router, start_replicas):
     """Start a replica behind a router, and wait until it has joined."""
-    hub.start()
+    router.start()
 
     def start(code, **variables):
-        (served,) = pool(1, code=code, **variables)
-        return served
+        (replica,) = start_replicas(1, code=code, **variables)
+        return replica
 
     return start
 
 
-def test_whole_text_too_large_isnt_cut(behind):
-    behind(
+def test_whole_text_too_large_isnt_cut(start_routed_replica):
+    start_routed_replica(
         """
         def handle(n):
             for _ in range(n):
@@ -44,8 +44,8 @@ def test_whole_text_too_large_isnt_cut(behind):
         function()(n=5000)
 
 
-def test_empty_file(behind):
-    behind("""
+def test_empty_file(start_routed_replica):
+    start_routed_replica("""
         def handle(mode):
             open("empty", "w").close()
             return open("empty", mode)
@@ -54,8 +54,8 @@ def test_empty_file(behind):
     assert function()(mode="r") == ""
 
 
-def test_pipe_at_once(behind):
-    served = behind("""
+def test_pipe_at_once(start_routed_replica):
+    replica = start_routed_replica("""
         import subprocess
 
         def handle():
@@ -64,13 +64,13 @@ def test_pipe_at_once(behind):
     """)
     parts = iter(function().stream())
     assert next(parts) == b"one\n"
-    (served.directory / "go").touch()
+    (replica.directory / "go").touch()
     assert list(parts) == [b"two\n"]
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
-def test_last_parts_before_a_crash(behind, isolation):
-    behind(
+def test_last_parts_before_a_crash(start_routed_replica, isolation):
+    start_routed_replica(
         """
         import os
 
@@ -88,21 +88,25 @@ def test_last_parts_before_a_crash(behind, isolation):
     assert len(parts) == 50
 
 
-def test_program_text_cut_within_a_character(behind):
-    behind("", FUNKER_COMMAND='["python3", "-c", "print(chr(120) + chr(228) * 200000, end=str())"]')
+def test_program_text_cut_within_a_character(start_routed_replica):
+    start_routed_replica(
+        "", FUNKER_COMMAND='["python3", "-c", "print(chr(120) + chr(228) * 200000, end=str())"]'
+    )
     assert "".join(function().stream()) == "x" + "ä" * 200000
 
 
-def test_program_small_limit(behind):
-    behind("", FUNKER_COMMAND='["head", "-c", "100000", "/dev/zero"]', FUNKER_MAX_BODY="10000")
+def test_program_small_limit(start_routed_replica):
+    start_routed_replica(
+        "", FUNKER_COMMAND='["head", "-c", "100000", "/dev/zero"]', FUNKER_MAX_BODY="10000"
+    )
     assert (
         len(b"".join(p.encode() if isinstance(p, str) else p for p in function().stream()))
         == 100000
     )
 
 
-def test_file_small_limit(behind):
-    behind(
+def test_file_small_limit(start_routed_replica):
+    start_routed_replica(
         """
         def handle():
             open("f", "wb").write(bytes(100000))
@@ -113,8 +117,8 @@ def test_file_small_limit(behind):
     assert len(b"".join(function().stream())) == 100000
 
 
-def test_time_out_of_a_function_that_reads_no_body(behind):
-    behind(
+def test_time_out_of_a_function_that_reads_no_body(start_routed_replica):
+    start_routed_replica(
         """
         import time
         from typing import BinaryIO
@@ -154,9 +158,9 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Echo).se
 
 
 @pytest.mark.parametrize("isolation", ["container", "none"])
-def test_server_answers_while_it_reads(behind, tmp_path, isolation):
+def test_server_answers_while_it_reads(start_routed_replica, tmp_path, isolation):
     (tmp_path / "server.py").write_text(SERVER)
-    behind(
+    start_routed_replica(
         "",
         FUNKER_COMMAND=f'["{sys.executable}", "{tmp_path}/server.py"]',
         FUNKER_SERVER_PORT="5000",
@@ -167,9 +171,9 @@ def test_server_answers_while_it_reads(behind, tmp_path, isolation):
         assert sum(map(len, parts)) == 30_000_000
 
 
-def test_server_says_no_type_of_bytes(behind, tmp_path):
+def test_server_says_no_type_of_bytes(start_routed_replica, tmp_path):
     (tmp_path / "server.py").write_text(SERVER)
-    behind(
+    start_routed_replica(
         "",
         FUNKER_COMMAND=f'["{sys.executable}", "{tmp_path}/server.py"]',
         FUNKER_SERVER_PORT="5000",
@@ -178,9 +182,9 @@ def test_server_says_no_type_of_bytes(behind, tmp_path):
     assert b"".join(function().stream(io.BytesIO(data))) == data
 
 
-def test_async_function_beside_a_slow_body(behind):
+def test_async_function_beside_a_slow_body(start_routed_replica):
     """The function reads the body in a thread, so the event loop can serve other calls."""
-    behind(
+    start_routed_replica(
         """
         import asyncio
         from typing import BinaryIO
@@ -213,8 +217,8 @@ def test_async_function_beside_a_slow_body(behind):
         assert slow.result() == 30_000_000
 
 
-def test_deadline_of_a_call_with_a_large_body(behind):
-    behind("""
+def test_deadline_of_a_call_with_a_large_body(start_routed_replica):
+    start_routed_replica("""
         import time
         from typing import BinaryIO
 

@@ -41,7 +41,7 @@ from tests.waiting import SHORT_TIMEOUT_S, result_of, until
 from tests.warm_python import Popen
 
 #: A program whose names are found without a DNS server: `NAME=HOST:PORT` arguments.
-KNOWN = """
+STATIC_ADDRESSES = """
 import sys
 from funker.client.transport import direct
 known = dict(argument.split("=") for argument in sys.argv[1:])
@@ -50,12 +50,12 @@ direct._addresses = lambda name: (known[name],) if name in known else ()
 
 
 def status():
-    ways = shared_transports.transport()
-    assert isinstance(ways, RoutedOrDirect)
-    return ways.query("status")["functions"]
+    transport = shared_transports.transport()
+    assert isinstance(transport, RoutedOrDirect)
+    return transport.query("status")["functions"]
 
 
-def until_status(function, **expected):
+def wait_for_status(function, **expected):
     """Wait for this status of a function."""
     give_up, found = time.monotonic() + SHORT_TIMEOUT_S, {}
     while time.monotonic() < give_up:
@@ -67,85 +67,85 @@ def until_status(function, **expected):
     raise TimeoutError(f"{found}, not {expected}")
 
 
-def worker_of(news, n):
+def worker_of(reports, n):
     """Return the process that runs this call, from the next news."""
-    started, number, pid = news.wait().split()
+    started, number, pid = reports.wait().split()
     assert (started, number) == ("started", str(n))
     return int(pid)
 
 
-def ledger(served):
-    return sorted(int(line) for line in (served.directory.parent / "ledger").read_text().split())
+def calls_run(replica):
+    return sorted(int(line) for line in (replica.directory.parent / "ledger").read_text().split())
 
 
 # Both ways
 
 
-def test_calls_and_questions_go_to_the_router_in_the_key_file(pool, hub):
-    hub.start()
-    (served,) = pool()
+def test_calls_and_questions_go_to_the_router_in_the_key_file(start_replicas, router):
+    router.start()
+    (replica,) = start_replicas()
     assert [funker.call("work", n=n) for n in range(3)] == [0, 1, 2]
-    assert ledger(served) == [0, 1, 2]
-    ways = shared_transports.transport()
-    assert ways.query("status")["functions"]["work"]["calls"] == 3
-    (last,) = ways.query("calls", function="work", limit=1)
-    assert ways.query("call", id=last["id"]) == last
-    assert ways._direct is None
+    assert calls_run(replica) == [0, 1, 2]
+    transport = shared_transports.transport()
+    assert transport.query("status")["functions"]["work"]["calls"] == 3
+    (last,) = transport.query("calls", function="work", limit=1)
+    assert transport.query("call", id=last["id"]) == last
+    assert transport._direct is None
 
 
-@pytest.mark.usefixtures("impatient")
-def test_without_a_router_calls_go_directly_and_only_the_first_one_waits(pool, hub):
-    (served,) = pool(2)[:1]
+@pytest.mark.usefixtures("short_router_wait")
+def test_without_a_router_calls_go_directly_and_only_the_first_one_waits(start_replicas, router):
+    (replica,) = start_replicas(2)[:1]
     started = time.monotonic()
     assert funker.call("work", n=1) == 1
     assert time.monotonic() - started >= 0.3
-    ways = shared_transports.transport()
+    transport = shared_transports.transport()
     for n in range(2, 5):
-        assert ways._routed.run(Call(id=secrets.token_hex(16), function="work")).retry_safe
+        assert transport._routed.run(Call(id=secrets.token_hex(16), function="work")).retry_safe
         assert funker.call("work", n=n) == n
-    assert ledger(served) == [1, 2, 3, 4]
+    assert calls_run(replica) == [1, 2, 3, 4]
 
 
-@pytest.mark.usefixtures("impatient")
-def test_a_router_that_starts_later_gets_the_next_calls(pool, hub):
-    (served,) = pool()
+@pytest.mark.usefixtures("short_router_wait")
+def test_a_router_that_starts_later_gets_the_next_calls(start_replicas, router):
+    (replica,) = start_replicas()
     assert funker.call("work", n=1) == 1
-    hub.start()
-    until_status("work", free=1)
+    router.start()
+    wait_for_status("work", free=1)
     assert funker.call("work", n=2) == 2
     assert status()["work"]["calls"] == 1
-    assert ledger(served) == [1, 2]
+    assert calls_run(replica) == [1, 2]
 
 
-@pytest.mark.usefixtures("impatient")
-def test_a_router_that_stops_between_calls_costs_no_call(pool, hub):
-    hub.start()
-    (served,) = pool()
+@pytest.mark.usefixtures("short_router_wait")
+def test_a_router_that_stops_between_calls_costs_no_call(start_replicas, router):
+    router.start()
+    (replica,) = start_replicas()
     assert funker.call("work", n=1) == 1
-    served.next_exit()  # the outcome is acknowledged, so the replica needn't wait
-    hub.stop()
+    replica.next_exit()  # the outcome is acknowledged, so the replica needn't wait
+    router.stop()
     # The client's thread is about to notice.
     routed = shared_transports.transport()._routed
     until(lambda: not routed._session._session.is_attached, "the end of the connection")
     assert funker.call("work", n=2) == 2
-    assert ledger(served) == [1, 2]
+    assert calls_run(replica) == [1, 2]
 
 
-def test_a_call_of_a_dead_router_is_not_made_again(pool, hub, news):
-    hub.start()
-    (served,) = pool()
-    until_status("work", free=1)  # the start of the replica must not use up the deadline
+def test_a_call_of_a_dead_router_is_not_made_again(start_replicas, router, reports):
+    router.start()
+    (replica,) = start_replicas()
+    wait_for_status("work", free=1)  # the start of the replica must not use up the deadline
     with ThreadPoolExecutor() as threads:
         calling = threads.submit(funker.function("work", deadline=4), n=1, wait=True)
-        worker_of(news, 1)
-        hub.stop()
+        worker_of(reports, 1)
+        router.stop()
         with pytest.raises(funker.RouterUnavailable, match="had the call") as caught:
             calling.result(SHORT_TIMEOUT_S)
     assert not caught.value.retry_safe
-    assert ledger(served) == [1]
+    assert calls_run(replica) == [1]
 
 
-def test_an_error_without_router_and_function_names_both(pool, hub):
+def test_an_error_without_router_and_function_names_both(start_replicas, router):
     with pytest.raises(funker.RouterUnavailable) as caught:
         funker.function("nobody", deadline=1)()
     assert "no router at ipc://" in caught.value.message
@@ -154,20 +154,24 @@ def test_an_error_without_router_and_function_names_both(pool, hub):
     assert caught.value.retry_safe
 
 
-@pytest.mark.usefixtures("impatient")
-def test_a_question_without_a_router_fails_after_the_router_wait(hub, monkeypatch):
+@pytest.mark.usefixtures("short_router_wait")
+def test_a_question_without_a_router_fails_after_the_router_wait(router, monkeypatch):
     monkeypatch.setattr(fallback, "ROUTER_WAIT_S", NEVER_S)  # the default
     monkeypatch.setattr(router_session, "QUERY_TIMEOUT_S", NEVER_S)
-    ways = open_transport(os.environ)
+    transport = open_transport(os.environ)
     with pytest.raises(funker.RouterUnavailable, match="no router at"):
-        result_of(lambda: ways.query("status"))
-    ways.close()
+        result_of(lambda: transport.query("status"))
+    transport.close()
 
 
-def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(pool, hub, peer, monkeypatch):
+def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(
+    start_replicas, router, connect_peer, monkeypatch
+):
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(NEVER_S))
-    (served,) = pool()
-    peer(served).state("idle")  # the start of the replica must not use up the deadline
+    (replica,) = start_replicas()
+    connect_peer(replica).wait_for_state(
+        "idle"
+    )  # the start of the replica must not use up the deadline
     assert funker.function("work", deadline=6)(n=1) == 1
 
 
@@ -184,12 +188,12 @@ def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(pool, hub, 
     ],
 )
 def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
-    pool, hub, tmp_path, monkeypatch, which, says
+    start_replicas, router, tmp_path, monkeypatch, which, says
 ):
-    hub.start()
-    pool()
-    until_status("work", free=1)
-    right = dict(line.split("=", 1) for line in hub.client_file.read_text().split())
+    router.start()
+    start_replicas()
+    wait_for_status("work", free=1)
+    right = dict(line.split("=", 1) for line in router.client_file.read_text().split())
     wrong = dict(line.split("=", 1) for line in make_keys()[1].split())
     if which == "unknown client":
         wrong["ROUTER_PUBLIC"] = right["ROUTER_PUBLIC"]
@@ -199,42 +203,42 @@ def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
     if which != "no key":
         file.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     monkeypatch.setenv("FUNKER_KEY_FILE", str(file))
-    monkeypatch.setenv("FUNKER_ROUTER", hub.endpoint)
+    monkeypatch.setenv("FUNKER_ROUTER", router.endpoint)
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "1")
-    ways = shared_transports.transport()
+    transport = shared_transports.transport()
     for _ in range(2):
         with pytest.raises(funker.Unauthorized, match=says) as caught:
             result_of(lambda: funker.function("work", deadline=NEVER_S)(n=1))
         assert caught.value.retry_safe
         assert "funker-client-key" in caught.value.hint
         with pytest.raises(funker.Unauthorized, match=says):
-            ways.query("status")
-    assert ways._direct is None
+            transport.query("status")
+    assert transport._direct is None
 
 
-def test_a_refused_caller_can_call_once_the_router_knows_its_key(pool, hub, tmp_path):
+def test_a_refused_caller_can_call_once_the_router_knows_its_key(start_replicas, router, tmp_path):
     known = (tmp_path / "router-key").read_text()
     (own, _), (_, other) = (text.split("CLIENT_PUBLIC=") for text in (known, make_keys()[0]))
     (tmp_path / "router-key").write_text(f"{own}CLIENT_PUBLIC={other}")
-    hub.start()
+    router.start()
     with pytest.raises(funker.Unauthorized):
         funker.call("work", n=1)
-    hub.stop()
+    router.stop()
     (tmp_path / "router-key").write_text(known)
-    hub.start()
-    pool()
-    until_status("work", free=1)
+    router.start()
+    start_replicas()
+    wait_for_status("work", free=1)
     assert funker.call("work", n=1) == 1
 
 
-def test_a_new_key_file_is_used_without_a_new_process(pool, hub, tmp_path):
-    hub.start()
-    right = hub.client_file.read_text()
-    hub.client_file.write_text("ROUTER_PUBLIC=x\n")
+def test_a_new_key_file_is_used_without_a_new_process(start_replicas, router, tmp_path):
+    router.start()
+    right = router.client_file.read_text()
+    router.client_file.write_text("ROUTER_PUBLIC=x\n")
     with pytest.raises(funker.Unauthorized, match="is not a key file: it lacks ROUTER_PUBLIC"):
         funker.call("work", n=1)
-    hub.client_file.write_text(right)
-    pool()
+    router.client_file.write_text(right)
+    start_replicas()
     assert funker.call("work", n=1) == 1
 
 
@@ -243,50 +247,50 @@ def test_a_new_key_file_is_used_without_a_new_process(pool, hub, tmp_path):
     [("unknown", "it doesn't know the key"), ("another router", "breaks off the handshake")],
 )
 def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
-    pool, hub, tmp_path, news, which, says
+    start_replicas, router, tmp_path, reports, which, says
 ):
-    hub.start()
+    router.start()
     other = tmp_path / "other"
-    right = dict(line.split("=", 1) for line in hub.client_file.read_text().split())
+    right = dict(line.split("=", 1) for line in router.client_file.read_text().split())
     wrong = {**dict(line.split("=", 1) for line in make_keys()[1].split()), **right}
-    wrong["ROUTER_ADDRESS"] = hub.endpoint
+    wrong["ROUTER_ADDRESS"] = router.endpoint
     if which == "another router":
         wrong["ROUTER_PUBLIC"] = zmq.curve_keypair()[0].decode()
     else:
         client_pair = zmq.curve_keypair()
         wrong["CLIENT_PUBLIC"], wrong["CLIENT_SECRET"] = (key.decode() for key in client_pair)
     other.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
-    (served,) = pool(FUNKER_KEY_FILE=str(other))
-    until(lambda: "refuses this replica" in served.stderr(), "the refusal")
-    assert says in served.stderr()
-    assert served(n=1) == 1
-    assert served.stderr().count("refuses this replica") <= 2  # once for each process
+    (replica,) = start_replicas(FUNKER_KEY_FILE=str(other))
+    until(lambda: "refuses this replica" in replica.stderr(), "the refusal")
+    assert says in replica.stderr()
+    assert replica(n=1) == 1
+    assert replica.stderr().count("refuses this replica") <= 2  # once for each process
 
 
-def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
-    hub.start()
-    fields = dict(line.split("=", 1) for line in hub.client_file.read_text().split())
+def test_clients_rarely_retry_a_router_with_another_key(router, monkeypatch):
+    router.start()
+    fields = dict(line.split("=", 1) for line in router.client_file.read_text().split())
     fields["ROUTER_PUBLIC"] = parse(make_keys()[1])["ROUTER_PUBLIC"]
-    hub.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
-    ways = open_transport(os.environ)
-    connection = ways._routed._session.connection
+    router.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
+    transport = open_transport(os.environ)
+    connection = transport._routed._session.connection
     until(lambda: connection.aborted_handshakes >= MAX_ABORTED_HANDSHAKES, "the first attempts")
     started, before = time.monotonic(), connection.aborted_handshakes
     time.sleep(1.5)
     attempts = connection.aborted_handshakes - before
     assert attempts <= 2 * (time.monotonic() - started), "at most two a second"
-    ways.close()
+    transport.close()
 
 
-def test_a_replica_with_an_invalid_key_file_tells_its_callers(pool, hub, tmp_path):
+def test_a_replica_with_an_invalid_key_file_tells_its_callers(start_replicas, router, tmp_path):
     (tmp_path / "broken").write_text("no key\n")
-    (served,) = pool(FUNKER_KEY_FILE=str(tmp_path / "broken"))
+    (replica,) = start_replicas(FUNKER_KEY_FILE=str(tmp_path / "broken"))
     with pytest.raises(funker.InitFailed, match="broken is not a key file"):
-        served(n=1)
+        replica(n=1)
 
 
 @pytest.mark.parametrize("endpoint", ["ftp://host", "ipc:///" + "x" * 200, "tcp://host"])
-def test_an_invalid_endpoint_is_an_error(hub, monkeypatch, endpoint):
+def test_an_invalid_endpoint_is_an_error(router, monkeypatch, endpoint):
     monkeypatch.setenv("FUNKER_ROUTER", endpoint)
     with pytest.raises(funker.FunkerError, match="isn't the address of a router"):
         funker.call("work")
@@ -295,17 +299,19 @@ def test_an_invalid_endpoint_is_an_error(hub, monkeypatch, endpoint):
 # Ends
 
 
-@pytest.mark.usefixtures("impatient")
+@pytest.mark.usefixtures("short_router_wait")
 @pytest.mark.parametrize("way", ["router", "direct"])
-def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(pool, hub, news, is_gone, way):
+def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(
+    start_replicas, router, reports, is_gone, way
+):
     if way == "router":
-        hub.start()
-    pool(2)
+        router.start()
+    start_replicas(2)
     work = funker.function("work", deadline=60)
 
     async def cancelled():
         calling = asyncio.create_task(work.aio(n=1, wait=True))
-        worker = await asyncio.to_thread(worker_of, news, 1)
+        worker = await asyncio.to_thread(worker_of, reports, 1)
         calling.cancel()
         with pytest.raises(asyncio.CancelledError):
             await calling
@@ -314,7 +320,7 @@ def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(pool, hub, 
     assert is_gone(asyncio.run(cancelled()))
     answers = work.map([{"n": 2}, {"n": 3, "wait": True}], concurrency=2)
     assert next(answers) == 2
-    worker = {started: int(pid) for _, started, pid in (news.wait().split() for _ in "23")}["3"]
+    worker = {started: int(pid) for _, started, pid in (reports.wait().split() for _ in "23")}["3"]
     answers.close()
     assert is_gone(worker)
     assert work(n=4) == 4
@@ -329,17 +335,17 @@ work = funker.function("work", deadline=60)
 
 
 @pytest.fixture
-def program(hub, environment):
+def start_program(router, environment):
     """Run Python code that can call some functions: program(code, served, …)."""
     started = []
 
     def start(code, *functions):
         process = Popen(
-            [sys.executable, "-W", "error", "-c", KNOWN + CALLER + code]
-            + [f"{served.name}={served.address}" for served in functions],
+            [sys.executable, "-W", "error", "-c", STATIC_ADDRESSES + CALLER + code]
+            + [f"{replica.name}={replica.address}" for replica in functions],
             env={
                 **environment,
-                "FUNKER_KEY_FILE": str(hub.client_file),
+                "FUNKER_KEY_FILE": str(router.client_file),
                 "FUNKER_ROUTER_WAIT": "0.3",
             },
             stdout=subprocess.PIPE,
@@ -355,12 +361,12 @@ def program(hub, environment):
 
 
 @pytest.mark.parametrize("way", ["router", "direct"])
-def test_ctrl_c_stops_the_call(pool, hub, news, is_gone, program, way):
+def test_ctrl_c_stops_the_call(start_replicas, router, reports, is_gone, start_program, way):
     if way == "router":
-        hub.start()
-    (served,) = pool()
-    process = program("work(n=1, wait=True)", served)
-    worker = worker_of(news, 1)
+        router.start()
+    (replica,) = start_replicas()
+    process = start_program("work(n=1, wait=True)", replica)
+    worker = worker_of(reports, 1)
     process.send_signal(signal.SIGINT)
     assert b"KeyboardInterrupt" in process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert is_gone(worker)
@@ -389,20 +395,20 @@ calls([200])
 
 
 @pytest.mark.parametrize("way", ["router", pytest.param("direct", marks=pytest.mark.release)])
-def test_a_forked_program_can_call_in_both_processes(pool, hub, program, way):
+def test_a_forked_program_can_call_in_both_processes(start_replicas, router, start_program, way):
     if way == "router":
-        hub.start()
-    (served, *_) = pool(3 if way == "router" else 1)
-    out, err = program(FORKING, served).communicate(timeout=60)
+        router.start()
+    (replica, *_) = start_replicas(3 if way == "router" else 1)
+    out, err = start_program(FORKING, replica).communicate(timeout=60)
     assert (out, err) == (b"[0, 0, 0]\n", b"")
     numbers = [0, 200] + [10 * t + i for t in range(6) for i in (1, 2)]
     numbers += [100 + 10 * c + i for c in range(3) for i in (0, 1)]
-    assert ledger(served) == sorted(numbers)
+    assert calls_run(replica) == sorted(numbers)
 
 
-def test_a_connection_that_fails_for_good_ends_its_calls(hub, monkeypatch):
-    ways = open_transport(os.environ)
-    routed = ways._routed
+def test_a_connection_that_fails_for_good_ends_its_calls(router, monkeypatch):
+    transport = open_transport(os.environ)
+    routed = transport._routed
     failing = zmq.ZMQError(errno.EMFILE)
 
     def no_more_sockets():
@@ -415,7 +421,7 @@ def test_a_connection_that_fails_for_good_ends_its_calls(hub, monkeypatch):
     assert "failed: Too many open files" in outcome.message
     later = routed.run(call.replace(id=secrets.token_hex(16)))
     assert (later.code, later.retry_safe) == ("router_unavailable", True)
-    ways.close()
+    transport.close()
 
 
 # The relay
@@ -423,10 +429,10 @@ def test_a_connection_that_fails_for_good_ends_its_calls(hub, monkeypatch):
 
 class Relay:
     def __init__(self, environment, *functions):
-        code = KNOWN + "from funker.rpc import relay\nrelay.Relay(0, 1).run()"
+        code = STATIC_ADDRESSES + "from funker.rpc import relay\nrelay.Relay(0, 1).run()"
         self.process = Popen(
             [sys.executable, "-W", "error", "-c", code]
-            + [f"{served.name}={served.address}" for served in functions],
+            + [f"{replica.name}={replica.address}" for replica in functions],
             env=environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -435,7 +441,7 @@ class Relay:
         self._unpacker = Unpacker()
         self._messages = []
 
-    def ask(self, message):
+    def exchange(self, message):
         """Send a message, and return the next one."""
         self.process.stdin.write(pack(encode(message)))
         self.process.stdin.flush()
@@ -455,12 +461,12 @@ class Relay:
 
 
 @pytest.fixture
-def relay(hub, environment):
+def start_relay(router, environment):
     started = []
 
     def start(*functions, **variables):
         variables = {
-            "FUNKER_KEY_FILE": str(hub.client_file),
+            "FUNKER_KEY_FILE": str(router.client_file),
             "FUNKER_ROUTER_WAIT": "0.3",
             **variables,
         }
@@ -468,69 +474,73 @@ def relay(hub, environment):
         return started[-1]
 
     yield start
-    for talk in started:
-        talk.process.kill()
-        talk.process.communicate()
+    for relay in started:
+        relay.process.kill()
+        relay.process.communicate()
 
 
-def a_call(**fields):
+def new_call(**fields):
     return Call(
         **{"id": secrets.token_hex(16), "function": "work", "deadline_ms": 30_000, "body": b"{}"}
         | fields
     )
 
 
-def test_a_relay_carries_calls_cancellations_and_questions_to_the_router(pool, hub, news, relay):
-    hub.start()
-    pool()
-    talk = relay()  # knows no addresses, so it can't call directly
-    result = talk.ask(a_call(body=b'{"n": 5}'))
+def test_a_relay_carries_calls_cancellations_and_questions_to_the_router(
+    start_replicas, router, reports, start_relay
+):
+    router.start()
+    start_replicas()
+    relay = start_relay()  # knows no addresses, so it can't call directly
+    result = relay.exchange(new_call(body=b'{"n": 5}'))
     assert isinstance(result, Result)
     assert result.body == b"5"
-    reply = talk.ask(Query(number=77, what="status"))
+    reply = relay.exchange(Query(number=77, what="status"))
     assert (reply.number, reply.error) == (77, "")
     assert json.loads(reply.body)["functions"]["work"]["calls"] == 1
-    worker_of(news, 5)
-    call = a_call(body=b'{"n": 6, "wait": true}')
-    talk.process.stdin.write(pack(encode(call)))
-    talk.process.stdin.flush()
-    worker_of(news, 6)
-    cancelled = talk.ask(Cancel(id=call.id))
+    worker_of(reports, 5)
+    call = new_call(body=b'{"n": 6, "wait": true}')
+    relay.process.stdin.write(pack(encode(call)))
+    relay.process.stdin.flush()
+    worker_of(reports, 6)
+    cancelled = relay.exchange(Cancel(id=call.id))
     assert (cancelled.id, cancelled.code) == (call.id, "cancelled")
-    assert talk.end() == (0, b"")
+    assert relay.end() == (0, b"")
 
 
-def test_a_relay_probes_replicas_and_works_without_a_router(pool, hub, relay, peer):
-    (served,) = pool()
-    peer(served).state("idle")
-    talk = relay(served)
-    pong = talk.ask(Ping(number=3, function="work"))
+def test_a_relay_probes_replicas_and_works_without_a_router(
+    start_replicas, router, start_relay, connect_peer
+):
+    (replica,) = start_replicas()
+    connect_peer(replica).wait_for_state("idle")
+    relay = start_relay(replica)
+    pong = relay.exchange(Ping(number=3, function="work"))
     assert isinstance(pong, Pong)
     assert (pong.number, pong.state) == (3, "idle")
-    assert talk.ask(a_call(body=b'{"n": 5}')).body == b"5"
-    reply = talk.ask(Query(number=4, what="status"))
+    assert relay.exchange(new_call(body=b'{"n": 5}')).body == b"5"
+    reply = relay.exchange(Query(number=4, what="status"))
     assert isinstance(reply, Reply)
     assert (reply.number, reply.body) == (4, None)
     assert "no router at ipc://" in reply.error
-    assert talk.end() == (0, b"")
+    assert relay.end() == (0, b"")
 
 
-def test_a_question_that_waits_for_news_doesnt_hold_up_the_relays_end(relay, hub):
-    hub.start()
-    talk = relay()
+def test_a_question_that_waits_for_news_doesnt_hold_up_the_relays_end(start_relay, router):
+    router.start()
+    relay = start_relay()
     query = Query(number=1, what="calls", wait_ms=60_000)
-    reply = talk.ask(query)
+    reply = relay.exchange(query)
     assert (reply.number, reply.body) == (1, b"[]")
-    talk.process.stdin.write(pack(encode(query.replace(number=2, seen=reply.version))))
-    _, err = talk.process.communicate(timeout=SHORT_TIMEOUT_S)
-    assert (talk.process.returncode, err) == (0, b"")
+    relay.process.stdin.write(pack(encode(query.replace(number=2, seen=reply.version))))
+    _, err = relay.process.communicate(timeout=SHORT_TIMEOUT_S)
+    assert (relay.process.returncode, err) == (0, b"")
 
 
-def test_a_relay_without_a_key_says_so(pool, relay, tmp_path):
-    talk = relay(FUNKER_KEY_FILE=str(tmp_path / "none"))
-    reply = talk.ask(Query(number=4, what="status"))
+def test_a_relay_without_a_key_says_so(start_replicas, start_relay, tmp_path):
+    relay = start_relay(FUNKER_KEY_FILE=str(tmp_path / "none"))
+    reply = relay.exchange(Query(number=4, what="status"))
     assert "no router is known" in reply.error
-    assert talk.end() == (0, b"")
+    assert relay.end() == (0, b"")
 
 
 @pytest.mark.parametrize(
@@ -540,13 +550,15 @@ def test_a_relay_without_a_key_says_so(pool, relay, tmp_path):
         ({"FUNKER_ROUTER": "host:"}, "router_unavailable", "FUNKER_ROUTER: expected HOST:PORT"),
     ],
 )
-def test_a_relay_with_an_invalid_setting_reports_it_for_each_call(relay, variables, code, says):
-    talk = relay(**variables)
+def test_a_relay_with_an_invalid_setting_reports_it_for_each_call(
+    start_relay, variables, code, says
+):
+    relay = start_relay(**variables)
     for _ in range(2):
-        call = a_call()
-        error = talk.ask(call)
+        call = new_call()
+        error = relay.exchange(call)
         assert isinstance(error, Error)
         assert (error.id, error.code, error.retry_safe) == (call.id, code, True)
         assert says in error.message
-    assert says in talk.ask(Query(number=1, what="status")).error
-    assert talk.end() == (0, b"")
+    assert says in relay.exchange(Query(number=1, what="status")).error
+    assert relay.end() == (0, b"")

@@ -35,37 +35,41 @@ SIZE = """
 
 
 @pytest.fixture(params=WITHOUT_STREAMS)
-def older(request, tmp_path_factory, environment):
+def older_environment(request, tmp_path_factory, environment):
     """Return the environment for programs of an earlier release."""
     tree = unpacked(request.param, tmp_path_factory.mktemp("release"))
     path = f"{tree}:{tree}/runtime/python"
     return environment | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}  # not from this directory
 
 
-def test_an_older_router_passes_the_whole_answer_on(hub, pool, older):
-    hub.environment |= {name: older[name] for name in ("PYTHONPATH", "PYTHONSAFEPATH")}
-    hub.start()
-    pool(4, COUNT, name="count")
+def test_an_older_router_passes_the_whole_answer_on(router, start_replicas, older_environment):
+    router.environment |= {
+        name: older_environment[name] for name in ("PYTHONPATH", "PYTHONSAFEPATH")
+    }
+    router.start()
+    start_replicas(4, COUNT, name="count")
     assert list(funker.stream("count")) == [0, 1, 2]
     assert funker.call("count") == [0, 1, 2]
-    pool(1, SIZE, name="size")
+    start_replicas(1, SIZE, name="size")
     large = (b"x" * 1_000_000 for _ in range(30))
     with pytest.raises(funker.PayloadTooLarge, match="is an earlier release"):
         funker.function("size")(large)
 
 
-def test_an_older_caller_gets_the_whole_answer(hub, pool, older):
-    hub.start()
-    pool(2, COUNT, name="count")
+def test_an_older_caller_gets_the_whole_answer(router, start_replicas, older_environment):
+    router.start()
+    start_replicas(2, COUNT, name="count")
     code = "import funker, json; print(json.dumps(funker.call('count')))"
-    environment = older | {"FUNKER_KEY_FILE": str(hub.client_file)}
+    environment = older_environment | {"FUNKER_KEY_FILE": str(router.client_file)}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True)
     assert (json.loads(done.stdout), done.stderr) == ([0, 1, 2], b"")
 
 
-def test_an_older_replica_neither_streams_nor_gets_streams(hub, pool, older):
-    hub.start()
-    pool(2, PLAIN, name="count", PYTHONPATH=older["PYTHONPATH"])
+def test_an_older_replica_neither_streams_nor_gets_streams(
+    router, start_replicas, older_environment
+):
+    router.start()
+    start_replicas(2, PLAIN, name="count", PYTHONPATH=older_environment["PYTHONPATH"])
     assert list(funker.stream("count")) == [[0, 1, 2]]
     large = (b"x" * 1_000_000 for _ in range(30))
     with pytest.raises(funker.PayloadTooLarge, match="earlier release"):
@@ -74,28 +78,28 @@ def test_an_older_replica_neither_streams_nor_gets_streams(hub, pool, older):
 
 @pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
 async def test_built_in_functions_share_a_connection_if_the_router_has_channels(
-    hub, release, tmp_path_factory
+    router, release, tmp_path_factory
 ):
     if release:
         tree = unpacked(release, tmp_path_factory.mktemp("release"))
-        hub.environment |= {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
-    hub.start()
-    keys = router_keys(hub.environment["FUNKER_ROUTER_KEY_FILE"]).as_client
+        router.environment |= {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
+    router.start()
+    keys = router_keys(router.environment["FUNKER_ROUTER_KEY_FILE"]).as_client
     names = ["funker.one", "funker.two", "funker.three"]
 
     async def own_name(name, _call):
         return name
 
     functions = [BuiltinFunction(name, partial(own_name, name), slots=1) for name in names]
-    server = BuiltinServer(functions, router=hub.endpoint, keys=keys)
+    server = BuiltinServer(functions, router=router.endpoint, keys=keys)
     try:
         for _ in ("the first router", "its successor"):
-            async with LoopTransport(hub.endpoint, keys=keys) as router:
+            async with LoopTransport(router.endpoint, keys=keys) as client:
                 for name in names:
                     call = request(name, b"{}", JSON, deadline=30)
-                    assert decode_result(await router.run_routed(call, waits=True)) == name
+                    assert decode_result(await client.run_routed(call, waits=True)) == name
             assert len(server._links) == (len(names) if release else 1)
-            hub.stop()
-            hub.start()
+            router.stop()
+            router.start()
     finally:
         await server.close(0)

@@ -51,23 +51,23 @@ def fail(replica):
 
 
 @pytest.fixture
-def fail_with_prefetched_calls(pool, hub, tmp_path):
+def fail_with_prefetched_calls(start_replicas, router, tmp_path):
     """Run `fail` of this code in call 1, while the replica has prefetched all that it may.
 
     Returns the replica, the outcomes of all calls, and the calls that have run.
     """
-    ledger = tmp_path / "ledger"
-    ledger.touch()
+    run_log = tmp_path / "ledger"
+    run_log.touch()
 
     def runs():
-        return [int(line) for line in ledger.read_text().split()]
+        return [int(line) for line in run_log.read_text().split()]
 
     async def queued(client):
         return (await client.query("status"))["functions"]["work"]["queued"]
 
-    async def call_all(replica):
+    async def call_all(main_pid):
         async with funker.aio.Client() as client, asyncio.timeout(WAIT_TIMEOUT_S):
-            calls = [client.call("work", n=n, replica=replica) for n in range(CALLS)]
+            calls = [client.call("work", n=n, replica=main_pid) for n in range(CALLS)]
             outcomes = asyncio.gather(*calls, return_exceptions=True)
             for n in (0, 1):
                 while n not in runs() or await queued(client) != CALLS - n - 1:
@@ -77,10 +77,10 @@ def fail_with_prefetched_calls(pool, hub, tmp_path):
 
     def run(code):
         # With these limits, a busy machine would decide how many calls are prefetched.
-        hub.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
+        router.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
         command = without_limits("funker_runtime", "funker_runtime.replica:MAX_WAIT_S")
-        (served,) = pool(code=WORK + code, command=command, FUNKER_ISOLATION="none")
-        return served, asyncio.run(call_all(served.front)), runs()
+        (replica,) = start_replicas(code=WORK + code, command=command, FUNKER_ISOLATION="none")
+        return replica, asyncio.run(call_all(replica.main_pid)), runs()
 
     return run
 
@@ -100,7 +100,7 @@ def test_calls_that_wait_in_a_killed_replica_are_lost_and_never_repeated(
 def test_waiting_calls_move_to_another_replica_if_the_starter_dies_between_calls(
     fail_with_prefetched_calls,
 ):
-    served, outcomes, runs = fail_with_prefetched_calls(KILLS_STARTER)
+    replica, outcomes, runs = fail_with_prefetched_calls(KILLS_STARTER)
 
     assert outcomes == sorted(runs) == [*range(CALLS)]
-    assert served.next_exit().status == 1
+    assert replica.next_exit().status == 1

@@ -40,10 +40,10 @@ relay.Relay(0, 1).run()
 """
 ECHO = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(value=None, wait=False):
-        tell(os.getpid())
+        report(os.getpid())
         while wait:
             time.sleep(1)
         return value
@@ -90,13 +90,13 @@ class Relay:
 
 
 @pytest.fixture
-def relay(environment):
+def start_relay(environment):
     """Start a relay that can call some functions: relay(served, …)."""
     started = []
 
     def start(*functions, command=(sys.executable, "-c", RELAY)):
         process = Popen(
-            [*command, *(f"{served.name}={served.address}" for served in functions)],
+            [*command, *(f"{replica.name}={replica.address}" for replica in functions)],
             env=environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -113,119 +113,119 @@ def relay(environment):
             stream.close()
 
 
-def test_the_module_is_a_program_that_ends_with_its_input(relay):
-    talk = relay(command=(sys.executable, "-m", "funker.rpc.relay"))
-    talk.send(Ping(number=5, function="localhost"))
-    pong = talk.receive()
+def test_the_module_is_a_program_that_ends_with_its_input(start_relay):
+    relay = start_relay(command=(sys.executable, "-m", "funker.rpc.relay"))
+    relay.send(Ping(number=5, function="localhost"))
+    pong = relay.receive()
     assert (pong.number, pong.state, pong.function) == (5, "absent", "localhost")
-    assert talk.end() == 0
-    assert talk.process.stderr.read() == b""
+    assert relay.end() == 0
+    assert relay.process.stderr.read() == b""
 
 
-def test_concurrent_calls_cross_the_relay_unchanged(relay, serve):
-    echo, other = serve(ECHO), serve(ECHO, name="other")
-    talk = relay(echo, other)
-    calls = [talk.call(name, b'{"value": %d}' % n) for n, name in enumerate(["echo", "other"] * 3)]
+def test_concurrent_calls_cross_the_relay_unchanged(start_relay, start_replica):
+    echo, other = start_replica(ECHO), start_replica(ECHO, name="other")
+    relay = start_relay(echo, other)
+    calls = [relay.call(name, b'{"value": %d}' % n) for n, name in enumerate(["echo", "other"] * 3)]
     answers = {}
     for _ in calls:
-        answer = talk.receive()
+        answer = relay.receive()
         assert isinstance(answer, Result)
         answers[answer.id] = answer.body
     assert [answers[call.id] for call in calls] == [b"0", b"1", b"2", b"3", b"4", b"5"]
-    assert talk.end() == 0
-    assert talk.process.stderr.read() == b""
+    assert relay.end() == 0
+    assert relay.process.stderr.read() == b""
 
 
-def test_large_bodies_cross_the_relay_in_both_directions(relay, serve):
-    served = serve("def handle(body): return body")
-    talk = relay(served)
+def test_large_bodies_cross_the_relay_in_both_directions(start_relay, start_replica):
+    replica = start_replica("def handle(body): return body")
+    relay = start_relay(replica)
     body = secrets.token_bytes(1 << 20) * 16
-    call = talk.call("echo", body, content_type=BYTES)
-    answer = talk.receive()
+    call = relay.call("echo", body, content_type=BYTES)
+    answer = relay.receive()
     assert (answer.id, answer.content_type) == (call.id, BYTES)
     assert answer.body == body
-    assert talk.end() == 0
+    assert relay.end() == 0
 
 
-def test_failures_arrive_as_errors_by_id(relay, serve):
-    served = serve("def handle(n): return 1 / n", FUNKER_MAX_BODY="1000")
-    talk = relay(served)
+def test_failures_arrive_as_errors_by_id(start_relay, start_replica):
+    replica = start_replica("def handle(n): return 1 / n", FUNKER_MAX_BODY="1000")
+    relay = start_relay(replica)
     for function, body, deadline, code in [
         ("echo", b'{"n": 0}', 30_000, "function_error"),
         ("nobody", b"{}", 300, "function_not_found"),
         ("echo", b" " * 1001, 30_000, "payload_too_large"),
         ("echo", b'{"n": 2}', 30_000, None),
     ]:
-        call = talk.call(function, body, deadline_ms=deadline)
-        answer = talk.receive()
+        call = relay.call(function, body, deadline_ms=deadline)
+        answer = relay.receive()
         assert answer.id == call.id
         assert getattr(answer, "code", None) == code
     assert answer.body == b"0.5"
-    assert talk.end() == 0
+    assert relay.end() == 0
 
 
-def test_a_call_without_a_deadline_has_an_outcome(relay, serve):
-    talk = relay(serve(ECHO))
-    call = talk.call("echo", b'{"value": 3}', deadline_ms=None)
-    assert talk.receive().id == call.id
-    assert talk.end() == 0
+def test_a_call_without_a_deadline_has_an_outcome(start_relay, start_replica):
+    relay = start_relay(start_replica(ECHO))
+    call = relay.call("echo", b'{"value": 3}', deadline_ms=None)
+    assert relay.receive().id == call.id
+    assert relay.end() == 0
 
 
-def test_cancel_stops_one_call_and_no_other(relay, serve, news, is_gone):
-    echo, other = serve(ECHO), serve(ECHO, name="other")
-    talk = relay(echo, other)
-    first = talk.call("echo", b'{"wait": true}')
-    worker = int(news.wait())
-    second = talk.call("other", b'{"value": "kept"}')
-    talk.send(Cancel(id=secrets.token_hex(16)))
-    assert talk.receive().id == second.id
-    talk.send(Cancel(id=first.id))
-    cancelled = talk.receive()
+def test_cancel_stops_one_call_and_no_other(start_relay, start_replica, reports, is_gone):
+    echo, other = start_replica(ECHO), start_replica(ECHO, name="other")
+    relay = start_relay(echo, other)
+    first = relay.call("echo", b'{"wait": true}')
+    worker = int(reports.wait())
+    second = relay.call("other", b'{"value": "kept"}')
+    relay.send(Cancel(id=secrets.token_hex(16)))
+    assert relay.receive().id == second.id
+    relay.send(Cancel(id=first.id))
+    cancelled = relay.receive()
     assert (cancelled.id, cancelled.code) == (first.id, "cancelled")
     assert is_gone(worker)
-    talk.send(Cancel(id=first.id))  # the call has ended
-    assert talk.end() == 0
+    relay.send(Cancel(id=first.id))  # the call has ended
+    assert relay.end() == 0
 
 
-def test_ping_tells_the_state_of_a_function(relay, serve, peer, news):
-    echo, broken = serve(ECHO), serve("raise OSError('no database')", name="broken")
-    peer(echo).state("idle")
-    peer(broken).state("failed")
-    talk = relay(echo, broken)
+def test_ping_tells_the_state_of_a_function(start_relay, start_replica, connect_peer, reports):
+    echo, broken = start_replica(ECHO), start_replica("raise OSError('no database')", name="broken")
+    connect_peer(echo).wait_for_state("idle")
+    connect_peer(broken).wait_for_state("failed")
+    relay = start_relay(echo, broken)
     for number, (name, state) in enumerate(
         [("echo", "idle"), ("broken", "failed"), ("nobody", "absent")]
     ):
-        talk.send(Ping(number=number, function=name))
-        pong = talk.receive()
+        relay.send(Ping(number=number, function=name))
+        pong = relay.receive()
         assert isinstance(pong, Pong)
         assert (pong.number, pong.function, pong.state) == (number, name, state)
         assert ("no database" in pong.message) == (name == "broken")
-    call = talk.call("echo", b'{"wait": true}')
-    news.wait()
-    talk.send(Ping(number=9, function="echo"))
-    assert talk.receive().state == "busy"
-    talk.send(Cancel(id=call.id))
-    assert talk.receive().id == call.id
-    assert talk.end() == 0
+    call = relay.call("echo", b'{"wait": true}')
+    reports.wait()
+    relay.send(Ping(number=9, function="echo"))
+    assert relay.receive().state == "busy"
+    relay.send(Cancel(id=call.id))
+    assert relay.receive().id == call.id
+    assert relay.end() == 0
 
 
 @pytest.mark.parametrize("reading", [True, False])
-def test_the_end_of_input_cancels_open_calls(relay, serve, news, is_gone, reading):
-    talk = relay(serve(ECHO, FUNKER_TIMEOUT=f"{NEVER_S}s"))
-    running = talk.call("echo", b'{"wait": true}', deadline_ms=NEVER_S * 1000)
-    worker = int(news.wait())
-    waiting = talk.call("echo", b'{"value": 1}', deadline_ms=NEVER_S * 1000)
+def test_the_end_of_input_cancels_open_calls(start_relay, start_replica, reports, is_gone, reading):
+    relay = start_relay(start_replica(ECHO, FUNKER_TIMEOUT=f"{NEVER_S}s"))
+    running = relay.call("echo", b'{"wait": true}', deadline_ms=NEVER_S * 1000)
+    worker = int(reports.wait())
+    waiting = relay.call("echo", b'{"value": 1}', deadline_ms=NEVER_S * 1000)
     if reading:
-        assert result_of(talk.end) == 0
-        outcomes = [talk.receive() for _ in range(2)]
+        assert result_of(relay.end) == 0
+        outcomes = [relay.receive() for _ in range(2)]
         assert {outcome.id for outcome in outcomes} == {running.id, waiting.id}
         assert {outcome.code for outcome in outcomes} == {"cancelled"}
     else:
-        talk.process.stdout.close()
-        talk.process.stdin.close()
-        assert talk.process.wait(30) == 0
+        relay.process.stdout.close()
+        relay.process.stdin.close()
+        assert relay.process.wait(30) == 0
     assert is_gone(worker)
-    assert talk.process.stderr.read() == b""
+    assert relay.process.stderr.read() == b""
 
 
 @pytest.mark.parametrize(
@@ -241,24 +241,26 @@ def test_the_end_of_input_cancels_open_calls(relay, serve, news, is_gone, readin
     ],
     ids=["noise", "many frames", "kind", "header", "nothing", "accept", "http"],
 )
-def test_unreadable_input_ends_the_relay_and_its_open_calls(relay, serve, news, is_gone, data):
-    talk = relay(serve(ECHO))
-    call = talk.call("echo", b'{"wait": true}')
-    worker = int(news.wait())
-    talk.write(data)
-    cancelled = talk.receive()
+def test_unreadable_input_ends_the_relay_and_its_open_calls(
+    start_relay, start_replica, reports, is_gone, data
+):
+    relay = start_relay(start_replica(ECHO))
+    call = relay.call("echo", b'{"wait": true}')
+    worker = int(reports.wait())
+    relay.write(data)
+    cancelled = relay.receive()
     assert isinstance(cancelled, Error)
     assert (cancelled.id, cancelled.code) == (call.id, "cancelled")
-    assert talk.process.wait(30) == 1
+    assert relay.process.wait(30) == 1
     assert is_gone(worker)
-    assert b"ProtocolError" in talk.process.stderr.read()
+    assert b"ProtocolError" in relay.process.stderr.read()
 
 
-def test_a_killed_relay_s_calls_are_cancelled(relay, serve, news, is_gone):
-    served = serve(ECHO)
-    talk = relay(served)
-    talk.call("echo", b'{"wait": true}')
-    worker = int(news.wait())
-    talk.process.kill()
+def test_a_killed_relay_s_calls_are_cancelled(start_relay, start_replica, reports, is_gone):
+    replica = start_replica(ECHO)
+    relay = start_relay(replica)
+    relay.call("echo", b'{"wait": true}')
+    worker = int(reports.wait())
+    relay.process.kill()
     assert is_gone(worker)
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0

@@ -22,7 +22,7 @@ from funker.protocol.messages import BYTES, Error, Result
 from tests.warm_python import Popen
 
 COUNT = """
-    from news import tell
+    from reporting import report
 
     def handle(to=3, size=1, fail=False):
         try:
@@ -31,7 +31,7 @@ COUNT = """
             if fail:
                 raise LookupError("no more")
         finally:
-            tell("over")
+            report("over")
 """
 DIGEST = """
     import hashlib
@@ -68,11 +68,11 @@ class Pipes:
 
 
 @pytest.fixture
-def process(hub, environment):
-    hub.start()
+def process(router, environment):
+    router.start()
     process = Popen(
         [sys.executable, "-m", "funker.rpc.relay"],
-        env=environment | {"FUNKER_KEY_FILE": str(hub.client_file)},
+        env=environment | {"FUNKER_KEY_FILE": str(router.client_file)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -89,7 +89,7 @@ def relay(process):
     relay.close()
 
 
-def begun(relay, function, **given):
+def start_stream(relay, function, **given):
     call = request(function, str(given).replace("'", '"').replace("True", "true").encode())
     reader = relay.begin(call.replace(stream=WINDOW_BYTES))
     assert isinstance(reader, StreamReader)
@@ -101,34 +101,34 @@ def read(reader):
     return [part for data in reader for part in decoder.feed(data)]
 
 
-def test_parts_cross_the_relay_as_the_caller_reads_them(relay, pool):
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
-    slow = begun(relay, "count", to=100, size=50_000)
-    assert [len(part) for part in read(begun(relay, "count", to=3, size=9))] == [9, 9, 9]
+def test_parts_cross_the_relay_as_the_caller_reads_them(relay, start_replicas):
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
+    slow = start_stream(relay, "count", to=100, size=50_000)
+    assert [len(part) for part in read(start_stream(relay, "count", to=3, size=9))] == [9, 9, 9]
     assert sum(map(len, read(slow))) == 5_000_000
     with pytest.raises(FunctionError, match="no more"):
-        read(begun(relay, "count", fail=True))
+        read(start_stream(relay, "count", fail=True))
 
 
-def test_closing_the_reader_ends_the_handler(relay, pool, news):
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="none")
-    reader = begun(relay, "count", to=1_000_000_000)
+def test_closing_the_reader_ends_the_handler(relay, start_replicas, reports):
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="none")
+    reader = start_stream(relay, "count", to=1_000_000_000)
     next(iter(reader))
     reader.close()
-    assert news.wait() == "over"
+    assert reports.wait() == "over"
 
 
-def test_a_lost_relay_ends_a_stream_with_an_error(relay, process, pool):
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="process")
-    parts = iter(begun(relay, "count", to=1_000_000_000))
+def test_a_lost_relay_ends_a_stream_with_an_error(relay, process, start_replicas):
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process")
+    parts = iter(start_stream(relay, "count", to=1_000_000_000))
     next(parts)
     process.kill()
     with pytest.raises(ReplicaLost, match="the relay was lost with the call"):
         list(parts)
 
 
-def test_a_large_body_crosses_the_relay(relay, pool):
-    pool(1, DIGEST, name="digest")
+def test_a_large_body_crosses_the_relay(relay, start_replicas):
+    start_replicas(1, DIGEST, name="digest")
     body = os.urandom(1 << 20) * 20
     call = request("digest", b"", BYTES).replace(upload=True)
     answer = relay.begin(call, body=(body[at : at + 99_999] for at in range(0, len(body), 99_999)))
@@ -136,8 +136,8 @@ def test_a_large_body_crosses_the_relay(relay, pool):
     assert answer.body == hashlib.sha256(body).hexdigest().encode()
 
 
-def test_after_the_loss_of_a_relay_bodies_aren_t_read_further(relay, process, pool):
-    pool(1, DIGEST, name="digest")
+def test_after_the_loss_of_a_relay_bodies_aren_t_read_further(relay, process, start_replicas):
+    start_replicas(1, DIGEST, name="digest")
 
     def endless():
         for number in itertools.count():
@@ -155,8 +155,8 @@ def test_after_the_loss_of_a_relay_bodies_aren_t_read_further(relay, process, po
             assert not thread.is_alive()
 
 
-def test_an_unreadable_body_cancels_its_call(relay, pool):
-    pool(1, DIGEST, name="digest")
+def test_an_unreadable_body_cancels_its_call(relay, start_replicas):
+    start_replicas(1, DIGEST, name="digest")
 
     def broken():
         yield b"x" * 1_000_000

@@ -26,7 +26,7 @@ from tests.warm_python import Popen
 #: Counts, and can be told to wait before the next number.
 COUNT = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(to=3, step=1, until="", size=1, fail=False):
         try:
@@ -37,7 +37,7 @@ COUNT = """
             if fail:
                 raise LookupError("no more")
         finally:
-            tell("over")
+            report("over")
 """
 #: Counts for many streams at once.
 MANY = """
@@ -51,22 +51,22 @@ MANY = """
 DIGEST = """
     import hashlib
     from typing import BinaryIO
-    from news import tell
+    from reporting import report
 
     def handle(file: BinaryIO):
-        tell("began")
+        report("began")
         digest = hashlib.file_digest(file, "sha256").hexdigest()
-        tell(digest)
+        report(digest)
         return digest
 """
 #: Takes nothing of a body.
 STUCK = """
     import time
     from typing import BinaryIO
-    from news import tell
+    from reporting import report
 
     def handle(file: BinaryIO):
-        tell("began")
+        report("began")
         time.sleep(60)
 """
 ISOLATIONS = pytest.mark.parametrize("isolation", ["container", "process", "none"])
@@ -77,9 +77,9 @@ async def read(stream):
 
 
 @ISOLATIONS
-def test_parts_arrive_while_the_function_works(pool, hub, tmp_path, isolation):
-    hub.start()
-    pool(2, COUNT, name="count", FUNKER_ISOLATION=isolation)
+def test_parts_arrive_while_the_function_works(start_replicas, router, tmp_path, isolation):
+    router.start()
+    start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation)
     go = tmp_path / "go"
     parts = iter(funker.stream("count", until=str(go)))
     assert next(parts) == 0, "before the second one is made"
@@ -94,29 +94,29 @@ def test_parts_arrive_while_the_function_works(pool, hub, tmp_path, isolation):
 
 
 @ISOLATIONS
-def test_leaving_the_loop_ends_the_handler(pool, hub, news, isolation):
-    hub.start()
-    pool(2, COUNT, name="count", FUNKER_ISOLATION=isolation, FUNKER_SLOTS="2")
+def test_leaving_the_loop_ends_the_handler(start_replicas, router, reports, isolation):
+    router.start()
+    start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation, FUNKER_SLOTS="2")
     for part in funker.stream("count", to=10**9):
         assert part == 0
         break
     if isolation == "none":  # otherwise the process is killed
-        assert news.wait() == "over"
+        assert reports.wait() == "over"
     assert list(funker.stream("count", to=1)) == [0]
 
 
-LEAVE = "for part in funker.stream('count', to=10**9): "
+LOOP_HEADER = "for part in funker.stream('count', to=10**9): "
 ASYNC = """async def main():
     async for part in funker.stream('count', to=10**9): break
 asyncio.run(main())"""
 
 
 @pytest.mark.parametrize(
-    "code", [f"{LEAVE} break", f"{LEAVE} os.kill(os.getpid(), signal.SIGINT)", ASYNC]
+    "code", [f"{LOOP_HEADER} break", f"{LOOP_HEADER} os.kill(os.getpid(), signal.SIGINT)", ASYNC]
 )
-def test_a_program_that_leaves_the_loop_and_exits_cancels_the_call(pool, hub, code):
-    hub.start()
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="none")
+def test_a_program_that_leaves_the_loop_and_exits_cancels_the_call(start_replicas, router, code):
+    router.start()
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="none")
     command = [sys.executable, "-c", f"import asyncio, funker, os, signal\n{code}"]
     for number in range(1, 6):
         subprocess.run(command, stderr=subprocess.DEVNULL, check=False)
@@ -127,10 +127,10 @@ def test_a_program_that_leaves_the_loop_and_exits_cancels_the_call(pool, hub, co
         assert ended[0].get("replica"), "by its own word, not because nobody was heard any more"
 
 
-def test_a_slow_reader_doesn_t_slow_other_calls_down(pool, hub):
+def test_a_slow_reader_doesn_t_slow_other_calls_down(start_replicas, router):
     """Both calls share a replica and a connection."""
-    hub.start()
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
+    router.start()
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
     size, number = 50_000, 200
     slow = iter(funker.stream("count", to=number, size=size))
     assert len(next(slow)) == size
@@ -141,10 +141,10 @@ def test_a_slow_reader_doesn_t_slow_other_calls_down(pool, hub):
 
 
 @pytest.mark.parametrize("down_s", [0.0, 3.0])
-def test_a_hundred_streams_continue_with_the_next_router(pool, hub, down_s):
+def test_a_hundred_streams_continue_with_the_next_router(start_replicas, router, down_s):
     """No part is lost or comes twice."""
-    hub.start()
-    pool(1, MANY, name="many", FUNKER_ISOLATION="none", FUNKER_SLOTS="100")
+    router.start()
+    start_replicas(1, MANY, name="many", FUNKER_ISOLATION="none", FUNKER_SLOTS="100")
     begun = asyncio.Event()
 
     async def count():
@@ -159,20 +159,20 @@ def test_a_hundred_streams_continue_with_the_next_router(pool, hub, down_s):
         async with asyncio.timeout(SHORT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
             streams = [tasks.create_task(count()) for _ in range(100)]
             await begun.wait()
-            await asyncio.to_thread(hub.stop)
+            await asyncio.to_thread(router.stop)
             await asyncio.sleep(down_s)
-            await asyncio.to_thread(hub.start)
+            await asyncio.to_thread(router.start)
         return [stream.result() for stream in streams]
 
     assert asyncio.run(main()) == [list(range(60))] * 100
 
 
-def test_a_dying_replica_ends_its_stream_with_an_error(pool, hub, tmp_path):
-    hub.start()
-    (served,) = pool(1, COUNT, name="count", FUNKER_ISOLATION="process")
+def test_a_dying_replica_ends_its_stream_with_an_error(start_replicas, router, tmp_path):
+    router.start()
+    (replica,) = start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process")
     parts = iter(funker.function("count", idempotent=True).stream(until=str(tmp_path / "never")))
     assert next(parts) == 0
-    os.kill(served.front, signal.SIGKILL)
+    os.kill(replica.main_pid, signal.SIGKILL)
     with pytest.raises(funker.ReplicaLost) as caught:
         next(parts)
     assert not caught.value.retry_safe
@@ -186,8 +186,8 @@ def test_a_dying_replica_ends_its_stream_with_an_error(pool, hub, tmp_path):
         pytest.param("none", marks=pytest.mark.release),
     ],
 )
-def test_files_of_any_size_can_be_sent_and_returned(pool, hub, tmp_path, isolation):
-    hub.start()
+def test_files_of_any_size_can_be_sent_and_returned(start_replicas, router, tmp_path, isolation):
+    router.start()
     echo = """
         from typing import BinaryIO
 
@@ -195,8 +195,8 @@ def test_files_of_any_size_can_be_sent_and_returned(pool, hub, tmp_path, isolati
             while data := file.read(70_000):
                 yield data
     """
-    pool(3, DIGEST, name="digest", FUNKER_ISOLATION=isolation)
-    pool(1, echo, name="echo", FUNKER_ISOLATION=isolation)
+    start_replicas(3, DIGEST, name="digest", FUNKER_ISOLATION=isolation)
+    start_replicas(1, echo, name="echo", FUNKER_ISOLATION=isolation)
     file = tmp_path / "file"
     data = os.urandom(1 << 20) * 40
     file.write_bytes(data)
@@ -213,9 +213,9 @@ def test_files_of_any_size_can_be_sent_and_returned(pool, hub, tmp_path, isolati
     assert got.hexdigest() == digest
 
 
-def test_an_exception_from_reading_a_body_reaches_the_caller(pool, hub, news):
-    hub.start()
-    pool(1, DIGEST, name="digest")
+def test_an_exception_from_reading_a_body_reaches_the_caller(start_replicas, router, reports):
+    router.start()
+    start_replicas(1, DIGEST, name="digest")
 
     def broken():
         for _ in range(30):
@@ -224,19 +224,19 @@ def test_an_exception_from_reading_a_body_reaches_the_caller(pool, hub, news):
 
     with pytest.raises(OSError, match="the disk is gone"):
         funker.function("digest")(broken())
-    assert news.wait() == "began"
+    assert reports.wait() == "began"
     with pytest.raises(OSError, match="the disk is gone"):
         asyncio.run(funker.function("digest").aio(broken()))
 
 
-def test_a_closed_connection_stops_reading_bodies(pool, hub, news):
-    hub.start()
-    pool(1, STUCK, name="stuck")
+def test_a_closed_connection_stops_reading_bodies(start_replicas, router, reports):
+    router.start()
+    start_replicas(1, STUCK, name="stuck")
     transport = open_transport(os.environ)
     call = request("stuck", b"", BYTES).replace(upload=True)
     with ThreadPoolExecutor() as threads:
         outcome = threads.submit(transport.begin, call, body=itertools.repeat(b"x" * 1_000_000))
-        assert news.wait() == "began"
+        assert reports.wait() == "began"
         transport.close()
         assert outcome.result().code == "router_unavailable"
     for thread in threading.enumerate():
@@ -246,10 +246,12 @@ def test_a_closed_connection_stops_reading_bodies(pool, hub, news):
 
 
 @ISOLATIONS
-def test_a_function_never_mistakes_part_of_a_body_for_the_whole(pool, hub, news, isolation):
+def test_a_function_never_mistakes_part_of_a_body_for_the_whole(
+    start_replicas, router, reports, isolation
+):
     """The caller is killed during the upload."""
-    hub.start()
-    pool(2, DIGEST, name="digest", FUNKER_ISOLATION=isolation)
+    router.start()
+    start_replicas(2, DIGEST, name="digest", FUNKER_ISOLATION=isolation)
     code = """
 import funker, sys, time
 
@@ -264,16 +266,16 @@ funker.function("digest")(endless())
     caller = Popen([sys.executable, "-c", code], stdout=subprocess.PIPE)
     assert caller.stdout is not None
     assert caller.stdout.readline() == b"sent\n"
-    assert news.wait() == "began"
+    assert reports.wait() == "began"
     caller.kill()
     caller.communicate()
     assert funker.function("digest")(b"") == hashlib.sha256(b"").hexdigest()
-    assert (news.wait(), news.wait()) == ("began", hashlib.sha256(b"").hexdigest())
+    assert (reports.wait(), reports.wait()) == ("began", hashlib.sha256(b"").hexdigest())
 
 
-def test_a_caller_s_deadline_covers_the_whole_stream(pool, hub, tmp_path):
-    hub.start()
-    pool(1, COUNT, name="count", FUNKER_ISOLATION="none", FUNKER_TIMEOUT=f"{NEVER_S}s")
+def test_a_caller_s_deadline_covers_the_whole_stream(start_replicas, router, tmp_path):
+    router.start()
+    start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="none", FUNKER_TIMEOUT=f"{NEVER_S}s")
     # The start of the replica must not use up the deadline.
     assert next(iter(funker.function("count").stream(until=str(tmp_path)))) == 0
     parts = iter(funker.function("count", deadline=1.5).stream(until=str(tmp_path / "never")))
@@ -282,9 +284,9 @@ def test_a_caller_s_deadline_covers_the_whole_stream(pool, hub, tmp_path):
         result_of(lambda: next(parts))
 
 
-def test_another_thread_can_read_the_parts(pool, hub):
-    hub.start()
-    pool(1, COUNT, name="count")
+def test_another_thread_can_read_the_parts(start_replicas, router):
+    router.start()
+    start_replicas(1, COUNT, name="count")
     parts = iter(funker.stream("count"))
     first, rest = next(parts), []
     thread = threading.Thread(target=lambda: rest.extend(parts))

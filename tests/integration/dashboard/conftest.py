@@ -13,31 +13,31 @@ from playwright.sync_api import Browser, Page
 
 from tests.browser import print_problems
 from tests.integration.dashboard.shop import Shop
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 
 #: The rules for accessible pages that axe checks.
 AXE = "axe-core@4.14.1"
 #: Everything that a key can have.
-ALL = ("*", "funker.jobs", "funker.fleet")
+ALL_RIGHTS = ("*", "funker.jobs", "funker.fleet")
 
 
 @pytest.fixture(scope="module")
 def shop() -> Iterator[Shop]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         shop = Shop(machine)
         shop.open()
-        shop.trade()
+        shop.make_traffic()
         yield shop
 
 
-Visit = Callable[..., Page]
+OpenUrl = Callable[..., Page]
 
 
 class Console(list[str]):
     """What the browser says in its console."""
 
     #: Statuses that the test expects. A page asks again and again, also after the test's last line.
-    refused: tuple[int, ...] = ()
+    expected_statuses: tuple[int, ...] = ()
 
 
 @pytest.fixture
@@ -45,13 +45,13 @@ def console() -> Iterator[Console]:
     """The console, which must have only expected lines in the end."""
     said = Console()
     yield said
-    expected = [f"Failed to load resource: .* status of {each}" for each in said.refused]
+    expected = [f"Failed to load resource: .* status of {each}" for each in said.expected_statuses]
     others = [line for line in said if not any(re.match(each, line) for each in expected)]
     assert others == []
 
 
 @pytest.fixture
-def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
+def open_url(chromium: Browser, console: Console) -> Iterator[OpenUrl]:
     """Opens an address in a new profile."""
     contexts = []
 
@@ -71,11 +71,11 @@ def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
 
 
 @pytest.fixture
-def enter(visit: Visit) -> Callable[..., Page]:
+def open_dashboard(open_url: OpenUrl) -> Callable[..., Page]:
     """Opens the page of a shop, and signs in with a token."""
 
     def sign_in(shop: Shop, token: str, route: str = "", **about) -> Page:
-        page = visit(f"{shop.url}/#/{route}", **about)
+        page = open_url(f"{shop.url}/#/{route}", **about)
         page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_role("banner").wait_for()

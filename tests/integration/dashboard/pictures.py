@@ -9,7 +9,7 @@ from playwright.sync_api import Browser
 from tests.browser import launch_chromium
 from tests.integration.dashboard import storefront
 from tests.integration.dashboard.shop import ORDER, Shop
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 #: By the name of the picture: the route, what must be there, and the height in CSS pixels.
@@ -23,12 +23,12 @@ WIDTH = 1100
 
 
 def main() -> None:
-    with MachineOfItsOwn() as machine, launch_chromium() as browser:
+    with TemporaryMachine() as machine, launch_chromium() as browser:
         shop = Shop(machine)
         # All that the shop does falls into a minute that the graphs don't show yet.
         shop.open(at_full_minute=True)
         storefront.deploy(shop)
-        shop.trade()
+        shop.make_traffic()
         shop.deploy("order", ORDER)
         machine.funker.ok("submit", "order", "order=17", "total=950", "--idempotency-key=order-17")
         token = shop.token("ann", "*", "funker.jobs", "funker.fleet")

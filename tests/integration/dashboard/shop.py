@@ -61,9 +61,9 @@ def handle(order, total):
     funker.step("ask the boss", print, "please approve")
     return [payment, funker.wait_for("approved", within="14d")]
 '''
-PRESENT_S = 24 * 60 * MINUTE_S
+HISTORY_S = 24 * 60 * MINUTE_S
 #: Minutes ago: the deploys that broke something.
-BROKEN = 24
+BROKEN_FOR_MINUTES = 24
 
 
 class Shop:
@@ -87,16 +87,16 @@ class Shop:
         machine.down()
         if at_full_minute:
             time.sleep(MINUTE_S - time.time() % MINUTE_S)
-        self._age()
+        self._backdate()
         with contextlib.closing(Store(str(machine.state.jobs))) as store:
-            RollupStore(store).add([*past(time.time())], "past")
+            RollupStore(store).add([*rollup_history(time.time())], "past")
         machine.backend.up({})
 
     def deploy(self, name: str, code: str, *options: str) -> None:
         place = self.machine.write(code, name)
         self.machine.funker.ok("deploy", "--isolation", "process", *options, str(place))
 
-    def trade(self) -> None:
+    def make_traffic(self) -> None:
         """Make some calls and jobs."""
         for cart in ("c1", "c2", "x3"):
             self.machine.funker("call", "checkout", f"cart={cart}", "items=2")
@@ -108,23 +108,23 @@ class Shop:
         made = self.machine.funker.ok("keys", "create", name, *words, "--json").json
         return str(made["token"])
 
-    def _age(self) -> None:
+    def _backdate(self) -> None:
         """Make the functions a day old, and their last versions half an hour."""
         functions = self.machine.state.functions
         for file in functions.glob("*.json"):
             record = json.loads(file.read_text())
-            file.write_text(json.dumps({**record, "created": record["created"] - PRESENT_S}))
+            file.write_text(json.dumps({**record, "created": record["created"] - HISTORY_S}))
         for file in functions.glob("*.versions"):
             versions: list[dict[str, Any]] = json.loads(file.read_text())
-            age = BROKEN * MINUTE_S if len(versions) > 1 else PRESENT_S
+            age = BROKEN_FOR_MINUTES * MINUTE_S if len(versions) > 1 else HISTORY_S
             for number, version in enumerate(versions):
                 version["at"] = time.time() - age - number * 7 * 3600
                 version["by"] = "ann@laptop"
-                version["message"] = _NOTES.get((file.stem, version["number"]), "")
+                version["message"] = _DEPLOY_MESSAGES.get((file.stem, version["number"]), "")
             file.write_text(json.dumps(versions))
 
 
-_NOTES: Mapping[tuple[str, int], str] = {
+_DEPLOY_MESSAGES: Mapping[tuple[str, int], str] = {
     ("price", 3): "ask the tax office for each item",
     ("price", 2): "cache discounts",
     ("invoice", 2): "read the sender from the settings",
@@ -132,26 +132,26 @@ _NOTES: Mapping[tuple[str, int], str] = {
 }
 
 
-def past(now: float) -> Iterator[Rollup]:
+def rollup_history(now: float) -> Iterator[Rollup]:
     """Yield the minutes of a day, with traffic as in a shop."""
-    chance = random.Random(7)
+    rng = random.Random(7)
     this = int(now // MINUTE_S)
     for ago in range(24 * 60, 0, -1):
-        at, is_broken = (this - ago) * MINUTE_S, ago <= BROKEN
+        at, is_broken = (this - ago) * MINUTE_S, ago <= BROKEN_FOR_MINUTES
         busy = 0.6 + 0.4 * abs(((this - ago) / 720) % 2 - 1)
-        calls = max(1, round(chance.gauss(40, 6) * busy))
+        calls = max(1, round(rng.gauss(40, 6) * busy))
         price = 310 if is_broken else 48
-        yield _minute(chance, "price", 3 if is_broken else 2, at, calls, price)
-        yield _minute(chance, "stock", 1, at, calls, 6, errors=(chance.random() < 0.5 and 2) or 0)
+        yield _rollup(rng, "price", 3 if is_broken else 2, at, calls, price)
+        yield _rollup(rng, "stock", 1, at, calls, 6, errors=(rng.random() < 0.5 and 2) or 0)
         others = {"price": calls * price, "stock": calls * 6}
-        yield _minute(chance, "checkout", 1, at, calls, price + 30, others=others)
+        yield _rollup(rng, "checkout", 1, at, calls, price + 30, others=others)
         if ago % 3 == 0:
             errors = 4 if is_broken else 0
-            yield _minute(chance, "invoice", 2 if is_broken else 1, at, 4, 90, errors=errors)
+            yield _rollup(rng, "invoice", 2 if is_broken else 1, at, 4, 90, errors=errors)
 
 
-def _minute(
-    chance: random.Random,
+def _rollup(
+    rng: random.Random,
     function: str,
     version: int,
     at: int,
@@ -161,7 +161,7 @@ def _minute(
     errors: int = 0,
     others: Mapping[str, int] | None = None,
 ) -> Rollup:
-    times = [round(median_ms * chance.lognormvariate(0, 0.25)) for _ in range(calls - errors)]
+    times = [round(median_ms * rng.lognormvariate(0, 0.25)) for _ in range(calls - errors)]
     took: dict[int, int] = {}
     for ms in times:
         took[bucket_of(ms)] = took.get(bucket_of(ms), 0) + 1

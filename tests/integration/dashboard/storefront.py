@@ -33,7 +33,7 @@ SERVER = r"""
     make_server("127.0.0.1", int(os.environ["PORT"]), app).serve_forever()
 """
 #: Minutes since the payments began to fail.
-BROKEN = 18
+BROKEN_FOR_MINUTES = 18
 #: Minutes ago, and the replica count from then on.
 SCALING = ((52, 2), (41, 3), (33, 5), (24, 4), (12, 2), (5, 1))
 
@@ -55,19 +55,19 @@ def write_history(shop: Shop) -> None:
         ReplicaChange(NAME, now - ago * MINUTE_S, before, after)
         for before, (ago, after) in zip(counts, SCALING, strict=False)
     ]
-    chance = random.Random(7)
+    rng = random.Random(7)
     with contextlib.closing(Store(str(machine.state.jobs))) as store:
         ReplicaStore(store).add(changes)
-        RollupStore(store).add([_minute(chance, now, ago) for ago in range(1, 61)], "past")
+        RollupStore(store).add([_rollup(rng, now, ago) for ago in range(1, 61)], "past")
     machine.backend.up({})
 
 
-def _minute(chance: random.Random, now: float, ago: int) -> Rollup:
+def _rollup(rng: random.Random, now: float, ago: int) -> Rollup:
     replicas = next((count for since, count in reversed(SCALING) if ago <= since), 1)
-    calls = round(chance.gauss(400, 30) * (replicas + 1))
+    calls = round(rng.gauss(400, 30) * (replicas + 1))
     payments, searches = calls // 12, calls // 8
-    failed_payments = payments if ago <= BROKEN else 0
-    failed_searches = int(chance.random() < 0.1 and ago <= BROKEN)
+    failed_payments = payments if ago <= BROKEN_FOR_MINUTES else 0
+    failed_searches = int(rng.random() < 0.1 and ago <= BROKEN_FOR_MINUTES)
     errors = failed_payments + failed_searches
     redirects, missing = calls // 10, calls // 25
     statuses = {"3xx": redirects, "4xx": missing, "5xx": errors}
@@ -78,7 +78,7 @@ def _minute(chance: random.Random, now: float, ago: int) -> Rollup:
         "GET /products/:id": (calls // 2, 0, 24 * (calls // 2)),
         "GET /": (calls // 5, 0, 9 * (calls // 5)),
     }
-    fast, slow = chance.randrange(20, 30), chance.randrange(250, 350)
+    fast, slow = rng.randrange(20, 30), rng.randrange(250, 350)
     took = {bucket_of(fast): calls - errors - searches, bucket_of(slow): searches}
     at = (int(now // MINUTE_S) - ago) * MINUTE_S
     return Rollup(NAME, 1, at, calls, errors, 0, 60 * calls, took, {}, statuses, paths)

@@ -12,9 +12,9 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.integration.dashboard import storefront
-from tests.integration.dashboard.conftest import ALL
+from tests.integration.dashboard.conftest import ALL_RIGHTS
 from tests.integration.dashboard.shop import Shop
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -24,7 +24,7 @@ SUBJECTS = ("Add the shop", "Charge <b>cards</b> directly")
 
 @pytest.fixture(scope="module")
 def shop():
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         shop = Shop(machine)
         machine.backend.up({"FUNKER_HTTP": str(shop.port), "FUNKER_REMOTE_DEPLOY": "1"})
         shop.deploy("hook", "def handle(): return 1", "--public-path", "/github", "--min", "0")
@@ -43,7 +43,7 @@ def shop():
             git("commit", "--quiet", "--no-gpg-sign", "--message", subject)
             shop.commits.append(git("rev-parse", "--short=7", "HEAD"))
             machine.funker.ok("deploy", source, *options, "--command", "python3 app.py")
-        shop.admin = shop.token("ann", *ALL)
+        shop.admin = shop.token("ann", *ALL_RIGHTS)
         yield shop
 
 
@@ -53,8 +53,8 @@ def pay(shop):
         assert client.getresponse().status == 500
 
 
-def test_the_list_shows_urls_and_what_is_public(shop, enter, axe):
-    page = enter(shop, shop.admin)
+def test_the_list_shows_urls_and_what_is_public(shop, open_dashboard, axe):
+    page = open_dashboard(shop, shop.admin)
     app, hook = (page.locator(".row", has_text=name) for name in (HOST, "hook"))
     link = app.get_by_role("link", name=HOST)
     expect(link).to_have_attribute("href", f"http://{HOST}:{shop.port}/")
@@ -64,16 +64,16 @@ def test_the_list_shows_urls_and_what_is_public(shop, enter, axe):
     assert axe(page) == []
 
 
-def test_a_key_for_the_app_alone_sees_no_replicas_and_can_t_restart(shop, enter):
-    page = enter(shop, shop.token("bob", "shop"), "function/shop")
+def test_a_key_for_the_app_alone_sees_no_replicas_and_can_t_restart(shop, open_dashboard):
+    page = open_dashboard(shop, shop.token("bob", "shop"), "function/shop")
     expect(page.locator(".address .tag")).to_have_text("public")
     expect(page.locator(".replica-list, .versions, .call-form")).to_have_count(0)
 
 
-def test_replicas_have_a_node_an_age_and_their_errors(shop, enter, axe):
+def test_replicas_have_a_node_an_age_and_their_errors(shop, open_dashboard, axe):
     for _ in range(7):
         pay(shop)
-    page = enter(shop, shop.admin, "function/shop")
+    page = open_dashboard(shop, shop.admin, "function/shop")
     rows = page.locator(".replica-list tbody tr")
     expect(rows).to_have_count(2)
     page.wait_for_function(
@@ -87,8 +87,8 @@ def test_replicas_have_a_node_an_age_and_their_errors(shop, enter, axe):
     assert axe(page) == []
 
 
-def test_a_rollback_is_confirmed_and_has_the_commit_of_the_restored_version(shop, enter):
-    page = enter(shop, shop.admin, "function/shop")
+def test_a_rollback_is_confirmed_and_has_the_commit_of_the_restored_version(shop, open_dashboard):
+    page = open_dashboard(shop, shop.admin, "function/shop")
     versions = page.locator(".versions li")
     first, second = (
         f"{commit} {text}" for commit, text in zip(shop.commits, SUBJECTS, strict=True)
@@ -105,11 +105,11 @@ def test_a_rollback_is_confirmed_and_has_the_commit_of_the_restored_version(shop
 
 
 @pytest.mark.release
-def test_a_restart_replaces_the_replicas(shop, enter):
+def test_a_restart_replaces_the_replicas(shop, open_dashboard):
     def replicas():
         return {task["replica"] for task in shop.machine.backend.inspect("shop")["tasks"]}
 
-    page = enter(shop, shop.admin, "function/shop")
+    page = open_dashboard(shop, shop.admin, "function/shop")
     before = replicas()
     for _ in ("ask", "confirm"):
         page.get_by_role("button", name="Restart").click()

@@ -8,24 +8,26 @@ from collections.abc import Callable
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.dashboard.conftest import ALL, Console, Visit
+from tests.integration.dashboard.conftest import ALL_RIGHTS, Console, OpenUrl
 from tests.integration.dashboard.shop import INVOICE, Shop
 from tests.integration.jobs.test_store_faults import full_disk
 
-Enter = Callable[..., Page]
+OpenDashboard = Callable[..., Page]
 
 
 @pytest.fixture(scope="module")
 def token(shop: Shop) -> str:
-    return shop.token("ann", *ALL)
+    return shop.token("ann", *ALL_RIGHTS)
 
 
 def row(page: Page, name: str) -> str:
     return page.get_by_role("row").filter(has=page.get_by_role("link", name=name)).inner_text()
 
 
-def test_why_checkout_is_slow_takes_two_clicks(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token)
+def test_why_checkout_is_slow_takes_two_clicks(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
+    page = open_dashboard(shop, token)
     expect(page.get_by_role("heading")).to_contain_text(" need attention")
     # On a busy machine, the functions are compared one after another.
     expect(page.get_by_role("row").filter(has_text="Slow because of price")).to_be_visible()
@@ -42,9 +44,9 @@ def test_why_checkout_is_slow_takes_two_clicks(shop: Shop, enter: Enter, token: 
 
 
 def test_a_call_shows_what_it_called_and_what_went_in_and_out(
-    shop: Shop, enter: Enter, token: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
-    page = enter(shop, token, "function/checkout")
+    page = open_dashboard(shop, token, "function/checkout")
     page.get_by_role("button", name="Failed").click()
     page.get_by_role("link", name=re.compile("cart x3")).click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("checkout failed after")
@@ -62,8 +64,10 @@ def test_a_call_shows_what_it_called_and_what_went_in_and_out(
 
 
 @pytest.mark.release
-def test_a_store_that_fails_is_told_above_the_list(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token)
+def test_a_store_that_fails_is_told_above_the_list(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
+    page = open_dashboard(shop, token)
     expect(page.get_by_role("alert")).to_have_count(0)
     with full_disk(shop.machine):
         # A disk counts as full after half a minute.
@@ -74,8 +78,8 @@ def test_a_store_that_fails_is_told_above_the_list(shop: Shop, enter: Enter, tok
     expect(page.get_by_role("alert")).to_have_count(0, timeout=90_000)
 
 
-def test_a_failed_job_is_tried_again(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token, "jobs")
+def test_a_failed_job_is_tried_again(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+    page = open_dashboard(shop, token, "jobs")
     expect(page.get_by_role("heading", level=1)).to_have_text("2 jobs failed permanently")
     shop.deploy("invoice", INVOICE % "'me'")
     page.get_by_role("button", name="Retry all 2").click()
@@ -92,9 +96,9 @@ def test_a_failed_job_is_tried_again(shop: Shop, enter: Enter, token: str) -> No
 
 
 def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
-    shop: Shop, enter: Enter, console: Console
+    shop: Shop, open_dashboard: OpenDashboard, console: Console
 ) -> None:
-    page = enter(shop, shop.token("joe", "checkout"))
+    page = open_dashboard(shop, shop.token("joe", "checkout"))
     expect(page.get_by_role("link", name="checkout")).to_be_visible()
     assert "Slow because of another function" in row(page, "checkout")
     assert page.get_by_role("navigation").get_by_role("link").all_inner_texts() == ["Functions"]
@@ -117,17 +121,21 @@ def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
         )
         assert status == 403, function
     expect(page.get_by_role("alert")).to_be_visible()
-    console.refused = (404, 403)
+    console.expected_statuses = (404, 403)
 
 
-def test_a_key_runs_only_schedules_of_its_functions(shop: Shop, enter: Enter) -> None:
-    page = enter(shop, shop.token("jim", "price", "funker.jobs"), "jobs")
+def test_a_key_runs_only_schedules_of_its_functions(
+    shop: Shop, open_dashboard: OpenDashboard
+) -> None:
+    page = open_dashboard(shop, shop.token("jim", "price", "funker.jobs"), "jobs")
     expect(page.locator(".schedules").get_by_role("link", name="report")).to_be_visible()
     expect(page.get_by_role("heading", level=1)).to_have_text("None of your jobs has failed")
     expect(page.get_by_role("button", name="Run now")).to_have_count(0)
 
 
-def test_text_of_functions_stays_text(shop: Shop, enter: Enter, token: str) -> None:
+def test_text_of_functions_stays_text(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     evil = "<img src=x onerror=alert(1)>"
     shop.deploy(
         "evil",
@@ -135,15 +143,15 @@ def test_text_of_functions_stays_text(shop: Shop, enter: Enter, token: str) -> N
     )
     for _ in range(3):
         assert shop.machine.funker("call", "evil").code == 1
-    page = enter(shop, token, "function/evil")
+    page = open_dashboard(shop, token, "function/evil")
     expect(page.get_by_text(f"Every call fails: ValueError: {evil}").first).to_be_visible()
     page.get_by_role("link", name=re.compile("ValueError")).first.click()
     expect(page.get_by_role("heading", name="Error")).to_be_visible()
     assert page.locator("img").count() == 0
 
 
-def test_the_page_works_by_keyboard(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token)
+def test_the_page_works_by_keyboard(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+    page = open_dashboard(shop, token)
     page.get_by_role("table").wait_for()
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
@@ -169,11 +177,16 @@ def test_the_page_works_by_keyboard(shop: Shop, enter: Enter, token: str) -> Non
     ],
 )
 def test_axe_finds_nothing(
-    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]], scheme: str, width: int
+    shop: Shop,
+    open_dashboard: OpenDashboard,
+    token: str,
+    axe: Callable[[Page], list[str]],
+    scheme: str,
+    width: int,
 ) -> None:
     size = {"width": width, "height": 800}
     # axe adds styles of its own, which the page's policy refuses.
-    page = enter(shop, token, color_scheme=scheme, viewport=size, bypass_csp=True)
+    page = open_dashboard(shop, token, color_scheme=scheme, viewport=size, bypass_csp=True)
     call = shop.machine.funker.ok("calls", "checkout", "--failed", "-n", "1", "-o", "name").stdout
     pages = {
         "": ".functions",
@@ -191,10 +204,10 @@ def test_axe_finds_nothing(
 
 
 def test_a_code_signs_in_once(
-    shop: Shop, visit: Visit, axe: Callable[[Page], list[str]], console: Console
+    shop: Shop, open_url: OpenUrl, axe: Callable[[Page], list[str]], console: Console
 ) -> None:
     address = shop.machine.funker.ok("open").stdout.strip()
-    page = visit(address)
+    page = open_url(address)
     expect(page.get_by_role("table")).to_be_visible()
     assert page.url == f"{shop.url}/#/"
     # Another tab gets the key from this one.
@@ -206,10 +219,10 @@ def test_a_code_signs_in_once(
         expect(tab.get_by_role("button", name="Sign in")).to_be_visible()
     page.reload()
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
-    again = visit(address, bypass_csp=True)
+    again = open_url(address, bypass_csp=True)
     expect(again.get_by_role("alert")).to_contain_text("this link has already been used")
     assert axe(again) == []
-    console.refused = (403,)
+    console.expected_statuses = (403,)
 
 
 @pytest.mark.parametrize(
@@ -221,14 +234,14 @@ def test_a_code_signs_in_once(
     ],
 )
 def test_a_removed_key_ends_the_session(
-    shop: Shop, enter: Enter, console: Console, route: str
+    shop: Shop, open_dashboard: OpenDashboard, console: Console, route: str
 ) -> None:
-    page = enter(shop, shop.token("zoe", *ALL), route)
+    page = open_dashboard(shop, shop.token("zoe", *ALL_RIGHTS), route)
     page.get_by_role("heading", level=1).wait_for()
     shop.machine.funker.ok("keys", "rm", "zoe")
     expect(page.get_by_role("alert")).to_contain_text("no longer valid")
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
-    console.refused = (403,)
+    console.expected_statuses = (403,)
 
 
 #: Returns the requests of a poll that becomes due before the page is rendered again.
@@ -241,18 +254,20 @@ SIGN_OUT_AND_POLL = """(button) => {
 }"""
 
 
-def test_polling_stops_immediately_at_sign_out(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token)
+def test_polling_stops_immediately_at_sign_out(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
+    page = open_dashboard(shop, token)
     page.locator(".functions .row").first.wait_for()
     assert page.get_by_role("button", name="Sign out").evaluate(SIGN_OUT_AND_POLL) == []
 
 
-def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> None:
+def test_a_form_sends_what_was_typed(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
     code = (
         "def handle(id, price: str | None = None, sizes: list[int] = []): return [id, price, sizes]"
     )
     shop.deploy("typed", code)
-    page = enter(shop, token, "function/typed")
+    page = open_dashboard(shop, token, "function/typed")
     page.get_by_label("id").fill("12345678901234567890")
     page.get_by_label("price").fill("0.50")
     page.get_by_label("sizes").fill("1, 2")
@@ -270,8 +285,8 @@ def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> No
 
 
 @pytest.mark.release
-def test_going_back_a_version(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token, "function/price")
+def test_going_back_a_version(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+    page = open_dashboard(shop, token, "function/price")
     page.get_by_role("button", name="Roll back to version 2").click()
     page.get_by_text("Roll back to version 2? Calls wait until it is ready.").wait_for()
     page.get_by_role("button", name="Roll back", exact=True).first.click()

@@ -11,15 +11,15 @@ from urllib.parse import parse_qsl
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.dashboard.conftest import ALL, Console, Visit
+from tests.integration.dashboard.conftest import ALL_RIGHTS, Console, OpenUrl
 from tests.integration.dashboard.shop import INVOICE, ORDER, Shop
-from tests.integration.dashboard.test_dashboard import Enter
+from tests.integration.dashboard.test_dashboard import OpenDashboard
 from tests.waiting import until
 
 
 @pytest.fixture(scope="module")
 def token(shop: Shop) -> str:
-    return shop.token("ann", *ALL)
+    return shop.token("ann", *ALL_RIGHTS)
 
 
 def test_the_list_names_causes(shop: Shop) -> None:
@@ -74,9 +74,9 @@ def test_the_parameters_of_a_handler_are_known(shop: Shop) -> None:
 
 
 def test_a_link_shows_a_colleague_the_same_graph_and_calls(
-    shop: Shop, enter: Enter, token: str, visit: Visit
+    shop: Shop, open_dashboard: OpenDashboard, token: str, open_url: OpenUrl
 ) -> None:
-    page = enter(shop, token, "function/checkout")
+    page = open_dashboard(shop, token, "function/checkout")
     page.get_by_role("button", name="1 day").click()
     page.get_by_role("button", name="Slowest").click()
     graph = page.locator(".u-over").first
@@ -86,7 +86,7 @@ def test_a_link_shows_a_colleague_the_same_graph_and_calls(
     expect(page.get_by_text("No calls in this time range.", exact=True)).to_be_visible()
 
     # The colleague has no key yet, and runs `funker open`, which opens another tab.
-    other = visit(page.url)
+    other = open_url(page.url)
     other.get_by_role("button", name="Sign in").wait_for()
     other.context.new_page().goto(shop.machine.funker.ok("open").stdout.strip())
     expect(other.get_by_role("button", name="1 day")).to_have_attribute("aria-pressed", "true")
@@ -107,9 +107,9 @@ def test_a_link_shows_a_colleague_the_same_graph_and_calls(
 
 
 def test_dragging_over_a_graph_shows_the_calls_of_that_time(
-    shop: Shop, enter: Enter, token: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
-    page = enter(shop, token, "function/price")
+    page = open_dashboard(shop, token, "function/price")
     graph = page.locator(".u-over").first
     half = graph.evaluate("(graph) => graph.clientWidth") // 2
     graph.hover(position={"x": half + 10, "y": 50})
@@ -122,7 +122,7 @@ def test_dragging_over_a_graph_shows_the_calls_of_that_time(
 
 
 #: Draws times of an hour, with two deploys a minute apart, and returns the words in the graph.
-DRAWN = """async (values) => {
+DRAW_CHART = """async (values) => {
   const [{ Chart }, { h, render }] = await Promise.all([import("/page/components/chart.js"), import("preact")]);
   const box = document.body.appendChild(document.createElement("div")), words = new Set();
   const at = values.map((_, n) => 60 * n), marks = [{ at: 1800, text: "v3" }, { at: 1740, text: "v2" }];
@@ -136,18 +136,20 @@ DRAWN = """async (values) => {
 
 
 def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
-    shop: Shop, enter: Enter, token: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
-    page = enter(shop, token)
+    page = open_dashboard(shop, token)
     page.get_by_role("table").wait_for()
     for slow_minutes, least, most in ((2, 500, 1100), (1, 50, 200)):
-        words = page.evaluate(DRAWN, [50] * 30 + [1000] * slow_minutes + [50] * 28)
+        words = page.evaluate(DRAW_CHART, [50] * 30 + [1000] * slow_minutes + [50] * 28)
         assert least <= max(int(word) for word in words if word.isdecimal()) <= most
         assert {"v2", "v3"} <= {*words}
 
 
-def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token, "function/checkout", timezone_id="Asia/Kolkata")
+def test_the_page_says_when_the_slow_checkout_is_over(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
+    page = open_dashboard(shop, token, "function/checkout", timezone_id="Asia/Kolkata")
     page.get_by_role("link", name="View price").click()
     page.get_by_role("button", name="Roll back to version 2").click()
     page.keyboard.press("Escape")
@@ -165,10 +167,12 @@ def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, 
     assert re.search(says, shop.machine.funker.ok("ls", "-o", "wide").stdout)
 
 
-def test_a_schedule_says_that_its_function_is_stopped(shop: Shop, enter: Enter, token: str) -> None:
+def test_a_schedule_says_that_its_function_is_stopped(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     shop.deploy("nightly", "def handle(): pass", "--schedule", "@every 2s")
     shop.machine.funker.ok("scale", "nightly=0")
-    page, says = enter(shop, token, "jobs"), "can't run: nightly is stopped"
+    page, says = open_dashboard(shop, token, "jobs"), "can't run: nightly is stopped"
     expect(page.get_by_text("a run has been waiting since")).to_be_visible()
     for words in (["--schedules"], ["nightly"]):
         assert says in shop.machine.funker.ok("jobs", "ls", *words).stdout
@@ -182,12 +186,12 @@ def test_a_schedule_says_that_its_function_is_stopped(shop: Shop, enter: Enter, 
 
 
 def test_a_customers_job_is_found_by_its_order_and_tried_again(
-    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]]
+    shop: Shop, open_dashboard: OpenDashboard, token: str, axe: Callable[[Page], list[str]]
 ) -> None:
     for number in range(40):  # more than a page of later jobs
         job = {"function": "stock", "value": {"cart": f"c{number}"}}
         shop.machine.call("funker.jobs", do="submit", **job)
-    page = enter(shop, token, "jobs", bypass_csp=True)
+    page = open_dashboard(shop, token, "jobs", bypass_csp=True)
     expect(page.locator(".jobs li")).to_have_count(30)
     page.get_by_label("Search jobs").fill("O-2 ada@shop")
     expect(page.locator(".jobs li")).to_have_count(1)
@@ -206,11 +210,11 @@ def test_a_customers_job_is_found_by_its_order_and_tried_again(
 
 
 def test_a_job_that_waits_gets_its_answer(
-    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]]
+    shop: Shop, open_dashboard: OpenDashboard, token: str, axe: Callable[[Page], list[str]]
 ) -> None:
     shop.deploy("order", ORDER)
     job = shop.machine.funker.ok("submit", "order", "order=17", "total=950").stdout.strip()
-    page = enter(shop, token, viewport={"width": 390, "height": 800}, bypass_csp=True)
+    page = open_dashboard(shop, token, viewport={"width": 390, "height": 800}, bypass_csp=True)
     page.get_by_role("table").wait_for()
     page.keyboard.press("Control+k")
     page.get_by_label("Go to a function").fill(job[:8])
@@ -227,7 +231,7 @@ def test_a_job_that_waits_gets_its_answer(
 
 
 @pytest.fixture(scope="module")
-def till(shop: Shop) -> str:
+def cold_app_route(shop: Shop) -> str:
     """The route of an app whose only request had to wait for a slow start."""
     server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server $PORT'"
     options = ("--port", "3000", "--public", "--command", server, "--min", "0", "--idle", "1s")
@@ -238,9 +242,9 @@ def till(shop: Shop) -> str:
 
 
 def test_a_slow_start_is_not_the_apps_own_work(
-    shop: Shop, enter: Enter, token: str, till: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str, cold_app_route: str
 ) -> None:
-    page = enter(shop, token, till)
+    page = open_dashboard(shop, token, cold_app_route)
     page.locator(".calls a").first.click()
     expect(page.get_by_text(re.compile(r"Cold start of till took \d+(\.\d)? s"))).to_be_visible()
     (call,) = shop.machine.funker.ok("calls", "till", "--json").json
@@ -249,21 +253,23 @@ def test_a_slow_start_is_not_the_apps_own_work(
 
 @pytest.mark.release  # waits for the end of the minute
 def test_the_time_of_an_app_goes_into_its_start(
-    shop: Shop, enter: Enter, token: str, till: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str, cold_app_route: str
 ) -> None:
-    page = enter(shop, token, till)
+    page = open_dashboard(shop, token, cold_app_route)
     expect(page.locator(".spent li").first).to_contain_text("Cold starts", timeout=120_000)
     expect(page.locator(".spent")).to_contain_text("--min 1 keeps one replica awake")
 
 
-def test_a_preview_is_one_line_that_opens(shop: Shop, enter: Enter, token: str) -> None:
+def test_a_preview_is_one_line_that_opens(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     optional = ", ".join(f"{letter}=0" for letter in "abcde")
     source = shop.machine.write(f"def handle(cart, {optional}): return cart * e", "branch")
     (source / "funker.yaml").write_text(
         "name: stall\nfunctions: {pay: {source: .}, ship: {source: .}}"
     )
     shop.machine.funker.ok("deploy", "-f", source / "funker.yaml", "--environment", "preview/42")
-    page = enter(shop, token)
+    page = open_dashboard(shop, token)
     expect(page.get_by_role("row").filter(has_text="stall")).to_contain_text("Expires in 14 days")
     page.get_by_role("button", name="stall/preview/42").click()
     expect(page.locator(".row .name")).to_have_count(2)
@@ -277,8 +283,10 @@ def test_a_preview_is_one_line_that_opens(shop: Shop, enter: Enter, token: str) 
     expect(page.get_by_text("abab")).to_be_visible()
 
 
-def test_functions_that_nobody_calls_are_found(shop: Shop, enter: Enter, token: str) -> None:
-    page = enter(shop, token, "?show=quiet")
+def test_functions_that_nobody_calls_are_found(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
+    page = open_dashboard(shop, token, "?show=quiet")
     expect(page.get_by_role("row").filter(has_text="thumbnail")).to_contain_text("Never called")
     expect(page.get_by_role("link", name="checkout")).to_have_count(0)
     assert "Never called" in shop.machine.funker.ok("ls").stdout
@@ -294,8 +302,8 @@ def test_functions_that_nobody_calls_are_found(shop: Shop, enter: Enter, token: 
     ],
 )
 def test_a_broken_link_says_so(
-    shop: Shop, enter: Enter, token: str, console: Console, route: str, says: str
+    shop: Shop, open_dashboard: OpenDashboard, token: str, console: Console, route: str, says: str
 ) -> None:
-    page = enter(shop, token, route)
+    page = open_dashboard(shop, token, route)
     expect(page.get_by_role("alert")).to_contain_text(says)  # and no alert about the connection
-    console.refused = (400, 404, 500)
+    console.expected_statuses = (400, 404, 500)

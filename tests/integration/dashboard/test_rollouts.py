@@ -7,14 +7,14 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.integration.dashboard.conftest import ALL
+from tests.integration.dashboard.conftest import ALL_RIGHTS
 from tests.integration.dashboard.shop import Shop
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 
 
 @pytest.fixture(scope="module")
 def shop():
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         shop = Shop(machine)
         machine.backend.up({"FUNKER_HTTP": str(shop.port), "FUNKER_REMOTE_DEPLOY": "1"})
         shop.deploy("wiki", "def handle(): return 1", "--public")
@@ -23,8 +23,8 @@ def shop():
         yield shop
 
 
-def test_the_confirmation_of_a_rollback_says_what_becomes_public(shop, enter, axe):
-    page = enter(shop, shop.token("ann", *ALL), "function/wiki")
+def test_the_confirmation_of_a_rollback_says_what_becomes_public(shop, open_dashboard, axe):
+    page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "function/wiki")
     expect(page.locator(".rollout")).to_have_text(re.compile(r"^Version 3 is being watched until "))
     private, public = (page.locator(".versions li").nth(index) for index in (1, 2))
     for version in (private, public):

@@ -13,9 +13,9 @@ from playwright.sync_api import expect
 
 from funker.telemetry.rollups import MINUTE_S
 from tests.integration.dashboard import storefront
-from tests.integration.dashboard.conftest import ALL
+from tests.integration.dashboard.conftest import ALL_RIGHTS
 from tests.integration.dashboard.shop import Shop
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.waiting import until
 
 MARKUP = "/<img/src=x/onerror=alert(1)>/pay"
@@ -23,7 +23,7 @@ MARKUP = "/<img/src=x/onerror=alert(1)>/pay"
 
 @pytest.fixture(scope="module")
 def shop():
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         shop = Shop(machine)
         machine.backend.up({"FUNKER_HTTP": str(shop.port), "FUNKER_ACCESS_LOG": "1"})
         storefront.deploy(shop)
@@ -45,8 +45,10 @@ def shop():
         yield shop
 
 
-def test_the_failing_path_leads_to_its_requests_and_their_log_lines(shop, enter, axe):
-    page = enter(shop, shop.token("ann", *ALL), f"function/{storefront.NAME}?last=15m")
+def test_the_failing_path_leads_to_its_requests_and_their_log_lines(shop, open_dashboard, axe):
+    page = open_dashboard(
+        shop, shop.token("ann", *ALL_RIGHTS), f"function/{storefront.NAME}?last=15m"
+    )
     failing = page.locator("section", has=page.get_by_role("heading", name="Most failing paths"))
     expect(failing.get_by_role("button")).to_have_text(
         [re.compile(r"POST /cart/:id/pay\s*5 errors"), re.compile(re.escape(MARKUP))]
@@ -66,8 +68,10 @@ def test_the_failing_path_leads_to_its_requests_and_their_log_lines(shop, enter,
     assert axe(page) == []
 
 
-def test_the_graphs_show_replicas_and_status_classes(shop, enter):
-    page = enter(shop, shop.token("bob", *ALL), f"function/{storefront.NAME}?last=15m")
+def test_the_graphs_show_replicas_and_status_classes(shop, open_dashboard):
+    page = open_dashboard(
+        shop, shop.token("bob", *ALL_RIGHTS), f"function/{storefront.NAME}?last=15m"
+    )
     for label, term, value in (
         ("Replicas", "Peak", "3"),
         ("Responses by status class", "5xx", "6"),
@@ -78,8 +82,10 @@ def test_the_graphs_show_replicas_and_status_classes(shop, enter):
         expect(section.locator("canvas")).to_be_visible()
 
 
-def test_the_banner_names_the_failing_path_and_counts_like_the_graph(shop, enter):
-    page = enter(shop, shop.token("eve", *ALL), f"function/{storefront.NAME}?last=15m")
+def test_the_banner_names_the_failing_path_and_counts_like_the_graph(shop, open_dashboard):
+    page = open_dashboard(
+        shop, shop.token("eve", *ALL_RIGHTS), f"function/{storefront.NAME}?last=15m"
+    )
     banner = page.locator(".problem.bad")
     expect(banner).to_contain_text("6 calls failed between")
     expect(page.locator("dl > div", has_text="Failed in this").locator("dd")).to_have_text("6")

@@ -20,8 +20,8 @@ from funker.client.transport.threaded import Routed
 from funker.protocol.key_files import client_keys, parse
 from funker.protocol.key_permissions import Key
 from funker.reconciler.router_link import open_link
-from tests.integration.client.conftest import Hub, run_in_thread
-from tests.integration.conftest import Served
+from tests.integration.client.conftest import RouterProcess, run_in_thread
+from tests.integration.conftest import SupervisedReplica
 from tests.ports import free_port
 from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
@@ -98,10 +98,10 @@ Server(("127.0.0.1", int(os.environ["PORT"])), Requests).serve_forever()
 """
 
 #: The keys and functions that `report` has last sent to each router.
-_reported: weakref.WeakKeyDictionary[Hub, Any] = weakref.WeakKeyDictionary()
+_reported: weakref.WeakKeyDictionary[RouterProcess, Any] = weakref.WeakKeyDictionary()
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
     body: bytes
@@ -143,7 +143,7 @@ class Gateway:
         method: str = "",
         connection: http.client.HTTPConnection | None = None,
         **headers: str,
-    ) -> Answer:
+    ) -> Response:
         """Send a request. A body that isn't bytes is sent as JSON."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         if body is not None and not hasattr(body, "__next__") and not isinstance(body, bytes):
@@ -152,7 +152,7 @@ class Gateway:
         try:
             used.request(method or ("GET" if body is None else "POST"), path, body, named)
             response = used.getresponse()
-            return Answer(response.status, response.headers, response.read())
+            return Response(response.status, response.headers, response.read())
         finally:
             if connection is None:
                 used.close()
@@ -165,38 +165,44 @@ class Gateway:
 
 
 @pytest.fixture
-def hub(tmp_path: Path, environment: dict[str, str]) -> Iterator[Hub]:
-    hub = Hub(tmp_path, environment, f"ipc://{tmp_path}/router")
-    hub.start()
-    yield hub
-    hub.stop()
+def router(tmp_path: Path, environment: dict[str, str]) -> Iterator[RouterProcess]:
+    router = RouterProcess(tmp_path, environment, f"ipc://{tmp_path}/router")
+    router.start()
+    yield router
+    router.stop()
 
 
 @pytest.fixture
-def function(hub: Hub, serve: Callable[..., Served]) -> Callable[..., Served]:
+def start_function(
+    router: RouterProcess, start_replica: Callable[..., SupervisedReplica]
+) -> Callable[..., SupervisedReplica]:
     """Start a replica that is connected to the router: function(code, name=…)."""
 
-    def start(code: str, name: str = "add", **variables: str) -> Served:
-        reported_keys, functions = _reported.get(hub, ((), {}))
-        report(hub, reported_keys, **{name: {}} | functions)
-        served = serve(code, name=name, FUNKER_KEY_FILE=str(hub.client_file), **variables)
-        keys = client_keys({"FUNKER_KEY_FILE": str(hub.client_file)})
-        with contextlib.closing(Routed(hub.endpoint, keys=keys)) as router:
-            next(news for news in router.watch("status") if name in news["functions"])
-        return served
+    def start(code: str, name: str = "add", **variables: str) -> SupervisedReplica:
+        reported_keys, functions = _reported.get(router, ((), {}))
+        send_catalogue(router, reported_keys, **{name: {}} | functions)
+        replica = start_replica(
+            code, name=name, FUNKER_KEY_FILE=str(router.client_file), **variables
+        )
+        keys = client_keys({"FUNKER_KEY_FILE": str(router.client_file)})
+        with contextlib.closing(Routed(router.endpoint, keys=keys)) as client:
+            next(status for status in client.watch("status") if name in status["functions"])
+        return replica
 
     return start
 
 
 @pytest.fixture
-def start(hub: Hub, environment: dict[str, str]) -> Iterator[Callable[..., Gateway]]:
+def start_gateway(
+    router: RouterProcess, environment: dict[str, str]
+) -> Iterator[Callable[..., Gateway]]:
     """Start a gateway: start(FUNKER_…="…", **{"parser.READ_TIMEOUT_S": 1})."""
     started: list[Gateway] = []
 
     def begin(**settings) -> Gateway:
         variables = {name: settings.pop(name) for name in [*settings] if name.isupper()}
         # With several processes, a test couldn't tell which one knows what.
-        own = {"FUNKER_GATEWAY_PROCESSES": "1", "FUNKER_KEY_FILE": str(hub.client_file)}
+        own = {"FUNKER_GATEWAY_PROCESSES": "1", "FUNKER_KEY_FILE": str(router.client_file)}
         own |= variables
         started.append(Gateway({**environment, **own}, **settings))
         return started[-1]
@@ -208,14 +214,14 @@ def start(hub: Hub, environment: dict[str, str]) -> Iterator[Callable[..., Gatew
 
 
 @pytest.fixture
-def gateway(start: Callable[..., Gateway]) -> Gateway:
-    return start()
+def gateway(start_gateway: Callable[..., Gateway]) -> Gateway:
+    return start_gateway()
 
 
 @pytest.fixture
-def gateway_key(hub: Hub, tmp_path: Path) -> tuple[str, Key]:
+def gateway_key(router: RouterProcess, tmp_path: Path) -> tuple[str, Key]:
     """The file and the rights of a gateway whose requests each need a permission of their own."""
-    fields = parse(hub.client_file.read_text())
+    fields = parse(router.client_file.read_text())
     public, secret = (half.decode() for half in zmq.curve_keypair())
     lines = {**fields, "CLIENT_PUBLIC": public, "CLIENT_SECRET": secret}.items()
     file = tmp_path / "gateway-key"
@@ -223,26 +229,30 @@ def gateway_key(hub: Hub, tmp_path: Path) -> tuple[str, Key]:
     return str(file), Key("gateway", public, call=["*"], for_others=True)
 
 
-def report(hub: Hub, keys: Sequence[Key] = (), **functions: Mapping[str, Any]) -> None:
+def send_catalogue(
+    router: RouterProcess, keys: Sequence[Key] = (), **functions: Mapping[str, Any]
+) -> None:
     """Send functions and keys to the router, like the reconciler."""
-    _reported[hub] = keys, functions
-    reports = {name: {"names": [], **fields} for name, fields in functions.items()}
+    _reported[router] = keys, functions
+    settings = {name: {"names": [], **fields} for name, fields in functions.items()}
 
-    async def tell() -> None:
-        link = open_link(hub.environment)
-        catalogue = {"functions": reports, "keys": [key.to_json() for key in keys]}
+    async def send() -> None:
+        link = open_link(router.environment)
+        catalogue = {"functions": settings, "keys": [key.to_json() for key in keys]}
         await link.report(json.dumps(catalogue).encode())
         link.close()
 
-    run_in_thread(tell())
+    run_in_thread(send())
 
 
 @pytest.fixture
-def web(function: Callable[..., Served]) -> Callable[..., Served]:
+def start_web_app(
+    start_function: Callable[..., SupervisedReplica],
+) -> Callable[..., SupervisedReplica]:
     """Start a replica with a web server: web(**variables)."""
 
-    def begin(**variables: str) -> Served:
-        return function("", name="web", **web_settings(), **variables)
+    def begin(**variables: str) -> SupervisedReplica:
+        return start_function("", name="web", **web_settings(), **variables)
 
     return begin
 
@@ -253,7 +263,7 @@ def web_settings() -> dict[str, str]:
     return {"FUNKER_COMMAND": command, "FUNKER_ISOLATION": "none", "FUNKER_SERVER_PORT": port}
 
 
-def await_visits(gateway: Gateway) -> None:
+def wait_until_proxied(gateway: Gateway) -> None:
     """Return when the gateway knows that the function has a web server."""
     until = time.monotonic() + SHORT_TIMEOUT_S
     # Calls reach the server over another connection, and always with a length.

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.integration.gateway.conftest import report, web_settings
+from tests.integration.gateway.conftest import send_catalogue, web_settings
 from tests.waiting import until
 
 #: Signs in connections. `NTLM hello` starts a handshake, and `NTLM USER` ends it. `Negotiate USER`
@@ -48,13 +48,13 @@ ROUTES = {"proxied": APP, "as calls": APP | {"calls": {"retries": 1}}}
 
 
 @pytest.fixture
-def intranet(hub, function, start):
+def intranet(router, start_function, start_gateway):
     def begin(route="proxied", replicas=1):
-        report(hub, web=ROUTES[route])
+        send_catalogue(router, web=ROUTES[route])
         for _ in range(replicas):
             command = json.dumps(["python3", "-c", INTRANET])
-            function("", name="web", **web_settings() | {"FUNKER_COMMAND": command})
-        gateway = start()
+            start_function("", name="web", **web_settings() | {"FUNKER_COMMAND": command})
+        gateway = start_gateway()
 
         def get(connection=None, path="/", **headers):
             return gateway(path, connection=connection, host="web.example", **headers).body.decode()
@@ -106,12 +106,14 @@ def test_users_of_a_proxy_s_connection_share_no_login(intranet):
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_all_connection_lines_count_and_an_asterisk_passes(hub, web, start, route):
-    report(hub, web=ROUTES[route])
-    web()
+def test_all_connection_lines_count_and_an_asterisk_passes(
+    router, start_web_app, start_gateway, route
+):
+    send_catalogue(router, web=ROUTES[route])
+    start_web_app()
     lines = [("connection", "x-one"), ("connection", "keep-alive, X-Two")]
     lines += [("x-one", "1"), ("x-two", "2"), ("x-three", "3")]
-    gateway = start()
+    gateway = start_gateway()
     with contextlib.closing(gateway.connect()) as connection:
         connection.putrequest("OPTIONS", "*", skip_host=True)
         for name, value in [("host", "web.example"), *lines]:
@@ -126,8 +128,8 @@ def test_all_connection_lines_count_and_an_asterisk_passes(hub, web, start, rout
     assert [headers[name] for name in ("x-one", "x-two", "x-three")] == [None, None, "3"]
 
 
-def test_a_handler_s_connection_header_counts(function, gateway):
-    function("""
+def test_a_handler_s_connection_header_counts(start_function, gateway):
+    start_function("""
         import funker
         def handle():
             return funker.Response("", headers={"Connection": "X-One", "X-One": "1", "X-Two": "2"})

@@ -9,34 +9,41 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.integration.client.conftest import Hub
-from tests.integration.gateway.conftest import Gateway, await_visits, report, web_settings
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.gateway.conftest import (
+    Gateway,
+    send_catalogue,
+    wait_until_proxied,
+    web_settings,
+)
 from tests.waiting import SHORT_TIMEOUT_S
 
 OK = b"HTTP/1.1 200 OK\r\n"
-TWO = OK + b"content-length: 2\r\n\r\nok"
+TWO_BYTE_RESPONSE = OK + b"content-length: 2\r\n\r\nok"
 CHUNKED = OK + b"transfer-encoding: chunked\r\n"
 CLOSE = b"connection: close\r\n\r\n"
-FAILED = b"HTTP/1.1 502 Bad Gateway"
+BAD_GATEWAY = b"HTTP/1.1 502 Bad Gateway"
 #: Headers that the gateway adds to every answer.
-OWN = re.compile(rb"(date|x-[-\w]+|content-security-policy): .*\r\n")
+GATEWAY_HEADERS = re.compile(rb"(date|x-[-\w]+|content-security-policy): .*\r\n")
 CHUNK = re.compile(rb"(?<=\r\n)[1-9a-f]\r\n(\w+)\r\n")
 
 
 @pytest.fixture(scope="module")
-def gateway(tmp_path_factory, shared_environment, serve_all) -> Iterator[Gateway]:
+def gateway(tmp_path_factory, shared_environment, start_module_replica) -> Iterator[Gateway]:
     place = tmp_path_factory.mktemp("hub")
-    hub = Hub(place, shared_environment, f"ipc://{place}/router")
-    hub.start()
-    report(hub, web={}, parts={})
-    key = {"FUNKER_KEY_FILE": str(hub.client_file)}
-    serve_all("", name="web", **key, **web_settings())
-    serve_all("def handle():\n yield 'a'\n yield 'b'", name="parts", **key, FUNKER_ISOLATION="none")
+    router = RouterProcess(place, shared_environment, f"ipc://{place}/router")
+    router.start()
+    send_catalogue(router, web={}, parts={})
+    key = {"FUNKER_KEY_FILE": str(router.client_file)}
+    start_module_replica("", name="web", **key, **web_settings())
+    start_module_replica(
+        "def handle():\n yield 'a'\n yield 'b'", name="parts", **key, FUNKER_ISOLATION="none"
+    )
     gateway = Gateway({**shared_environment, **key, "FUNKER_GATEWAY_PROCESSES": "1"})
-    await_visits(gateway)
+    wait_until_proxied(gateway)
     yield gateway
     gateway.stop()
-    hub.stop()
+    router.stop()
 
 
 def connect(gateway: Gateway) -> socket.socket:
@@ -45,7 +52,7 @@ def connect(gateway: Gateway) -> socket.socket:
 
 def received(client: socket.socket) -> bytes:
     """Return all until the connection ends, without own headers, and with chunks joined."""
-    data = OWN.sub(b"", b"".join(iter(lambda: client.recv(65536), b"")))
+    data = GATEWAY_HEADERS.sub(b"", b"".join(iter(lambda: client.recv(65536), b"")))
     return CHUNK.sub(rb"\1", data)
 
 
@@ -59,27 +66,57 @@ def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: st
 @pytest.mark.parametrize(
     ("rule", "first", "answer", "expected"),
     [
-        ("2.2: bare LF", "", b"HTTP/1.1 200 OK\ncontent-length: 2\n\nok", TWO[:-4] + CLOSE + b"ok"),
-        ("2.3: our own version", "", b"HTTP/1.0" + TWO[8:], TWO[:-4] + CLOSE + b"ok"),
+        (
+            "2.2: bare LF",
+            "",
+            b"HTTP/1.1 200 OK\ncontent-length: 2\n\nok",
+            TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
+        ),
+        (
+            "2.3: our own version",
+            "",
+            b"HTTP/1.0" + TWO_BYTE_RESPONSE[8:],
+            TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
+        ),
         ("4: no reason", "", b"HTTP/1.1 204 \r\n\r\n", b"HTTP/1.1 204 No Content\r\n" + CLOSE),
-        ("4: an invalid status", "", b"HTTP/1.1 999 X\r\ncontent-length: 0\r\n\r\n", FAILED),
-        ("5.2: folded lines", "", OK + b"a: b\r\n c\r\n" + TWO[len(OK) :], FAILED),
-        ("6.1: unknown codings", "", OK + b"transfer-encoding: gzip\r\n\r\nok", FAILED),
+        ("4: an invalid status", "", b"HTTP/1.1 999 X\r\ncontent-length: 0\r\n\r\n", BAD_GATEWAY),
+        (
+            "5.2: folded lines",
+            "",
+            OK + b"a: b\r\n c\r\n" + TWO_BYTE_RESPONSE[len(OK) :],
+            BAD_GATEWAY,
+        ),
+        ("6.1: unknown codings", "", OK + b"transfer-encoding: gzip\r\n\r\nok", BAD_GATEWAY),
         (
             "6.1: no chunks for HTTP/1.0",
             "GET %s HTTP/1.0",
             CHUNKED + b"\r\n2\r\nok\r\n0\r\n\r\n",
             OK + CLOSE + b"ok",
         ),
-        ("6.3: HEAD has no body", "HEAD %s HTTP/1.1", TWO, TWO[:-4] + CLOSE),
+        (
+            "6.3: HEAD has no body",
+            "HEAD %s HTTP/1.1",
+            TWO_BYTE_RESPONSE,
+            TWO_BYTE_RESPONSE[:-4] + CLOSE,
+        ),
         (
             "6.3: 304 has no body",
             "",
             b"HTTP/1.1 304 X\r\ncontent-length: 9\r\n\r\n",
             b"HTTP/1.1 304 X\r\ncontent-length: 9\r\n" + CLOSE,
         ),
-        ("6.3: a length and chunks", "", CHUNKED + b"content-length: 2\r\n\r\n0\r\n\r\n", FAILED),
-        ("6.3: two lengths", "", OK + b"content-length: 3\r\n" + TWO[len(OK) :], FAILED),
+        (
+            "6.3: a length and chunks",
+            "",
+            CHUNKED + b"content-length: 2\r\n\r\n0\r\n\r\n",
+            BAD_GATEWAY,
+        ),
+        (
+            "6.3: two lengths",
+            "",
+            OK + b"content-length: 3\r\n" + TWO_BYTE_RESPONSE[len(OK) :],
+            BAD_GATEWAY,
+        ),
         ("6.3: until the end", "", OK + b"\r\nok", CHUNKED + CLOSE + b"ok0\r\n\r\n"),
         (
             "7.1.2: trailers",
@@ -88,31 +125,31 @@ def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: st
             CHUNKED + CLOSE + b"ok0\r\n\r\n",
         ),
         ("8: too few chunks", "", CHUNKED + b"\r\n2\r\nok\r\n", CHUNKED + CLOSE + b"ok"),
-        ("8: too few bytes", "", TWO[:-1], TWO[:-4] + CLOSE + b"o"),
-        ("8: half a head", "", OK, FAILED),
+        ("8: too few bytes", "", TWO_BYTE_RESPONSE[:-1], TWO_BYTE_RESPONSE[:-4] + CLOSE + b"o"),
+        ("8: half a head", "", OK, BAD_GATEWAY),
         (
             "RFC 9110, 7.6.1: headers of the connection",
             "",
-            OK + b"connection: a\r\na: b\r\nkeep-alive: c\r\n" + TWO[len(OK) :],
-            TWO[:-4] + CLOSE + b"ok",
+            OK + b"connection: a\r\na: b\r\nkeep-alive: c\r\n" + TWO_BYTE_RESPONSE[len(OK) :],
+            TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
         ),
         (
             "RFC 9110, 7.8: no change without an offer",
             "",
             b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: a\r\n\r\n",
-            FAILED,
+            BAD_GATEWAY,
         ),
         (
             "RFC 9110, 15.2: interim answers",
             "",
-            b"HTTP/1.1 103 X\r\n\r\n" + TWO,
-            b"HTTP/1.1 103 X\r\n\r\n" + TWO[:-4] + CLOSE + b"ok",
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO_BYTE_RESPONSE,
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
         ),
         (
             "RFC 9110, 15.2: none for HTTP/1.0",
             "GET %s HTTP/1.0",
-            b"HTTP/1.1 103 X\r\n\r\n" + TWO,
-            TWO[:-4] + CLOSE + b"ok",
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO_BYTE_RESPONSE,
+            TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
         ),
     ],
     ids=lambda value: value if isinstance(value, str) and ": " in value else "",
@@ -120,12 +157,12 @@ def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: st
 def test_an_answer_is_framed_for_its_client(gateway, path, rule, first, answer, expected):
     lines = ["Connection: close"]
     # After a complete response, an unannounced close could hit the next test's request.
-    if expected is FAILED or rule.startswith(("6.3: until the end", "8: ")):
+    if expected is BAD_GATEWAY or rule.startswith(("6.3: until the end", "8: ")):
         lines.append("X-Then: close")
     with connect(gateway) as client:
         client.sendall(request(answer, first or "GET %s HTTP/1.1", *lines, path=path))
         got = received(client)
-    assert got.startswith(FAILED) if expected is FAILED else got == expected, got
+    assert got.startswith(BAD_GATEWAY) if expected is BAD_GATEWAY else got == expected, got
 
 
 def test_an_error_says_what_is_wrong_with_an_answer(gateway):
@@ -146,7 +183,7 @@ def test_an_answer_that_ends_with_a_reset_never_looks_complete(gateway):
 
 def test_every_answer_has_one_date(gateway):
     """RFC 9110, 6.6.1."""
-    dated = "/function/web/raw?" + quote(OK + b"date: then\r\n" + TWO[len(OK) :])
+    dated = "/function/web/raw?" + quote(OK + b"date: then\r\n" + TWO_BYTE_RESPONSE[len(OK) :])
     assert gateway(dated).headers.get_all("date") == ["then"]
     for answer in (gateway("/function/web/"), gateway("/healthz"), gateway("/", host="a/b")):
         assert [date[-3:] for date in answer.headers.get_all("date")] == ["GMT"]
@@ -157,7 +194,13 @@ def test_requests_in_a_row_are_answered_in_order_until_an_invalid_one(gateway):
     """RFC 9112, 9.3.2, with both ways of answering."""
     own = b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"
     with connect(gateway) as client:
-        client.sendall(request(TWO) + own + request(TWO) + b"GET / HTTP/1.1\r\n\r\n" + own)
+        client.sendall(
+            request(TWO_BYTE_RESPONSE)
+            + own
+            + request(TWO_BYTE_RESPONSE)
+            + b"GET / HTTP/1.1\r\n\r\n"
+            + own
+        )
         assert re.findall(rb"HTTP/1.1 (\d+)", received(client)) == [b"200"] * 3 + [b"400"]
 
 

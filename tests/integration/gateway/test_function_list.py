@@ -5,7 +5,12 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.affinity import AFFINITY_ID_LENGTH
-from tests.integration.gateway.conftest import Answer, await_visits, report, web_settings
+from tests.integration.gateway.conftest import (
+    Response,
+    send_catalogue,
+    wait_until_proxied,
+    web_settings,
+)
 from tests.waiting import until
 
 SETTINGS = {
@@ -26,7 +31,7 @@ def send(gateway, path, method="GET", **headers):
 
     def receive():
         response = connection.getresponse()
-        answer = Answer(response.status, response.headers, response.read())
+        answer = Response(response.status, response.headers, response.read())
         connection.close()
         return answer
 
@@ -40,10 +45,10 @@ def assert_settings_apply(answer):
     assert answer.headers["access-control-allow-origin"] == "https://site.example"
 
 
-def test_requests_wait_for_the_first_list(hub, web, start):
-    web()
-    hub.move()
-    gateway = start()
+def test_requests_wait_for_the_first_list(router, start_web_app, start_gateway):
+    start_web_app()
+    router.restart_without_state()
+    gateway = start_gateway()
     hook = send(gateway, "/function/web/hook", **HOOK_HEADERS)
     health = send(gateway, "/healthz", host="web.example")
     preflight = {"origin": "https://site.example", "access-control-request-method": "POST"}
@@ -52,7 +57,7 @@ def test_requests_wait_for_the_first_list(hub, web, start):
         for path in ("/function/web", "/async-function/web")
     ]
     assert gateway("/healthz").body == b"ok\n"  # by now, the gateway has read the other requests
-    report(hub, web={"http": SETTINGS, "wanted": 1})
+    send_catalogue(router, web={"http": SETTINGS, "wanted": 1})
     answer = hook()
     assert_settings_apply(answer)
     assert len(answer.headers["set-cookie"].split(";")[0].split("=")[1]) == AFFINITY_ID_LENGTH
@@ -60,11 +65,13 @@ def test_requests_wait_for_the_first_list(hub, web, start):
     assert [receive().status for receive in preflights] == [204, 204]
 
 
-@pytest.mark.parametrize("router", ["down", "without a catalogue"])
-def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(hub, web, start, router):
-    web()
-    hub.stop() if router == "down" else hub.move()
-    gateway = start(FUNKER_PAGE_HOST="admin.example", **{"app.FIRST_LIST_TIMEOUT_S": 0.3})
+@pytest.mark.parametrize("router_state", ["down", "without a catalogue"])
+def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(
+    router, start_web_app, start_gateway, router_state
+):
+    start_web_app()
+    router.stop() if router_state == "down" else router.restart_without_state()
+    gateway = start_gateway(FUNKER_PAGE_HOST="admin.example", **{"app.FIRST_LIST_TIMEOUT_S": 0.3})
     paths = ("/function/web/", "/async-function/web", "/events/a", "/mcp", "/openapi.json")
     requests = [(host, path) for host in ("127.0.0.1", "web.example") for path in paths]
     requests += [("web.example", path) for path in ("/", "/healthz", "/metrics", "/system/info")]
@@ -81,49 +88,51 @@ def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(hub, w
     assert gateway("/", host="admin.example").status == 200
 
 
-def test_a_gateway_keeps_its_list_while_a_new_router_has_none(hub, web, start):
-    web()
-    report(hub, web={"http": {"host": "web.example"}, "wanted": 1})
-    gateway = start()
+def test_a_gateway_keeps_its_list_while_a_new_router_has_none(router, start_web_app, start_gateway):
+    start_web_app()
+    send_catalogue(router, web={"http": {"host": "web.example"}, "wanted": 1})
+    gateway = start_gateway()
     assert gateway("/a", host="web.example").json()["target"] == "/a"
-    hub.move()
+    router.restart_without_state()
     assert gateway("/b", host="web.example").json()["target"] == "/b"
     assert gateway("/healthz", host="gateway.example").body == b"ok\n"
     assert gateway("/", host="new.example").status == 503
 
 
-def test_the_settings_of_a_new_function_apply_at_once(hub, web, gateway):
+def test_the_settings_of_a_new_function_apply_at_once(router, start_web_app, gateway):
     assert gateway("/openapi.json").status == 200
-    web()
-    report(hub)
+    start_web_app()
+    send_catalogue(router)
     until(lambda: gateway("/", host="unknown.example").status == 404, within=30)
-    report(hub, web={"http": SETTINGS})
+    send_catalogue(router, web={"http": SETTINGS})
     assert_settings_apply(gateway("/function/web/hook", **HOOK_HEADERS))
 
 
-def test_a_new_domain_has_its_own_health_check_at_once(hub, web, start):
-    web()
-    gateway = start()
-    await_visits(gateway)
-    report(hub, web={"http": SETTINGS})
+def test_a_new_domain_has_its_own_health_check_at_once(router, start_web_app, start_gateway):
+    start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
+    send_catalogue(router, web={"http": SETTINGS})
     assert gateway("/healthz", host="web.example").json()["target"] == "/healthz"
 
 
 @pytest.mark.parametrize("has_joined", [False, True])
-def test_a_request_waits_until_the_reconciler_reports_its_function(hub, serve, start, has_joined):
-    def start_replica():
-        serve("", name="web", FUNKER_KEY_FILE=str(hub.client_file), **web_settings())
+def test_a_request_waits_until_the_reconciler_reports_its_function(
+    router, start_replica, start_gateway, has_joined
+):
+    def start_web_replica():
+        start_replica("", name="web", FUNKER_KEY_FILE=str(router.client_file), **web_settings())
 
     if has_joined:
-        start_replica()
-    gateway = start()
-    report(hub)
+        start_web_replica()
+    gateway = start_gateway()
+    send_catalogue(router)
     hook = send(gateway, "/function/web/hook", **HOOK_HEADERS)
     missing = send(gateway, "/function/wbe")
     assert gateway("/", host="unknown.example").status == 404
-    report(hub, web={"http": SETTINGS, "wanted": 1})
+    send_catalogue(router, web={"http": SETTINGS, "wanted": 1})
     if not has_joined:
-        start_replica()
+        start_web_replica()
     assert_settings_apply(hook())
     answer = missing()
     assert answer.status == 404

@@ -27,8 +27,8 @@ from funker.protocol.http_tokens import credential
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key
 from tests import releases
-from tests.integration.client.conftest import Hub
-from tests.integration.gateway.conftest import report
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.gateway.conftest import send_catalogue
 from tests.limits import NEVER_S, without_limits
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -103,42 +103,42 @@ GATEWAY_LIMITS = {
 
 
 @pytest.fixture
-def hub(tmp_path, environment):
-    hub = Hub(tmp_path, environment, f"ipc://{tmp_path}/router")
-    hub.start(without=ROUTER_LIMITS)
-    yield hub
-    hub.stop()
+def router(tmp_path, environment):
+    router = RouterProcess(tmp_path, environment, f"ipc://{tmp_path}/router")
+    router.start(without=ROUTER_LIMITS)
+    yield router
+    router.stop()
 
 
-class Site:
+class LeasedFunction:
     """The function `work` behind a gateway."""
 
-    def __init__(self, hub, gateway, ledger):
-        self.hub = hub
+    def __init__(self, router, gateway, run_log):
+        self.router = router
         self.gateway = gateway
-        self._ledger = ledger
+        self._run_log = run_log
         self._tags = map("t{}".format, itertools.count())
         self.threads = ThreadPoolExecutor(16)
-        keys = client_keys({"FUNKER_KEY_FILE": str(hub.client_file)})
-        self.router = Routed(hub.endpoint, keys=keys)
+        keys = client_keys({"FUNKER_KEY_FILE": str(router.client_file)})
+        self.router_client = Routed(router.endpoint, keys=keys)
 
     def close(self):
         self.threads.shutdown(cancel_futures=True)
-        self.router.close()
+        self.router_client.close()
 
     def request(self, do="return", *, tag="", seconds=0, **headers):
         body = {"do": do, "tag": tag, "seconds": seconds}
         return self.gateway("/function/work", body, authorization=f"Bearer {TOKEN}", **headers)
 
     def runs(self):
-        return Counter(self._ledger.read_text().split())
+        return Counter(self._run_log.read_text().split())
 
     def status(self):
-        return self.router.query("status")["functions"]["work"]
+        return self.router_client.query("status")["functions"]["work"]
 
     def record(self, response):
         def finished():
-            record = self.router.query("call", id=response.headers["x-call-id"])
+            record = self.router_client.query("call", id=response.headers["x-call-id"])
             return record if record and "at" in record else None
 
         return until(finished, "the call's record")
@@ -149,11 +149,11 @@ class Site:
 
     @contextlib.contextmanager
     def router_stopped(self):
-        self.hub.process.send_signal(signal.SIGSTOP)
+        self.router.process.send_signal(signal.SIGSTOP)
         try:
             yield
         finally:
-            self.hub.process.send_signal(signal.SIGCONT)
+            self.router.process.send_signal(signal.SIGCONT)
 
     def start_leased(self, send):
         """Have `send(tag=…)` start a call under a lease. Return its future and its tag."""
@@ -180,29 +180,29 @@ def keys(gateway_key):
 
 
 @pytest.fixture
-def site(hub, start, gateway_key, keys, tmp_path):
+def work(router, start_gateway, gateway_key, keys, tmp_path):
     (tmp_path / "shared").mkdir()
     (tmp_path / "shared/ledger").touch()
-    report(hub, keys)
-    gateway = start(FUNKER_KEY_FILE=gateway_key[0], **GATEWAY_LIMITS)
-    with contextlib.closing(Site(hub, gateway, tmp_path / "shared/ledger")) as site:
-        yield site
+    send_catalogue(router, keys)
+    gateway = start_gateway(FUNKER_KEY_FILE=gateway_key[0], **GATEWAY_LIMITS)
+    with contextlib.closing(LeasedFunction(router, gateway, tmp_path / "shared/ledger")) as work:
+        yield work
         (tmp_path / "shared/go").touch()
 
 
 @pytest.fixture
-def replica(function, tmp_path):
+def start_work_replica(start_function, tmp_path):
     def start(kind="sequential", **variables):
         code, own = KINDS[kind]
         command = without_limits("funker_runtime", *REPLICA_LIMITS)
         if kind == "process":
             variables["FUNKER_WRITABLE"] = str(tmp_path / "shared")
-        return function(code, name="work", command=command, **own | variables)
+        return start_function(code, name="work", command=command, **own | variables)
 
     return start
 
 
-def visible(response):
+def comparable_fields(response):
     """Return what must not depend on a call's path."""
     varying = ("date", "x-call-id", "x-start-time", "x-duration-seconds")
     headers = {name: value for name, value in response.headers.items() if name not in varying}
@@ -210,143 +210,153 @@ def visible(response):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_leased_call_has_the_same_response_and_record_as_a_routed_one(site, replica, kind):
-    replica(kind)
+def test_a_leased_call_has_the_same_response_and_record_as_a_routed_one(
+    work, start_work_replica, kind
+):
+    start_work_replica(kind)
     stable = ("function", "outcome", "caller", "source", "method", "path", "status", "message")
 
     for do in ("return", "status", "raise", "refuse", "stream", "large", "exit"):
         # A nested call is always routed.
-        routed = site.request(do, x_parent_call_id="0" * 32)
-        leased, tag = site.leased(do)
+        routed = work.request(do, x_parent_call_id="0" * 32)
+        leased, tag = work.leased(do)
 
-        assert visible(leased) == visible(routed), do
-        assert site.runs()[tag] == 1
-        records = [site.record(response) for response in (leased, routed)]
+        assert comparable_fields(leased) == comparable_fields(routed), do
+        assert work.runs()[tag] == 1
+        records = [work.record(response) for response in (leased, routed)]
         for name in (*stable, "attempt", "answer_size"):
             assert records[0].get(name) == records[1].get(name), (do, name)
 
 
 @pytest.mark.smoke
-def test_results_need_no_router_and_are_recorded_afterwards(site, replica):
-    replica()
-    response, _ = site.start_leased(site.request)
-    assert site.record(response.result(WAIT_TIMEOUT_S))["outcome"] == "ok"
-    assert site.status()["leased"] >= 1
+def test_results_need_no_router_and_are_recorded_afterwards(work, start_work_replica):
+    start_work_replica()
+    response, _ = work.start_leased(work.request)
+    assert work.record(response.result(WAIT_TIMEOUT_S))["outcome"] == "ok"
+    assert work.status()["leased"] >= 1
 
 
-def test_javascript_uses_leases(site, function):
+def test_javascript_uses_leases(work, start_function):
     # The handler must exist before the replica starts.
     *python, program, module = without_limits("funker_runtime", *REPLICA_LIMITS)
     program = f"__import__('pathlib').Path('handler.mjs').write_text({JAVASCRIPT!r})\n{program}"
     node = str(Path(sys.executable).with_name("node"))
     command = [*python, program, module]
-    function("", name="work", command=command, FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node)
+    start_function(
+        "", name="work", command=command, FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node
+    )
 
-    assert site.leased("hello")[0].body == b"hello"
-    assert site.leased("raise")[0].json()["error"] == "function_error"
+    assert work.leased("hello")[0].body == b"hello"
+    assert work.leased("raise")[0].json()["error"] == "function_error"
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_record_of_a_leased_call_has_its_output(site, replica, kind):
-    replica(kind)
+def test_the_record_of_a_leased_call_has_its_output(work, start_work_replica, kind):
+    start_work_replica(kind)
 
     def has_output():
-        response, tag = site.leased("print")
-        return site.record(response)["output"] == f"printed by {tag}\n"
+        response, tag = work.leased("print")
+        return work.record(response)["output"] == f"printed by {tag}\n"
 
     until(has_output)  # a report doesn't wait long for the output
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_leased_call_is_stopped_at_its_deadline_without_router_and_gateway(
-    site, replica, kind, peer
+    work, start_work_replica, kind, connect_peer
 ):
-    served = replica(kind, FUNKER_SLOTS="1")
-    site.start_leased(functools.partial(site.request, "wait", x_timeout="2s"))
+    replica = start_work_replica(kind, FUNKER_SLOTS="1")
+    work.start_leased(functools.partial(work.request, "wait", x_timeout="2s"))
 
-    with site.router_stopped():
-        site.gateway.process.kill()
-        site.gateway.process.communicate()
-        assert peer(served).state("idle")  # the function's own timeout is longer than this waits
+    with work.router_stopped():
+        work.gateway.process.kill()
+        work.gateway.process.communicate()
+        assert connect_peer(replica).wait_for_state(
+            "idle"
+        )  # the function's own timeout is longer than this waits
 
 
-def test_a_slow_call_is_handed_over_and_others_go_to_another_replica(site, replica, tmp_path):
-    replica()
-    slow, tag = site.start_leased(functools.partial(site.request, "wait"))
-    until(lambda: site.status()["inflight"] == 1, "the router to know of the call")
+def test_a_slow_call_is_handed_over_and_others_go_to_another_replica(
+    work, start_work_replica, tmp_path
+):
+    start_work_replica()
+    slow, tag = work.start_leased(functools.partial(work.request, "wait"))
+    until(lambda: work.status()["inflight"] == 1, "the router to know of the call")
 
-    blocked = site.threads.submit(site.request, tag="blocked")
-    until(lambda: site.status()["queued"] == 1, "the other call in the router's queue")
-    replica()
+    blocked = work.threads.submit(work.request, tag="blocked")
+    until(lambda: work.status()["queued"] == 1, "the other call in the router's queue")
+    start_work_replica()
     assert blocked.result(WAIT_TIMEOUT_S).status == 200
 
     (tmp_path / "shared/go").touch()
     assert slow.result(WAIT_TIMEOUT_S).body == b"wait"
-    assert (site.runs()[tag], site.runs()["blocked"]) == (1, 1)
+    assert (work.runs()[tag], work.runs()["blocked"]) == (1, 1)
 
 
-def test_a_leased_call_is_cancelled_when_its_client_disconnects(site, replica):
-    replica()
+def test_a_leased_call_is_cancelled_when_its_client_disconnects(work, start_work_replica):
+    start_work_replica()
     connections = []
 
     def send(tag):
-        connections.append(socket.create_connection(("127.0.0.1", site.gateway.port)))
+        connections.append(socket.create_connection(("127.0.0.1", work.gateway.port)))
         connections[-1].sendall(f"GET /function/work?do=wait&tag={tag} HTTP/1.1\r\n".encode())
         connections[-1].sendall(
             f"Host: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n".encode()
         )
 
-    site.start_leased(send)
+    work.start_leased(send)
     for connection in connections:
         connection.close()
 
     def outcomes():
-        return [record["outcome"] for record in site.router.query("calls", function="work")]
+        return [record["outcome"] for record in work.router_client.query("calls", function="work")]
 
     until(lambda: "cancelled" in outcomes(), "the cancelled call's record")
-    assert site.request().status == 200
+    assert work.request().status == 200
 
 
-def test_an_idempotent_call_in_a_killed_replica_runs_again(site, replica, hub, keys, tmp_path):
-    served = replica()
-    report(hub, keys, work={"calls": {"idempotent": True}})
-    response, tag = site.start_leased(functools.partial(site.request, "wait"))
+def test_an_idempotent_call_in_a_killed_replica_runs_again(
+    work, start_work_replica, router, keys, tmp_path
+):
+    replica = start_work_replica()
+    send_catalogue(router, keys, work={"calls": {"idempotent": True}})
+    response, tag = work.start_leased(functools.partial(work.request, "wait"))
 
-    os.killpg(served.front, signal.SIGKILL)
-    until(lambda: site.runs()[tag] == 2, "the second run")
+    os.killpg(replica.main_pid, signal.SIGKILL)
+    until(lambda: work.runs()[tag] == 2, "the second run")
     (tmp_path / "shared/go").touch()
 
     assert response.result(WAIT_TIMEOUT_S).status == 200
 
 
-def test_a_call_in_a_killed_replica_is_lost_and_not_repeated(site, replica):
-    served = replica()
-    response, tag = site.start_leased(functools.partial(site.request, "wait"))
+def test_a_call_in_a_killed_replica_is_lost_and_not_repeated(work, start_work_replica):
+    replica = start_work_replica()
+    response, tag = work.start_leased(functools.partial(work.request, "wait"))
 
-    os.killpg(served.front, signal.SIGKILL)
+    os.killpg(replica.main_pid, signal.SIGKILL)
 
     assert response.result(WAIT_TIMEOUT_S).json()["error"] == "replica_lost"
-    assert site.runs()[tag] == 1
-    site.get_lease()  # on its successor
+    assert work.runs()[tag] == 1
+    work.get_lease()  # on its successor
 
 
-def test_a_stalled_replica_doesnt_hold_a_request_past_its_deadline(site, replica):
-    served = replica()
-    site.get_lease()
-    os.kill(served.front, signal.SIGSTOP)
+def test_a_stalled_replica_doesnt_hold_a_request_past_its_deadline(work, start_work_replica):
+    replica = start_work_replica()
+    work.get_lease()
+    os.kill(replica.main_pid, signal.SIGSTOP)
     try:
-        assert site.request(x_timeout="0.3s").json()["error"] == "deadline_exceeded"
+        assert work.request(x_timeout="0.3s").json()["error"] == "deadline_exceeded"
     finally:
-        os.kill(served.front, signal.SIGCONT)
+        os.kill(replica.main_pid, signal.SIGCONT)
 
 
-def under_load(site, requests, *, meanwhile=lambda: None):
+def under_load(work, requests, *, meanwhile=lambda: None):
     """Send these requests from 12 clients. Return each one's response by its tag."""
     progress = threading.Semaphore(0)
 
     def send(item):
         tag, options = item
-        response = site.request(tag=tag, **options)
+        response = work.request(tag=tag, **options)
         progress.release()
         return tag, response
 
@@ -359,21 +369,21 @@ def under_load(site, requests, *, meanwhile=lambda: None):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_no_call_fails_or_runs_twice_while_a_replica_drains(site, replica, kind):
-    replicas = [replica(kind), replica(kind)]
-    until(lambda: len(site.status()["replicas"]) == 2)
-    site.get_lease()
+def test_no_call_fails_or_runs_twice_while_a_replica_drains(work, start_work_replica, kind):
+    replicas = [start_work_replica(kind), start_work_replica(kind)]
+    until(lambda: len(work.status()["replicas"]) == 2)
+    work.get_lease()
     requests = {f"n{n}": {"seconds": 0.001} for n in range(300)}
 
     def terminate_both():
-        for served in replicas:
-            os.kill(served.front, signal.SIGTERM)
-            assert served.next_exit().status == 0
+        for replica in replicas:
+            os.kill(replica.main_pid, signal.SIGTERM)
+            assert replica.next_exit().status == 0
 
-    responses = under_load(site, requests, meanwhile=terminate_both)
+    responses = under_load(work, requests, meanwhile=terminate_both)
 
     assert {response.status for response in responses.values()} == {200}
-    assert {site.runs()[tag] for tag in requests} == {1}
+    assert {work.runs()[tag] for tag in requests} == {1}
 
 
 @pytest.mark.parametrize(
@@ -381,15 +391,15 @@ def test_no_call_fails_or_runs_twice_while_a_replica_drains(site, replica, kind)
     [{"calls": {"max_inflight": 1}}, {"calls": {"retries": 1}}, None],
     ids=["a concurrency limit", "retries", "the key's removal"],
 )
-def test_a_lease_is_recalled_by(site, replica, hub, keys, change):
-    replica()
-    site.get_lease()
+def test_a_lease_is_recalled_by(work, start_work_replica, router, keys, change):
+    start_work_replica()
+    work.get_lease()
 
-    report(hub, keys if change else keys[:1], work=change or {})
+    send_catalogue(router, keys if change else keys[:1], work=change or {})
 
     def is_routed():
-        with site.router_stopped():
-            response = site.threads.submit(site.request)
+        with work.router_stopped():
+            response = work.threads.submit(work.request)
             is_waiting = not wait([response], timeout=0.3).done
         return is_waiting and response.result(WAIT_TIMEOUT_S).status == (200 if change else 403)
 
@@ -397,9 +407,11 @@ def test_a_lease_is_recalled_by(site, replica, hub, keys, change):
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_mixed_calls_run_once_and_keep_their_output_and_errors_apart(site, replica, seed):
-    served = replica(FUNKER_LOG="json")
-    site.get_lease()
+def test_mixed_calls_run_once_and_keep_their_output_and_errors_apart(
+    work, start_work_replica, seed
+):
+    replica = start_work_replica(FUNKER_LOG="json")
+    work.get_lease()
     weights = {"return": 150, "print": 10, "run": 2, "raise": 4, "stream": 4, "exit": 1}
     choose = random.Random(seed).choices
     requests = {
@@ -408,13 +420,13 @@ def test_mixed_calls_run_once_and_keep_their_output_and_errors_apart(site, repli
         for n, do in enumerate(choose([*weights], [*weights.values()], k=1200))
     }
 
-    responses = under_load(site, requests)
+    responses = under_load(work, requests)
 
     errors = {"raise": "function_error", "exit": "function_crashed"}
     for tag, response in responses.items():
         error = None if response.status == 200 else response.json()["error"]
         assert error == errors.get(requests[tag]["do"]), (tag, response.body)
-    assert {site.runs()[tag] for tag in requests} == {1}
+    assert {work.runs()[tag] for tag in requests} == {1}
     expected = {
         f"printed by {tag}": responses[tag].headers["x-call-id"]
         for tag, options in requests.items()
@@ -422,11 +434,11 @@ def test_mixed_calls_run_once_and_keep_their_output_and_errors_apart(site, repli
     }
 
     def logged():
-        lines = [json.loads(line) for line in served.stdout().splitlines()]
+        lines = [json.loads(line) for line in replica.stdout().splitlines()]
         return len(lines) >= len(expected) and {line["text"]: line["call"] for line in lines}
 
     assert until(logged, "all lines in the log") == expected
-    until(lambda: site.status()["calls"] >= len(requests), "a record of each call")
+    until(lambda: work.status()["calls"] >= len(requests), "a record of each call")
 
 
 @pytest.fixture
@@ -436,25 +448,25 @@ def last_release(tmp_path_factory):
     return {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
 
 
-def assert_all_routed(site):
+def assert_all_routed(work):
     requests = {f"n{n}": {} for n in range(300)}
-    responses = under_load(site, requests)
+    responses = under_load(work, requests)
     assert {response.status for response in responses.values()} == {200}
-    assert {site.runs()[tag] for tag in requests} == {1}
-    assert not site.status().get("leased")
+    assert {work.runs()[tag] for tag in requests} == {1}
+    assert not work.status().get("leased")
 
 
-def test_a_replica_of_the_last_release_gets_routed_calls(site, function, last_release):
-    function(PLAIN, name="work", FUNKER_ISOLATION="none", **last_release)
-    assert_all_routed(site)
+def test_a_replica_of_the_last_release_gets_routed_calls(work, start_function, last_release):
+    start_function(PLAIN, name="work", FUNKER_ISOLATION="none", **last_release)
+    assert_all_routed(work)
 
 
 def test_gateway_and_replica_work_with_the_router_of_the_last_release(
-    site, hub, keys, replica, last_release
+    work, router, keys, start_work_replica, last_release
 ):
-    hub.stop()
-    hub.environment |= last_release
-    hub.start()
-    report(hub, keys)
-    replica()
-    assert_all_routed(site)
+    router.stop()
+    router.environment |= last_release
+    router.start()
+    send_catalogue(router, keys)
+    start_work_replica()
+    assert_all_routed(work)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.integration.client.conftest import Hub
+from tests.integration.client.conftest import RouterProcess
 from tests.integration.gateway.conftest import Gateway
 
 
-def test_without_a_router_metrics_are_unavailable(hub: Hub, start: Callable[..., Gateway]) -> None:
-    hub.stop()
-    gateway = start(FUNKER_ROUTER_WAIT="0.1")
+def test_without_a_router_metrics_are_unavailable(
+    router: RouterProcess, start_gateway: Callable[..., Gateway]
+) -> None:
+    router.stop()
+    gateway = start_gateway(FUNKER_ROUTER_WAIT="0.1")
     response = gateway("/metrics", authorization="Bearer any")
     assert response.status == 503
     assert b"no router at" in response.body

@@ -10,14 +10,14 @@ from playwright.sync_api import Page
 
 from funker.protocol.key_permissions import Key
 from tests.browser import TIMEOUT_MS
-from tests.integration.client.conftest import Hub
-from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import Gateway, report
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.conftest import SupervisedReplica
+from tests.integration.gateway.conftest import Gateway, send_catalogue
 from tests.waiting import until
 
 PAGE = "def handle(): return '<!doctype html><title>page</title>'"
 #: Answers with the cookies of the request, and tries to set one.
-TELL = """
+ECHO_COOKIES = """
     import funker
 
     def handle(request):
@@ -40,12 +40,16 @@ def fetch(page: Page, path: str, **headers: str):
 
 
 @pytest.fixture
-def port(hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served]) -> str:
+def port(
+    router: RouterProcess,
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
+) -> str:
     """The gateway's port, with the functions `page` and `tell`."""
-    function(PAGE, name="page", FUNKER_ISOLATION="none")
-    function(TELL, name="tell", FUNKER_ISOLATION="none")
-    report(hub, page={"http": {"host": "mine.localhost"}}, tell={})
-    gateway = start()  # now, since a running gateway asks for functions every few seconds
+    start_function(PAGE, name="page", FUNKER_ISOLATION="none")
+    start_function(ECHO_COOKIES, name="tell", FUNKER_ISOLATION="none")
+    send_catalogue(router, page={"http": {"host": "mine.localhost"}}, tell={})
+    gateway = start_gateway()  # now, since a running gateway asks for functions every few seconds
     until(lambda: gateway("/healthz", host="mine.localhost").body != b"ok\n", within=30)
     return str(gateway.port)
 
@@ -79,17 +83,17 @@ def test_a_page_calls_other_functions_and_keeps_its_cookies(page: Page, port: st
 
 def test_a_token_typed_for_a_page_doesn_t_let_the_page_call_other_functions(
     page: Page,
-    hub: Hub,
-    start: Callable[..., Gateway],
-    function: Callable[..., Served],
+    router: RouterProcess,
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
     gateway_key: tuple[str, Key],
 ) -> None:
-    function(PAGE, name="page", FUNKER_ISOLATION="none")
-    function(TELL, name="tell", FUNKER_ISOLATION="none")
+    start_function(PAGE, name="page", FUNKER_ISOLATION="none")
+    start_function(ECHO_COOKIES, name="tell", FUNKER_ISOLATION="none")
     file, own = gateway_key
     token = Key("ann", "", call=["page", "tell"], token=sha256(b"secret").hexdigest())
-    report(hub, [own, token], page={}, tell={})
-    gateway = start(FUNKER_KEY_FILE=file)
+    send_catalogue(router, [own, token], page={}, tell={})
+    gateway = start_gateway(FUNKER_KEY_FILE=file)
     until(lambda: gateway("/healthz", host="page.localhost").status == 401, within=30)
     page.goto(f"http://ann:secret@page.localhost:{gateway.port}/")
     page.goto(f"http://page.localhost:{gateway.port}/")

@@ -15,28 +15,30 @@ from pathlib import Path
 import pytest
 
 from funker.protocol.key_permissions import Key
-from tests.integration.client.conftest import Hub
-from tests.integration.conftest import News, Served
-from tests.integration.gateway.conftest import Answer, Gateway, report
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.conftest import HandlerReports, SupervisedReplica
+from tests.integration.gateway.conftest import Gateway, Response, send_catalogue
 from tests.waiting import SHORT_TIMEOUT_S, until
 
 ADD = "def handle(x=0, y=0): return x + y"
 #: A replica for eight concurrent calls.
-EIGHT = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "8"}
+EIGHT_SLOTS = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "8"}
 SLOW = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(until=""):
-        tell(os.getpid())
+        report(os.getpid())
         while not (until and os.path.exists(until)):
             time.sleep(0.01)
         return "done"
 """
 
 
-def test_a_request_is_a_call(gateway: Gateway, function: Callable[..., Served]) -> None:
-    function(ADD, **EIGHT)
+def test_a_request_is_a_call(
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
+) -> None:
+    start_function(ADD, **EIGHT_SLOTS)
     status, headers, body = gateway("/function/add", {"x": 1, "y": 2})
     assert (status, headers["content-type"], body) == (200, "application/json", b"3")
     assert len(headers["x-call-id"]) == 32
@@ -55,7 +57,7 @@ def test_a_request_is_a_call(gateway: Gateway, function: Callable[..., Served]) 
 
 
 def test_a_handler_sees_the_request_and_chooses_the_response(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     code = """
         import funker
@@ -64,7 +66,7 @@ def test_a_handler_sees_the_request_and_chooses_the_response(
             seen = [request.method, request.path, id, request.headers.get("authorization")]
             return funker.Response(seen, status=201, headers={"Location": "/orders/7"})
     """
-    function(code, name="shop_orders", **EIGHT)
+    start_function(code, name="shop_orders", **EIGHT_SLOTS)
     path = "/function/shop_orders/new?id=7"
     answer = gateway(path, method="PATCH", authorization="Bearer secret")
     assert (answer.status, answer.headers["location"]) == (201, "/orders/7")
@@ -72,7 +74,7 @@ def test_a_handler_sees_the_request_and_chooses_the_response(
 
 
 def test_a_function_s_page_has_its_own_origin(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     code = """
         import funker
@@ -82,7 +84,7 @@ def test_a_function_s_page_has_its_own_origin(
             headers = {"Content-Type": "text/html", "Content-Security-Policy": policy}
             return funker.Response(b"<script>localStorage.token</script>", headers=headers)
     """
-    function(code, name="page", **EIGHT)
+    start_function(code, name="page", **EIGHT_SLOTS)
     for path in ("/function/page", "/function/page/any"):
         policies = gateway(path).headers.get_all("content-security-policy")
         # A browser applies all policies, so the strictest one wins.
@@ -91,7 +93,7 @@ def test_a_function_s_page_has_its_own_origin(
 
 
 def test_a_function_s_cookies_return_to_it_alone(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     code = """
         import funker
@@ -100,22 +102,24 @@ def test_a_function_s_cookies_return_to_it_alone(
             body = iter(["a"] * parts) if parts else "a"
             return funker.Response(body, headers={"Set-Cookie": "a=1; Path=/; HttpOnly"})
     """
-    function(code, name="shop", **EIGHT)
+    start_function(code, name="shop", **EIGHT_SLOTS)
     for parts in (0, 2):
         cookie = gateway(f"/function/shop?parts={parts}").headers["set-cookie"]
         assert cookie == "a=1; HttpOnly; Path=/function/shop"
 
 
-def test_a_guessed_id_reveals_no_call(gateway: Gateway, function: Callable[..., Served]) -> None:
-    function(ADD, **EIGHT)
+def test_a_guessed_id_reveals_no_call(
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
+) -> None:
+    start_function(ADD, **EIGHT_SLOTS)
     id = gateway("/function/add", {"x": 1, "y": 2}).headers["x-call-id"]
     assert gateway("/function/add", {"x": 5}, x_call_id=id).body == b"5"
 
 
 def test_one_connection_or_many_can_carry_many_requests(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function(ADD, **EIGHT)
+    start_function(ADD, **EIGHT_SLOTS)
     answers: list[bytes] = []
 
     def ask(x: int) -> None:
@@ -135,11 +139,13 @@ def test_one_connection_or_many_can_carry_many_requests(
 
 
 def test_errors_have_a_status_and_a_hint(
-    hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served]
+    router: RouterProcess,
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
 ) -> None:
-    function("def handle(): raise ValueError('no such order')", **EIGHT)
-    report(hub, add={})
-    gateway = start()
+    start_function("def handle(): raise ValueError('no such order')", **EIGHT_SLOTS)
+    send_catalogue(router, add={})
+    gateway = start_gateway()
     status, headers, _ = answer = gateway("/function/add")
     assert (status, headers["content-type"]) == (500, "application/json")
     assert answer.json() == {
@@ -157,22 +163,24 @@ def test_errors_have_a_status_and_a_hint(
     assert gateway("/function/..%2fsystem").status == 404
     assert gateway("/nothing").json()["error"] == "not_found"
     assert gateway("/healthz").body == b"ok\n"
-    told = start(FUNKER_HTTP_TRACEBACKS="1")("/function/add").json()["traceback"]
+    told = start_gateway(FUNKER_HTTP_TRACEBACKS="1")("/function/add").json()["traceback"]
     assert "raise ValueError" in told
 
 
 def test_a_token_permits_the_calls_of_its_key(
-    hub: Hub,
-    start: Callable[..., Gateway],
-    function: Callable[..., Served],
+    router: RouterProcess,
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
     gateway_key: tuple[str, Key],
 ) -> None:
-    function(ADD, **EIGHT)
-    function(ADD, name="open", **EIGHT)
+    start_function(ADD, **EIGHT_SLOTS)
+    start_function(ADD, name="open", **EIGHT_SLOTS)
     file, own = gateway_key
     keys = [own, Key("shop", "", call=["add"], token=sha256(b"secret").hexdigest())]
-    report(hub, keys, add={}, open={"http": {"public": True, "host": "open.example.com"}})
-    gateway = start(FUNKER_KEY_FILE=file)
+    send_catalogue(
+        router, keys, add={}, open={"http": {"public": True, "host": "open.example.com"}}
+    )
+    gateway = start_gateway(FUNKER_KEY_FILE=file)
     assert gateway("/function/open").body == b"0"
     refused = gateway("/function/add")
     assert (refused.status, refused.json()["error"]) == (401, "unauthorized")
@@ -184,15 +192,17 @@ def test_a_token_permits_the_calls_of_its_key(
 
 
 def test_too_large_requests_are_refused(
-    start: Callable[..., Gateway], function: Callable[..., Served]
+    start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function("def handle(body): return len(body)", **EIGHT)
-    gateway = start(FUNKER_MAX_BODY="100000")
+    start_function("def handle(body): return len(body)", **EIGHT_SLOTS)
+    gateway = start_gateway(FUNKER_MAX_BODY="100000")
     assert gateway("/function/add", b"x" * 100_000).body == b"100000"
     # A larger body is streamed, and only the function's own limit applies.
     assert gateway("/function/add", b"x" * 100_001).body == b"100001"
     assert gateway("/function/add", iter([b"x" * 60_000] * 2), "POST").body == b"120000"  # chunked
-    function("def handle(body): return len(body)", name="small", FUNKER_MAX_BODY="100000", **EIGHT)
+    start_function(
+        "def handle(body): return len(body)", name="small", FUNKER_MAX_BODY="100000", **EIGHT_SLOTS
+    )
     assert gateway("/function/small", b"x" * 100_001).status == 413
     assert gateway("/function/add", b"x", cookie="c" * 14_000).status == 200
     answer = gateway("/function/add", b"x", cookie='"' * 9_000)
@@ -205,11 +215,11 @@ def test_too_large_requests_are_refused(
 
 def test_a_disconnect_cancels_the_call(
     gateway: Gateway,
-    function: Callable[..., Served],
-    news: News,
+    start_function: Callable[..., SupervisedReplica],
+    reports: HandlerReports,
     is_gone: Callable[[int], bool],
 ) -> None:
-    function(SLOW, **EIGHT)
+    start_function(SLOW, **EIGHT_SLOTS)
     connection = gateway.connect()
     connection.request(
         "POST", "/function/add", b" " * 300_000, {"content-type": "application/json"}
@@ -217,48 +227,53 @@ def test_a_disconnect_cancels_the_call(
     connection.close()  # during the call, or before it starts
     connection = gateway.connect()
     connection.request("GET", "/function/add")
-    worker = int(news.wait())
+    worker = int(reports.wait())
     connection.close()
     assert is_gone(worker)
 
 
-def test_clients_can_shorten_the_timeout(gateway: Gateway, function: Callable[..., Served]) -> None:
-    function(SLOW, **EIGHT)
+def test_clients_can_shorten_the_timeout(
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
+) -> None:
+    start_function(SLOW, **EIGHT_SLOTS)
     answer = gateway("/function/add", x_timeout="300ms")
     assert (answer.status, answer.json()["error"]) == (504, "deadline_exceeded")
 
 
 @pytest.mark.release
 def test_a_request_outlives_its_router(
-    hub: Hub, gateway: Gateway, function: Callable[..., Served], news: News
+    router: RouterProcess,
+    gateway: Gateway,
+    start_function: Callable[..., SupervisedReplica],
+    reports: HandlerReports,
 ) -> None:
-    served = function(SLOW, **EIGHT)
-    answers: list[Answer] = []
-    path = str(served.directory / "go")
+    replica = start_function(SLOW, **EIGHT_SLOTS)
+    answers: list[Response] = []
+    path = str(replica.directory / "go")
     asking = threading.Thread(
         target=lambda: answers.append(gateway("/function/add", {"until": path}))
     )
     asking.start()
-    news.wait()
-    hub.stop()
-    hub.start()
-    (served.directory / "go").touch()
+    reports.wait()
+    router.stop()
+    router.start()
+    (replica.directory / "go").touch()
     asking.join(SHORT_TIMEOUT_S)
     assert [answer.body for answer in answers] == [b"done"]
-    hub.stop()
+    router.stop()
     # The first request may still go to the old router, and then wait for the next one.
     gateway("/function/add", x_timeout="1s")
     answer = gateway("/function/add")
     assert (answer.status, answer.headers["retry-after"]) == (503, "1")
-    hub.start()
+    router.start()
     until(lambda: gateway("/function/add", {"until": path}).body == b"done", within=30)
 
 
 def test_a_function_can_have_a_host_name(
-    hub: Hub, gateway: Gateway, function: Callable[..., Served]
+    router: RouterProcess, gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function(ADD, **EIGHT)
-    report(hub, add={"http": {"host": "add.example.com", "path": "/v1"}})
+    start_function(ADD, **EIGHT_SLOTS)
+    send_catalogue(router, add={"http": {"host": "add.example.com", "path": "/v1"}})
     until(lambda: gateway("/v1/x", {"x": 7}, host="Add.example.com:80").body == b"7", within=30)
     answer = gateway("/v1", {"x": 7}, host="add.example.com")
     assert answer.headers["content-security-policy"] is None
@@ -267,11 +282,13 @@ def test_a_function_can_have_a_host_name(
 
 
 def test_invalid_requests_do_no_harm(
-    hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served]
+    router: RouterProcess,
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
 ) -> None:
-    function(ADD, **EIGHT)
-    report(hub, add={})
-    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
+    start_function(ADD, **EIGHT_SLOTS)
+    send_catalogue(router, add={})
+    gateway = start_gateway(**{"parser.READ_TIMEOUT_S": 1})
     good = (
         b"POST /function/add/x?y HTTP/1.1\r\nHost: a\r\nContent-Type: application/json"
         b"\r\nX-Call-Id: b\r\nTransfer-Encoding: chunked\r\nConnection: close, te"
@@ -301,8 +318,10 @@ def test_invalid_requests_do_no_harm(
     assert gateway("/function/add").body == b"0"
 
 
-def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
+def test_a_request_that_arrives_too_slowly_is_refused(
+    start_gateway: Callable[..., Gateway],
+) -> None:
+    gateway = start_gateway(**{"parser.READ_TIMEOUT_S": 1})
     head = b"POST /function/work HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
     for begin in (b"", head[:-2], head):
         with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
@@ -320,62 +339,64 @@ def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gatew
 
 @pytest.mark.release
 def test_an_upload_may_take_long_if_it_makes_progress(
-    start: Callable[..., Gateway], function: Callable[..., Served]
+    start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function("def handle(body): return len(body)", **EIGHT)
-    gateway = start(**{"parser.READ_TIMEOUT_S": 1, "parser.MIN_BODY_PROGRESS_BYTES": 1000})
+    start_function("def handle(body): return len(body)", **EIGHT_SLOTS)
+    gateway = start_gateway(**{"parser.READ_TIMEOUT_S": 1, "parser.MIN_BODY_PROGRESS_BYTES": 1000})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Type: image/png\r\n"
     with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(head + b"Content-Length: 30000\r\n\r\n")
         for _ in range(30):  # 3 s, because the gateway checks every second
             client.sendall(bytes(1000))
             time.sleep(0.1)
-        assert _answer(client) == b"30000"
+        assert _read_response_body(client) == b"30000"
 
 
 @pytest.mark.release
 def test_a_pipelined_request_does_not_time_out(
-    start: Callable[..., Gateway], function: Callable[..., Served], news: News
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
+    reports: HandlerReports,
 ) -> None:
-    served = function(SLOW, **EIGHT)
-    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
-    go = served.directory / "go"
+    replica = start_function(SLOW, **EIGHT_SLOTS)
+    gateway = start_gateway(**{"parser.READ_TIMEOUT_S": 1})
+    go = replica.directory / "go"
     body = json.dumps({"until": str(go)}).encode()
     with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(f"GET /function/add?until={go} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
-        news.wait()
+        reports.wait()
         head = f"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n"
         client.sendall(f"{head}Content-Type: application/json\r\n\r\n".encode())
         time.sleep(3)  # the gateway checks every second
         go.touch()
-        assert _answer(client) == b"done"
+        assert _read_response_body(client) == b"done"
         client.sendall(body)
-        assert _answer(client) == b"done"
+        assert _read_response_body(client) == b"done"
 
 
 def test_urls_and_headers_may_contain_more_than_ascii(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     code = """
         def handle(request, name):
             return [request.path, name, request.headers["X-Name"]]
     """
-    function(code, **EIGHT)
+    start_function(code, **EIGHT_SLOTS)
     url = "/function/add/é?name=José"
     with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         for name in ("José".encode(), "José".encode("latin-1")):
             request = f"GET {url} HTTP/1.1\r\nHost: a\r\nX-Name: ".encode() + name + b"\r\n\r\n"
             for part in (request[:21], request[21:]):  # in the middle of the é
                 client.sendall(part)
-            assert json.loads(_answer(client)) == ["/%C3%A9", "José", "José"]
+            assert json.loads(_read_response_body(client)) == ["/%C3%A9", "José", "José"]
 
 
 @pytest.mark.release
 def test_an_unread_answer_is_abandoned(
-    start: Callable[..., Gateway], function: Callable[..., Served]
+    start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function("def handle(): return b'x' * 15_000_000", **EIGHT)
-    gateway = start(**{"connection.WRITE_TIMEOUT_S": 1})
+    start_function("def handle(): return b'x' * 15_000_000", **EIGHT_SLOTS)
+    gateway = start_gateway(**{"connection.WRITE_TIMEOUT_S": 1})
     with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/add HTTP/1.1\r\nHost: a\r\n\r\n")
         until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK), within=30)
@@ -385,8 +406,8 @@ def test_an_unread_answer_is_abandoned(
 
 
 @pytest.mark.release
-def test_the_number_of_connections_is_limited(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"sockets.MAX_CONNECTIONS": 20})
+def test_the_number_of_connections_is_limited(start_gateway: Callable[..., Gateway]) -> None:
+    gateway = start_gateway(**{"sockets.MAX_CONNECTIONS": 20})
     idle = [
         socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) for _ in range(30)
     ]
@@ -397,29 +418,31 @@ def test_the_number_of_connections_is_limited(start: Callable[..., Gateway]) -> 
 
 
 def test_shutdown_waits_for_running_requests(
-    gateway: Gateway, function: Callable[..., Served], news: News
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica], reports: HandlerReports
 ) -> None:
-    served = function(SLOW, **EIGHT)
+    replica = start_function(SLOW, **EIGHT_SLOTS)
     connection = gateway.connect()
-    body = json.dumps({"until": str(served.directory / "go")})
+    body = json.dumps({"until": str(replica.directory / "go")})
     connection.request("POST", "/function/add", body, {"content-type": "application/json"})
-    news.wait()
+    reports.wait()
     gateway.process.terminate()
-    until(lambda: not _listens(gateway), within=30)
-    (served.directory / "go").touch()
+    until(lambda: not _is_listening(gateway), within=30)
+    (replica.directory / "go").touch()
     assert connection.getresponse().read() == b"done"
     gateway.stop()
 
 
 @pytest.mark.release
 def test_shutdown_ends_slow_requests_with_an_error(
-    start: Callable[..., Gateway], function: Callable[..., Served], news: News
+    start_gateway: Callable[..., Gateway],
+    start_function: Callable[..., SupervisedReplica],
+    reports: HandlerReports,
 ) -> None:
-    function(SLOW, **EIGHT)
-    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 0.1})
+    start_function(SLOW, **EIGHT_SLOTS)
+    gateway = start_gateway(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 0.1})
     connection = gateway.connect()
     connection.request("GET", "/function/add")
-    news.wait()
+    reports.wait()
     gateway.process.terminate()
     response = connection.getresponse()
     assert (response.status, response.headers["retry-after"]) == (503, "1")
@@ -427,7 +450,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     assert "graceful shutdown timed out, so 1 requests fail" in said.decode()
 
 
-def _answer(client: socket.socket) -> bytes:
+def _read_response_body(client: socket.socket) -> bytes:
     response = HTTPResponse(client)
     response.begin()
     return response.read()
@@ -446,7 +469,7 @@ def _descriptors(gateway: Gateway) -> int:
     return len([*Path(f"/proc/{gateway.process.pid}/fd").iterdir()])
 
 
-def _listens(gateway: Gateway) -> bool:
+def _is_listening(gateway: Gateway) -> bool:
     try:
         socket.create_connection(("127.0.0.1", gateway.port)).close()
     except OSError:
@@ -455,9 +478,9 @@ def _listens(gateway: Gateway) -> bool:
 
 
 def test_a_reconnecting_browser_makes_no_second_call(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function("def handle(n): yield from range(n)", **EIGHT)
+    start_function("def handle(n): yield from range(n)", **EIGHT_SLOTS)
     events = {"accept": "text/event-stream"}
     answer = gateway("/function/add?n=2", **events)
     first, *others = answer.body.decode().splitlines()

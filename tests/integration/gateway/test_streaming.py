@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import News, Served
+from tests.integration.conftest import HandlerReports, SupervisedReplica
 from tests.integration.gateway.conftest import Gateway
 
-TEN = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "10"}
+TEN_SLOTS = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "10"}
 PARTS = """
     import os, time
     import funker
-    from news import tell
+    from reporting import report
 
     def made(kind, to, until, fail):
         try:
@@ -30,7 +30,7 @@ PARTS = """
                 while until and not os.path.exists(until):
                     time.sleep(0.01)
         finally:
-            tell("over")
+            report("over")
 
     def handle(kind="text", to=2, until="", fail=0, status=0):
         parts = made(kind, to, until, fail)
@@ -42,11 +42,11 @@ PARTS = """
 
 
 @pytest.fixture
-def parts(function: Callable[..., Served]) -> Served:
-    return function(PARTS, name="parts", **TEN)
+def parts(start_function: Callable[..., SupervisedReplica]) -> SupervisedReplica:
+    return start_function(PARTS, name="parts", **TEN_SLOTS)
 
 
-def test_text_is_streamed(gateway: Gateway, parts: Served, tmp_path: Path) -> None:
+def test_text_is_streamed(gateway: Gateway, parts: SupervisedReplica, tmp_path: Path) -> None:
     go = tmp_path / "go"
     connection = gateway.connect()
     connection.request("GET", f"/function/parts?until={go}")
@@ -71,14 +71,14 @@ def test_text_is_streamed(gateway: Gateway, parts: Served, tmp_path: Path) -> No
     ],
 )  # fmt: skip
 def test_the_client_chooses_the_format_of_a_stream(
-    gateway: Gateway, parts: Served, query: str, accept: str, kind: str, body: bytes
+    gateway: Gateway, parts: SupervisedReplica, query: str, accept: str, kind: str, body: bytes
 ) -> None:
     answer = gateway(f"/function/parts?{query}", accept=accept)
     said = re.sub(rb"^id: funker/\w+\n", b"", answer.body)
     assert (answer.headers["content-type"], said) == (kind, body)
 
 
-def test_status_and_headers_go_first(gateway: Gateway, parts: Served) -> None:
+def test_status_and_headers_go_first(gateway: Gateway, parts: SupervisedReplica) -> None:
     answer = gateway("/function/parts?status=202")
     assert (answer.status, answer.headers["x-a"], answer.body) == (202, "b", b"part 0\npart 1\n")
     head = gateway("/function/parts?status=202", method="HEAD")
@@ -87,9 +87,9 @@ def test_status_and_headers_go_first(gateway: Gateway, parts: Served) -> None:
 
 
 def test_a_download_has_a_content_length(
-    gateway: Gateway, function: Callable[..., Served], tmp_path: Path
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica], tmp_path: Path
 ) -> None:
-    function(
+    start_function(
         """
         import funker
 
@@ -99,7 +99,7 @@ def test_a_download_has_a_content_length(
             return funker.Response(file, headers={"Content-Type": "audio/mpeg"})
         """,
         name="song",
-        **TEN,
+        **TEN_SLOTS,
     )
     song = tmp_path / "song"
     song.write_bytes(bytes(300_000))
@@ -111,7 +111,7 @@ def test_a_download_has_a_content_length(
 
 @pytest.mark.parametrize("announced", [5, 20])
 def test_a_stream_must_match_its_announced_length(
-    gateway: Gateway, function: Callable[..., Served], announced: int
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica], announced: int
 ) -> None:
     code = """
         import funker
@@ -120,7 +120,7 @@ def test_a_stream_must_match_its_announced_length(
             parts = iter(["part 0\\n", "part 1\\n"])
             return funker.Response(parts, headers={"Content-Length": str(n)})
     """
-    function(code, name="says", **TEN)
+    start_function(code, name="says", **TEN_SLOTS)
     connection = gateway.connect()
     connection.request("GET", f"/function/says?n={announced}")
     response = connection.getresponse()
@@ -136,9 +136,13 @@ def test_a_stream_must_match_its_announced_length(
     ("kind", "last"), [("text", b"data: part 1\ndata: \n\n"), ("events", b"data: part 1\n\n")]
 )
 def test_comments_keep_a_quiet_event_stream_open(
-    start: Callable[..., Gateway], parts: Served, tmp_path: Path, kind: str, last: bytes
+    start_gateway: Callable[..., Gateway],
+    parts: SupervisedReplica,
+    tmp_path: Path,
+    kind: str,
+    last: bytes,
 ) -> None:
-    gateway = start(**{"streaming.HEARTBEAT_INTERVAL_S": 0.05})
+    gateway = start_gateway(**{"streaming.HEARTBEAT_INTERVAL_S": 0.05})
     go = tmp_path / "go"
     connection = gateway.connect()
     query = f"kind={kind}&until={go}"
@@ -156,15 +160,17 @@ def test_comments_keep_a_quiet_event_stream_open(
 
 
 def test_a_too_large_answer_suggests_streaming(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function("def handle(): return 'x' * 2000", name="large", FUNKER_MAX_BODY="1000")
+    start_function("def handle(): return 'x' * 2000", name="large", FUNKER_MAX_BODY="1000")
     answer = gateway("/function/large").json()
     assert answer["error"] == "payload_too_large"
     assert "FUNKER_STREAM=1" in answer["hint"], "the client may be curl"
 
 
-def test_a_late_failure_differs_from_a_normal_end(gateway: Gateway, parts: Served) -> None:
+def test_a_late_failure_differs_from_a_normal_end(
+    gateway: Gateway, parts: SupervisedReplica
+) -> None:
     connection = gateway.connect()
     connection.request("GET", "/function/parts?fail=1")
     response = connection.getresponse()
@@ -181,19 +187,21 @@ def test_a_late_failure_differs_from_a_normal_end(gateway: Gateway, parts: Serve
 
 
 def test_a_disconnect_stops_the_handler(
-    gateway: Gateway, function: Callable[..., Served], news: News
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica], reports: HandlerReports
 ) -> None:
-    function(PARTS, name="parts", FUNKER_ISOLATION="none")
+    start_function(PARTS, name="parts", FUNKER_ISOLATION="none")
     connection = gateway.connect()
     connection.request("GET", "/function/parts?to=1000000000")
     response = connection.getresponse()
     response.read1()
     response.close()
     connection.close()
-    assert news.wait() == "over"
+    assert reports.wait() == "over"
 
 
-def test_a_slow_client_does_not_slow_others_down(gateway: Gateway, parts: Served) -> None:
+def test_a_slow_client_does_not_slow_others_down(
+    gateway: Gateway, parts: SupervisedReplica
+) -> None:
     slow = gateway.connect()
     slow.request("GET", "/function/parts?to=300000")
     response = slow.getresponse()
@@ -205,9 +213,9 @@ def test_a_slow_client_does_not_slow_others_down(gateway: Gateway, parts: Served
 
 
 def test_a_handler_can_stream_a_body_of_any_size(
-    gateway: Gateway, function: Callable[..., Served]
+    gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
-    function(
+    start_function(
         """
         import hashlib
         from typing import BinaryIO
@@ -216,9 +224,9 @@ def test_a_handler_can_stream_a_body_of_any_size(
             return [request.method, hashlib.file_digest(file, "sha256").hexdigest()]
         """,
         name="digest",
-        **TEN,
+        **TEN_SLOTS,
     )
-    function("def handle(data): return len(data)", name="whole", **TEN)
+    start_function("def handle(data): return len(data)", name="whole", **TEN_SLOTS)
     body = os.urandom(1 << 20) * 20
     digest = hashlib.sha256(body).hexdigest()
     assert gateway("/function/digest", body, "PUT").json() == ["PUT", digest]
@@ -239,26 +247,29 @@ def test_a_handler_can_stream_a_body_of_any_size(
 
 @pytest.mark.parametrize("slots", ["1", "4"])
 def test_a_disconnect_during_an_upload_cancels_the_call_and_lets_it_clean_up(
-    gateway: Gateway, function: Callable[..., Served], news: News, slots: str
+    gateway: Gateway,
+    start_function: Callable[..., SupervisedReplica],
+    reports: HandlerReports,
+    slots: str,
 ) -> None:
     code = """
         import time
         from typing import BinaryIO
-        from news import tell
+        from reporting import report
 
         def handle(file: BinaryIO):
             try:
-                tell("began")
-                tell(f"read {len(file.read())}")
+                report("began")
+                report(f"read {len(file.read())}")
             finally:
                 time.sleep(0.02)
-                tell("cleaned up")
+                report("cleaned up")
     """
-    function(code, name="read", FUNKER_ISOLATION="none", FUNKER_SLOTS=slots)
+    start_function(code, name="read", FUNKER_ISOLATION="none", FUNKER_SLOTS=slots)
     with socket.create_connection(("127.0.0.1", gateway.port)) as client:
         head = b"POST /function/read HTTP/1.1\r\nhost: x\r\ncontent-length: 30000000\r\n\r\n"
         client.sendall(head + b"x" * 1_000_000)
-        assert news.wait() == "began"
-    assert news.wait() == "cleaned up"
+        assert reports.wait() == "began"
+    assert reports.wait() == "cleaned up"
     assert gateway("/function/read", b"four").status == 200
-    assert [news.wait(), news.wait()] == ["began", "read 4"]
+    assert [reports.wait(), reports.wait()] == ["began", "read 4"]

@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from tests.integration.client.conftest import Hub
-from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import Gateway, await_visits, report
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.conftest import SupervisedReplica
+from tests.integration.gateway.conftest import Gateway, send_catalogue, wait_until_proxied
 
 #: OTLP's numbers for a span's kind and status.
 SERVER, ERROR = 2, 2
 #: Paths of the function below, and the error in each span.
-WAYS = {
+ERROR_BY_PATH = {
     "missing": "",
     "down": "503",
     "down-in-parts": "503",
@@ -67,11 +67,13 @@ def collector() -> Iterator[Collector]:
 
 
 def test_a_request_and_all_calls_it_causes_share_a_trace(
-    function: Callable[..., Served], start: Callable[..., Gateway], collector: Collector
+    start_function: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
+    collector: Collector,
 ) -> None:
-    function("import os\ndef handle(): return os.environ['TRACEPARENT']")
+    start_function("import os\ndef handle(): return os.environ['TRACEPARENT']")
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     seen = gateway("/function/add", traceparent=f"00-{TRACE}-{SPAN}-01").body.decode()
     gateway.stop()  # sends the remaining spans
 
@@ -82,7 +84,7 @@ def test_a_request_and_all_calls_it_causes_share_a_trace(
 
 
 #: Answers differently for each path.
-ANSWERS = """
+HANDLER = """
 import funker
 
 def breaking():
@@ -105,18 +107,18 @@ def handle(request):
 
 
 def test_only_server_errors_mark_a_span_as_failed(
-    hub: Hub,
-    function: Callable[..., Served],
-    start: Callable[..., Gateway],
+    router: RouterProcess,
+    start_function: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
     collector: Collector,
 ) -> None:
     """According to OpenTelemetry's semantic conventions for HTTP."""
-    function(ANSWERS)
-    report(hub, add={"names": ["add"]})
+    start_function(HANDLER)
+    send_catalogue(router, add={"names": ["add"]})
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     statuses = {}
-    for path in ("/add", *(f"/add/{way}" for way in WAYS), "/nobody"):
+    for path in ("/add", *(f"/add/{way}" for way in ERROR_BY_PATH), "/nobody"):
         with contextlib.suppress(http.client.IncompleteRead):
             statuses[path] = gateway(f"/function{path}").status
     gateway.stop()
@@ -132,18 +134,20 @@ def test_only_server_errors_mark_a_span_as_failed(
             assert (status and status.int_value) == statuses.get(told["url.path"].string_value[9:])
     assert found == {
         "/add": "",
-        **{f"/add/{way}": error for way, error in WAYS.items()},
+        **{f"/add/{way}": error for way, error in ERROR_BY_PATH.items()},
         "/nobody": "",
     }
 
 
 def test_a_request_to_a_web_server_has_a_span(
-    web: Callable[..., Served], start: Callable[..., Gateway], collector: Collector
+    start_web_app: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
+    collector: Collector,
 ) -> None:
-    web()
+    start_web_app()
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
-    await_visits(gateway)
+    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    wait_until_proxied(gateway)
     headers = gateway("/function/web/x", traceparent=f"00-{TRACE}-{SPAN}-01").json()["headers"]
     gateway.stop()
 

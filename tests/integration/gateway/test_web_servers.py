@@ -16,18 +16,20 @@ from urllib.parse import quote
 import pytest
 
 from funker.gateway.proxy import leases
-from tests.integration.client.conftest import Hub
-from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import Gateway, await_visits, report
+from tests.integration.client.conftest import RouterProcess
+from tests.integration.conftest import SupervisedReplica
+from tests.integration.gateway.conftest import Gateway, send_catalogue, wait_until_proxied
 from tests.processes import is_gone
 from tests.waiting import SHORT_TIMEOUT_S, until
 
 
 @pytest.fixture
-def gateway(web: Callable[..., Served], start: Callable[..., Gateway]) -> Gateway:
-    web()
-    gateway = start()
-    await_visits(gateway)
+def gateway(
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
+) -> Gateway:
+    start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     return gateway
 
 
@@ -118,14 +120,14 @@ def test_an_answer_passes_unchanged(gateway: Gateway, raw: str, status: int, bod
         assert (answer.status, answer.body) == (status, body)
 
 
-def test_cookies_return_to_their_function_alone(hub: Hub, gateway: Gateway) -> None:
+def test_cookies_return_to_their_function_alone(router: RouterProcess, gateway: Gateway) -> None:
     cookie = "Set-Cookie: a=1; Path=/; HttpOnly\r\n\r\n"
     raw = quote(f"HTTP/1.1 103 Hints\r\n{cookie}HTTP/1.1 204 No\r\n{cookie}")
     request = f"GET /function/web/raw?{raw} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"
     got = exchange(gateway, request.encode())
     assert got.count(b"\r\nset-cookie: a=1; HttpOnly; Path=/function/web\r\n") == 2
     assert got.count(b"a=1") == 2
-    report(hub, web={"http": {"host": "web.example", "port": 1}})
+    send_catalogue(router, web={"http": {"host": "web.example", "port": 1}})
     raw = quote(f"HTTP/1.1 204 No\r\n{cookie}")
     answer = gateway(f"/raw?{raw}", host="web.example")
     assert answer.headers["set-cookie"] == "a=1; Path=/; HttpOnly"
@@ -209,12 +211,14 @@ SWITCH = quote("HTTP/1.1 101 Go\r\nupgrade: websocket\r\nconnection: upgrade\r\n
 
 
 def test_a_new_host_name_works_at_once(
-    hub: Hub, web: Callable[..., Served], start: Callable[..., Gateway]
+    router: RouterProcess,
+    start_web_app: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
 ) -> None:
-    web()
-    gateway = start()
+    start_web_app()
+    gateway = start_gateway()
     for host in ("a.example", "b.localhost", "c.example"):
-        report(hub, web={"http": {"host": host, "port": 1}})
+        send_catalogue(router, web={"http": {"host": host, "port": 1}})
         got = exchange(
             gateway,
             f"GET /raw?{SWITCH} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\n"
@@ -224,18 +228,20 @@ def test_a_new_host_name_works_at_once(
         assert got.startswith(b"HTTP/1.1 101 Go\r\n")
         for number, path in enumerate(("/", "/one", "/page/one", "/events", "/mcp")):
             name = f"www{number}{host}"
-            report(hub, web={"http": {"host": name, "port": 1}})
+            send_catalogue(router, web={"http": {"host": name, "port": 1}})
             assert gateway(path, host=name).json()["target"] == path
     assert gateway("/one", host="d.example").status == 404
 
 
 def test_a_function_without_websockets_answers_a_request_for_one(
-    hub: Hub, function: Callable[..., Served], start: Callable[..., Gateway]
+    router: RouterProcess,
+    start_function: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
 ) -> None:
-    function("def handle(request): return 'only text'")
-    gateway = start()
+    start_function("def handle(request): return 'only text'")
+    gateway = start_gateway()
     for host in ("a.example", "b.example"):  # the gateway can't know the second yet
-        report(hub, add={"http": {"host": host}})
+        send_catalogue(router, add={"http": {"host": host}})
         offer = (
             f"GET / HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
         )
@@ -270,16 +276,16 @@ def test_a_websocket_s_bytes_pass_both_ways(gateway: Gateway) -> None:
 
 
 def test_a_websocket_may_pause_for_any_time(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
+    start_web_app()
     limits = {
         "parser.READ_TIMEOUT_S": 1,
         "connection.WRITE_TIMEOUT_S": 1,
         "server.TICK_INTERVAL_S": 0.1,
     }
-    gateway = start(**limits)
-    await_visits(gateway)
+    gateway = start_gateway(**limits)
+    wait_until_proxied(gateway)
     with _websocket(gateway) as chat, _websocket(gateway) as unread:
         chat.sendall(b"GET /one HTTP/1.1\r\n\r\n")
         _receive(chat, b'"/one"')
@@ -295,17 +301,17 @@ def test_a_websocket_may_pause_for_any_time(
 
 
 def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
-    gateway = start()
-    await_visits(gateway)
+    start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     with _websocket(gateway) as client:
         gateway.process.terminate()
         assert client.recv(1) == b""
     gateway.stop()
-    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 1})
-    await_visits(gateway)
+    gateway = start_gateway(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 1})
+    wait_until_proxied(gateway)
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
         assert client.recv(1)
@@ -315,11 +321,11 @@ def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
 
 
 def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
-    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": SHORT_TIMEOUT_S})
-    await_visits(gateway)
+    start_web_app()
+    gateway = start_gateway(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": SHORT_TIMEOUT_S})
+    wait_until_proxied(gateway)
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
         assert client.recv(1)
@@ -333,16 +339,18 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
 
 
 def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
-    hub: Hub, web: Callable[..., Served], start: Callable[..., Gateway]
+    router: RouterProcess,
+    start_web_app: Callable[..., SupervisedReplica],
+    start_gateway: Callable[..., Gateway],
 ) -> None:
-    web()
-    gateway = start()
-    await_visits(gateway)
+    start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     with _websocket(gateway):  # keeps a visit open until the router has stopped
-        hub.stop()
+        router.stop()
     time.sleep(4 * leases.IDLE_TIMEOUT_S)
     assert gateway("/function/web/").status == 200
-    hub.start()
+    router.start()
 
 
 def test_no_other_upgrade_passes(gateway: Gateway) -> None:
@@ -364,11 +372,11 @@ def test_a_connect_is_refused(gateway: Gateway) -> None:
 
 
 def test_a_killed_server_fails_its_open_requests_alone(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
-    gateway = start()
-    await_visits(gateway)
+    start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     pid = gateway("/function/web/").json()["pid"]
     answer = gateway("/function/web/kill", b"")
     assert (answer.status, answer.json()["error"]) == (502, "replica_lost")
@@ -380,11 +388,11 @@ def test_a_killed_server_fails_its_open_requests_alone(
 
 
 def test_a_server_that_takes_too_long_gets_no_more_time(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web(FUNKER_TIMEOUT="1s")
-    gateway = start()
-    await_visits(gateway)
+    start_web_app(FUNKER_TIMEOUT="1s")
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     answer = gateway("/function/web/sleep?20")
     assert (answer.status, answer.json()["error"]) == (504, "function_timeout")
     after = gateway("/function/web/again")
@@ -392,11 +400,11 @@ def test_a_server_that_takes_too_long_gets_no_more_time(
 
 
 def test_an_answer_may_take_any_time_but_not_pause_too_long(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web(FUNKER_MAX_STREAM="1s")
-    gateway = start(**{"server.TICK_INTERVAL_S": 0.1})
-    await_visits(gateway)
+    start_web_app(FUNKER_MAX_STREAM="1s")
+    gateway = start_gateway(**{"server.TICK_INTERVAL_S": 0.1})
+    wait_until_proxied(gateway)
     pieces = [1] * 400  # one every 5 ms
     assert len(gateway(f"/function/web/long?{'+'.join(map(str, pieces))}").body) == 400
     size = 50_000_000  # more than all buffers hold
@@ -414,11 +422,11 @@ def test_an_answer_may_take_any_time_but_not_pause_too_long(
 
 
 def test_a_client_may_read_slowly(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
-    gateway = start(**{"connection.WRITE_TIMEOUT_S": 1, "server.TICK_INTERVAL_S": 0.1})
-    await_visits(gateway)
+    start_web_app()
+    gateway = start_gateway(**{"connection.WRITE_TIMEOUT_S": 1, "server.TICK_INTERVAL_S": 0.1})
+    wait_until_proxied(gateway)
     with socket.socket() as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
         client.connect(("127.0.0.1", gateway.port))
@@ -433,31 +441,31 @@ def test_a_client_may_read_slowly(
 
 
 def test_a_replica_leaves_only_after_its_requests(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    served = web()
-    gateway = start()
-    await_visits(gateway)
+    replica = start_web_app()
+    gateway = start_gateway()
+    wait_until_proxied(gateway)
     answers: list[Any] = []
     client = threading.Thread(target=lambda: answers.append(gateway("/function/web/sleep?1")))
     client.start()
     time.sleep(0.3)  # the request is at the server by then, and for a second
-    served.restarts = False
-    os.kill(served.front, signal.SIGTERM)
+    replica.restarts = False
+    os.kill(replica.main_pid, signal.SIGTERM)
     client.join(SHORT_TIMEOUT_S)
     assert answers[0].status == 204
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
 def test_one_of_several_gateways_leaves_without_losing_a_request(
-    web: Callable[..., Served], start: Callable[..., Gateway]
+    start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
-    web()
+    start_web_app()
     leaving, staying = (
-        start(FUNKER_GATEWAYS="2", **{"listener.SHUTDOWN_DELAY_S": 5}) for _ in range(2)
+        start_gateway(FUNKER_GATEWAYS="2", **{"listener.SHUTDOWN_DELAY_S": 5}) for _ in range(2)
     )
     for gateway in (leaving, staying):
-        await_visits(gateway)
+        wait_until_proxied(gateway)
     is_known, is_over = threading.Event(), threading.Event()
     answers, goodbyes = list[int](), list[None]()
 
@@ -475,9 +483,9 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
                         goodbyes.append(None)
                     answer.read()
 
-    def await_more(news: Sequence[object]) -> None:
-        count = len(news)
-        until(lambda: len(news) >= count + 100, within=30)
+    def await_more(items: Sequence[object]) -> None:
+        count = len(items)
+        until(lambda: len(items) >= count + 100, within=30)
 
     with ThreadPoolExecutor() as threads, contextlib.ExitStack() as ending:
         ending.callback(is_over.set)

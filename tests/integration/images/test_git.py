@@ -76,18 +76,18 @@ def repository(tmp_path: Path) -> Repository:
 
 
 @pytest.fixture
-def told() -> list[str]:
+def progress() -> list[str]:
     """The progress messages of `fetch`."""
     return []
 
 
 @pytest.fixture
-def fetch(told: list[str]) -> Callable[..., Source]:
+def fetch(progress: list[str]) -> Callable[..., Source]:
     """Open a source."""
 
     def open_it(address: str | Path, **options: object) -> Source:
-        told.clear()
-        with progress_handler(told.append):
+        progress.clear()
+        with progress_handler(progress.append):
             return open_source(address, **options)  # type: ignore[arg-type]
 
     return open_it
@@ -101,12 +101,12 @@ def text(source: Source) -> str:
 # Fetching
 
 
-def test_a_repository_is_a_function_named_after_it(fetch, repository, told, cache):
+def test_a_repository_is_a_function_named_after_it(fetch, repository, progress, cache):
     source = fetch(repository.address)
 
     assert source.name == "add"
     assert text(source) == HANDLER
-    assert told == [f"fetching {repository.address}"]
+    assert progress == [f"fetching {repository.address}"]
     assert not list(cache.rglob(".git"))
 
 
@@ -224,7 +224,7 @@ def test_hooks_of_the_users_template_are_not_run(fetch, repository, tmp_path):
     assert not (tmp_path / "ran").exists()
 
 
-def test_submodules_are_ignored_with_a_warning(fetch, repository, tmp_path, told):
+def test_submodules_are_ignored_with_a_warning(fetch, repository, tmp_path, progress):
     other = Repository(tmp_path / "other")
     other.commit({"x.py": ""})
     allow = ("-c", "protocol.file.allow=always")
@@ -234,32 +234,32 @@ def test_submodules_are_ignored_with_a_warning(fetch, repository, tmp_path, told
     source = fetch(repository.address)
 
     assert "vendor/x.py" not in [file.path for file in source.files]
-    assert told[-1] == f"warning: the submodules of {repository.address} are not fetched"
+    assert progress[-1] == f"warning: the submodules of {repository.address} are not fetched"
 
 
 # Caching
 
 
-def copies(cache: Path) -> list[str]:
+def cached_commits(cache: Path) -> list[str]:
     """Return the commits in the cache."""
     (directory,) = cache.iterdir()
     return sorted(path.name for path in directory.iterdir() if path.is_dir())
 
 
-def age(cache: Path) -> None:
+def expire(cache: Path) -> None:
     """Make everything in the cache old enough for removal."""
     (directory,) = cache.iterdir()
     for path in directory.iterdir():
         os.utime(path, (then := time.time() - CACHE_TTL_S - 1, then))
 
 
-def test_a_fetched_branch_is_used_until_an_update(fetch, repository, told, cache):
+def test_a_fetched_branch_is_used_until_an_update(fetch, repository, progress, cache):
     first = repository.git("rev-parse", "HEAD")
     fetch(f"{repository.address}@main")
     second = repository.commit({"handler.py": "# new\n" + HANDLER})
 
     assert text(fetch(f"{repository.address}@main")) == HANDLER
-    (line,) = told
+    (line,) = progress
     assert line == (
         f"using {repository.address}@main as fetched just now (commit {first[:10]}); "
         "-u fetches a newer commit"
@@ -267,19 +267,19 @@ def test_a_fetched_branch_is_used_until_an_update(fetch, repository, told, cache
 
     assert text(fetch(f"{repository.address}@main", update=True)).startswith("# new")
     assert text(fetch(f"{repository.address}@main")).startswith("# new")
-    age(cache)
+    expire(cache)
     fetch(f"{repository.address}@main")
-    assert copies(cache) == [second]
+    assert cached_commits(cache) == [second]
 
 
 @pytest.mark.parametrize("ref", ["", "@main", "@v1"])
-def test_an_update_that_finds_nothing_new_says_so(fetch, repository, told, ref):
+def test_an_update_that_finds_nothing_new_says_so(fetch, repository, progress, ref):
     repository.git("tag", "v1")
     fetch(repository.address + ref)
 
     assert text(fetch(repository.address + ref, update=True)) == HANDLER
     commit = repository.git("rev-parse", "HEAD")
-    assert told[-1] == f"{repository.address}{ref} is up to date (commit {commit[:10]})"
+    assert progress[-1] == f"{repository.address}{ref} is up to date (commit {commit[:10]})"
 
 
 def test_an_update_fetches_a_moved_tag(fetch, repository):
@@ -292,31 +292,31 @@ def test_an_update_fetches_a_moved_tag(fetch, repository):
     assert text(fetch(f"{repository.address}@latest", update=True)).startswith("# new")
 
 
-def test_a_commit_is_never_fetched_twice(fetch, repository, told):
+def test_a_commit_is_never_fetched_twice(fetch, repository, progress):
     commit = repository.git("rev-parse", "HEAD")
     address = f"{repository.address}@{commit}"
     fetch(address)
     repository.path.rename(repository.path.with_name("gone"))
 
     assert text(fetch(address, update=True)) == HANDLER
-    assert told == [f"using {address} (commit {commit[:10]})"]
+    assert progress == [f"using {address} (commit {commit[:10]})"]
 
 
-def test_two_directories_of_a_repository_share_its_copy(fetch, repository, told, cache):
+def test_two_directories_of_a_repository_share_its_copy(fetch, repository, progress, cache):
     fetch(repository.address)
     fetch(f"{repository.address}.git//jobs/sub")
 
     assert len(list(cache.iterdir())) == 1
-    assert "fetching" not in told[0]
+    assert "fetching" not in progress[0]
 
 
-def test_an_update_keeps_files_that_are_in_use(fetch, repository, cache, told):
+def test_an_update_keeps_files_that_are_in_use(fetch, repository, cache, progress):
     source = open_source(repository.address)
     repository.commit({"handler.py": "# new\n" + HANDLER})
     assert text(fetch(repository.address, update=True)).startswith("# new")
     fetch(repository.address)
     assert text(source) == HANDLER
-    assert len(copies(cache)) == 2
+    assert len(cached_commits(cache)) == 2
 
 
 def test_what_a_killed_command_left_is_fetched_again(fetch, repository, cache):
@@ -336,8 +336,8 @@ def test_two_commands_at_once_fetch_once(repository):
         "import sys\n"
         "from funker.images.source.git import open_source\n"
         "from funker.progress_log import progress_handler\n"
-        "tell = lambda line: print(line, flush=True)\n"
-        "with progress_handler(tell):\n"
+        "show = lambda line: print(line, flush=True)\n"
+        "with progress_handler(show):\n"
         "    print(open_source(sys.argv[1]).name)\n"
     )
 
@@ -499,7 +499,7 @@ def test_without_git_the_remedy_is_told(fetch, repository, tmp_path, monkeypatch
 
 
 @pytest.fixture
-def guarded() -> Iterator[tuple[str, list[str]]]:
+def password_server() -> Iterator[tuple[str, list[str]]]:
     """A web server that needs a password: its URL, and the Authorization of each request."""
     seen: list[str] = []
 
@@ -522,8 +522,8 @@ def guarded() -> Iterator[tuple[str, list[str]]]:
         thread.join()
 
 
-def test_git_asks_for_no_password(fetch, guarded, tmp_path, monkeypatch):
-    url, seen = guarded
+def test_git_asks_for_no_password(fetch, password_server, tmp_path, monkeypatch):
+    url, seen = password_server
     ask = tmp_path / "ask"
     ask.write_text(f"#!/bin/sh\ntouch {tmp_path}/asked\necho me\n")
     ask.chmod(0o755)
@@ -538,8 +538,8 @@ def test_git_asks_for_no_password(fetch, guarded, tmp_path, monkeypatch):
     assert not (tmp_path / "asked").exists()
 
 
-def test_the_users_credential_helper_is_used(fetch, guarded, tmp_path):
-    url, seen = guarded
+def test_the_users_credential_helper_is_used(fetch, password_server, tmp_path):
+    url, seen = password_server
     with (tmp_path / "gitconfig").open("a") as config:
         config.write('[credential]\n\thelper = "!echo username=me; echo password=pw; :"\n')
 
@@ -549,14 +549,14 @@ def test_the_users_credential_helper_is_used(fetch, guarded, tmp_path):
     assert f"Basic {base64.b64encode(b'me:pw').decode()}" in seen
 
 
-def test_a_password_in_an_address_is_not_shown(fetch, guarded, told, cache):
-    url, seen = guarded
+def test_a_password_in_an_address_is_not_shown(fetch, password_server, progress, cache):
+    url, seen = password_server
 
     with pytest.raises(FetchError) as caught:
         fetch(f"{url.replace('://', '://me:secret@')}/o/r")
 
     assert f"Basic {base64.b64encode(b'me:secret').decode()}" in seen
-    assert "secret" not in "".join([caught.value.message, caught.value.hint, *told])
+    assert "secret" not in "".join([caught.value.message, caught.value.hint, *progress])
 
 
 def test_ssh_is_told_to_ask_nothing(fetch, tmp_path, monkeypatch):
@@ -590,7 +590,7 @@ def test_ssh_is_told_to_ask_nothing(fetch, tmp_path, monkeypatch):
 
 
 def test_an_unreachable_host_does_not_matter_if_there_is_a_copy(
-    fetch, repository, tmp_path, told, closed_port
+    fetch, repository, tmp_path, progress, closed_port
 ):
     config = tmp_path / "gitconfig"
     before = config.read_text()
@@ -600,8 +600,8 @@ def test_an_unreachable_host_does_not_matter_if_there_is_a_copy(
     config.write_text(before + insteadof.replace(f"file://{repository.path.parent}", closed_port))
 
     assert text(fetch("http://git.test/add@main", update=True)) == HANDLER
-    assert told[0].startswith("warning: can't fetch http://git.test/add@main: ")
-    assert told[1].startswith("using http://git.test/add@main as fetched just now")
+    assert progress[0].startswith("warning: can't fetch http://git.test/add@main: ")
+    assert progress[1].startswith("using http://git.test/add@main as fetched just now")
 
     with pytest.raises(Unreachable) as caught:
         fetch("http://git.test/other")

@@ -102,7 +102,7 @@ class Registry:
     def stores(self, content: bytes) -> bool:
         return any(path.read_bytes() == content for path in self.root.rglob("data*"))
 
-    def let_pass(self, seconds: float) -> None:
+    def advance_time(self, seconds: float) -> None:
         for path in self.root.rglob("*"):
             modified = path.stat().st_mtime - seconds
             os.utime(path, (modified, modified))
@@ -110,7 +110,7 @@ class Registry:
     def collect(
         self, *needed: str, after_s: float = 0.0, settle: Callable[[], None] = lambda: None
     ) -> collector.Collected:
-        self.let_pass(after_s)
+        self.advance_time(after_s)
         storage = Storage(self.root)
         return collector.collect(storage, set(needed), keep=KEEP_S, now=time.time(), settle=settle)
 
@@ -215,7 +215,7 @@ def test_an_index_keeps_its_images_until_it_goes_itself(registry: Registry) -> N
 def test_the_layers_of_an_unfinished_push_stay(registry: Registry) -> None:
     registry.push(Image())
     registry.hide_manifests()
-    registry.let_pass(DAY_S)
+    registry.advance_time(DAY_S)
     registry.push_blobs(image := Image("other"))  # its base layer is old, and otherwise unused
     assert registry.collect(after_s=600).images == 1
     registry.push_manifest(image).raise_for_status()
@@ -227,7 +227,7 @@ def test_a_push_that_has_skipped_a_removed_layer_is_refused_and_can_be_repeated(
 ) -> None:
     registry.push(Image())
     registry.hide_manifests()
-    registry.let_pass(DAY_S)
+    registry.advance_time(DAY_S)
     registry.push_blobs(image := Image())
 
     def finish_the_push() -> None:

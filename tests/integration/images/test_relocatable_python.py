@@ -38,9 +38,9 @@ print(json.dumps([*mapped, *sys.path]))
     assert [path for path in used if not path.startswith(home)] == []
 
 
-def test_a_replica_runs_from_the_directory(python: list[str], serve) -> None:
+def test_a_replica_runs_from_the_directory(python: list[str], start_replica) -> None:
     port = str(free_port())
     command = [*python, "-m", "funker_runtime", sys.executable, "-m", "http.server", port]
-    served = serve("", command=command, FUNKER_SERVER_PORT=port, PYTHONPATH="")
+    replica = start_replica("", command=command, FUNKER_SERVER_PORT=port, PYTHONPATH="")
     with pytest.raises(Exception, match="status 501"):  # the server doesn't support POST
-        served()
+        replica()

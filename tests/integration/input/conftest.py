@@ -20,7 +20,7 @@ from funker.deploy import remote
 from funker.images.source import git
 from funker.protocol.errors import FunkerError
 from tests import command_tree, engine_guard
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 
 #: How much memory a command may allocate.
@@ -106,7 +106,7 @@ class CommandLine:
 @pytest.fixture(scope="module")
 def controller() -> Iterator[Machine]:
     """A controller with a gateway and the function `add`. Its processes have a memory limit."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.backend.up({"FUNKER_HTTP": str(free_port()), "FUNKER_REMOTE_DEPLOY": "1"})
         machine.deploy(HANDLER, isolation="none", triggers={"subscribe": "*"})
         for name, pid in machine.controller().items():

@@ -1,5 +1,5 @@
 """A local controller with a router, replicas and the job service."""
 
-from tests.integration.local.conftest import machine, up
+from tests.integration.local.conftest import machine, running_machine
 
-__all__ = ["machine", "up"]
+__all__ = ["machine", "running_machine"]

@@ -18,7 +18,7 @@ from funker.protocol.errors import FunctionError, Unauthorized
 from funker.protocol.messages import Call
 
 
-def a_call(url: str, caller: str = "shop", body: bytes = b"3") -> Call:
+def callback_call(url: str, caller: str = "shop", body: bytes = b"3") -> Call:
     headers = [["X-Function-Status", "200"], ["x-name", "José".encode().decode("latin-1")]]
     http = {"method": "POST", "path": url, "query": "", "headers": headers}
     return Call(
@@ -33,7 +33,7 @@ async def server(
     """Answer each connection with these bytes. Yields the port, and the headers of all requests."""
     heads: list[bytes] = []
 
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             heads.append(await reader.readuntil(b"\r\n\r\n"))
             writer.write(answer)
@@ -46,7 +46,7 @@ async def server(
         finally:
             writer.close()
 
-    listening = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls)
+    listening = await asyncio.start_server(handle_connection, "127.0.0.1", 0, ssl=tls)
     async with listening:
         yield listening.sockets[0].getsockname()[1], heads
 
@@ -54,7 +54,7 @@ async def server(
 async def test_the_request_contains_the_function_s_answer() -> None:
     async with server(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 OK\r\n\r\n") as (port, heads):
         await callback_sender.CallbackSender(AllowedHosts())(
-            a_call(f"http://127.0.0.1:{port}/a?b=c#d")
+            callback_call(f"http://127.0.0.1:{port}/a?b=c#d")
         )
     lines = heads[0].decode().lower().splitlines()
     assert lines[0] == "post /a?b=c http/1.1"
@@ -79,7 +79,9 @@ async def test_a_hostile_server_only_causes_an_error(
     monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 0.3 if "within" in says else 20.0)
     async with server(answer, goes_on=goes_on) as (port, heads):
         with pytest.raises(FunctionError, match=says):
-            await callback_sender.CallbackSender(AllowedHosts())(a_call(f"http://127.0.0.1:{port}"))
+            await callback_sender.CallbackSender(AllowedHosts())(
+                callback_call(f"http://127.0.0.1:{port}")
+            )
         assert len(heads) == 1
 
 
@@ -89,13 +91,14 @@ async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.Monk
     async with server(b"") as (slow, heads), server(b"HTTP/1.1 200 OK\r\n\r\n") as (fast, _):
         url = f"http://127.0.0.1:{slow}"
         waiting = [
-            asyncio.create_task(callbacks(a_call(url))) for _ in range(callback_sender.MAX_PER_HOST)
+            asyncio.create_task(callbacks(callback_call(url)))
+            for _ in range(callback_sender.MAX_PER_HOST)
         ]
         while len(heads) < callback_sender.MAX_PER_HOST:
             await asyncio.sleep(0)
         with pytest.raises(FunctionError, match="are already waiting for a response"):
-            await callbacks(a_call(url))
-        await callbacks(a_call(f"http://localhost:{fast}"))
+            await callbacks(callback_call(url))
+        await callbacks(callback_call(f"http://localhost:{fast}"))
         for task in waiting:
             task.cancel()
         await asyncio.wait(waiting)
@@ -105,7 +108,7 @@ async def test_a_host_name_is_checked_by_its_address() -> None:
     async with server(b"") as (port, heads):
         with pytest.raises(Unauthorized, match="requires a token"):
             await callback_sender.CallbackSender(AllowedHosts())(
-                a_call(f"http://localhost:{port}", caller="")
+                callback_call(f"http://localhost:{port}", caller="")
             )
         assert heads == []
 
@@ -121,11 +124,13 @@ async def test_certificates_are_verified(tmp_path: Path, monkeypatch: pytest.Mon
     async with server(b"HTTP/1.1 200 OK\r\n\r\n", tls=tls) as (port, heads):
         with pytest.raises(FunctionError, match="certificate verify failed"):
             await callback_sender.CallbackSender(AllowedHosts())(
-                a_call(f"https://localhost:{port}")
+                callback_call(f"https://localhost:{port}")
             )
         assert heads == []
         monkeypatch.setenv("SSL_CERT_FILE", str(files[1]))
-        await callback_sender.CallbackSender(AllowedHosts())(a_call(f"https://localhost:{port}"))
+        await callback_sender.CallbackSender(AllowedHosts())(
+            callback_call(f"https://localhost:{port}")
+        )
 
 
 @pytest.mark.parametrize("first", ["refuses", "is silent", "is forbidden"])
@@ -147,5 +152,5 @@ async def test_the_next_address_of_a_host_is_tried(
             if first == "is silent":  # with a full backlog, the kernel ignores new connections
                 filler.connect(("127.0.0.2", port))
             hosts = AllowedHosts.parse("127.0.0.1" if first == "is forbidden" else "")
-            await callback_sender.CallbackSender(hosts)(a_call(f"http://shop.test:{port}"))
+            await callback_sender.CallbackSender(hosts)(callback_call(f"http://shop.test:{port}"))
         assert len(heads) == 1

@@ -17,26 +17,28 @@ from tests.postgres import Postgres
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 
-def typed(machine: Machine, *words: str) -> str:
+def run_funker(machine: Machine, *words: str) -> str:
     return machine.funker.ok(*words, cwd=ROOT).stdout.strip()
 
 
 @pytest.fixture
-def _here(up: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+def _controller_address(running_machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     """Set the controller's address for this process."""
-    monkeypatch.setenv("FUNKER_STATE_DIR", str(up.root))
-    monkeypatch.setenv("FUNKER_ROUTER", up.state.router_endpoint)
+    monkeypatch.setenv("FUNKER_STATE_DIR", str(running_machine.root))
+    monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
 
 
 @pytest.mark.release
-@pytest.mark.usefixtures("_here")
-def test_votes_wait_for_their_database_and_are_reported(up: Machine, postgres: Postgres) -> None:
+@pytest.mark.usefixtures("_controller_address")
+def test_votes_wait_for_their_database_and_are_reported(
+    running_machine: Machine, postgres: Postgres
+) -> None:
     url = f"{postgres.database()}&client_encoding=utf8"  # the server itself has no encoding
     with psycopg.connect(url) as database:
         database.execute("CREATE TABLE votes (voter text PRIMARY KEY, choice text)")
     shared: dict[str, Any] = {"env": {"DATABASE_URL": url}, "isolation": "process"}
     calls = CallPolicy(idempotent=True, retries=20)
-    up.deploy_source(ROOT / "examples" / "votes", "votes", calls=calls, **shared)
+    running_machine.deploy_source(ROOT / "examples" / "votes", "votes", calls=calls, **shared)
     postgres.stop()
     try:
         votes = {"ada": "cats", "bob": "dogs"}
@@ -48,21 +50,25 @@ def test_votes_wait_for_their_database_and_are_reported(up: Machine, postgres: P
     assert funker.call("votes", voter="eve", choice="cats") == {"cats": 2, "dogs": 1}
 
     triggers = Triggers(schedule="CRON_TZ=Europe/Berlin 0 3 * * *")
-    up.deploy_source(ROOT / "examples" / "report", "report", triggers=triggers, **shared)
-    report = funker.Job(typed(up, "jobs", "run", "report")).result(WAIT_TIMEOUT_S)
+    running_machine.deploy_source(
+        ROOT / "examples" / "report", "report", triggers=triggers, **shared
+    )
+    report = funker.Job(run_funker(running_machine, "jobs", "run", "report")).result(WAIT_TIMEOUT_S)
     assert [line.split() for line in report.splitlines()] == [["2", "cats"], ["1", "dogs"]]
 
 
 @pytest.mark.release
-@pytest.mark.usefixtures("_here")
-def test_three_functions_receive_an_upload(up: Machine) -> None:
+@pytest.mark.usefixtures("_controller_address")
+def test_three_functions_receive_an_upload(running_machine: Machine) -> None:
     files = [f"examples/upload/{name}.py" for name in ("digest", "preview", "totals")]
     with ThreadPoolExecutor() as threads:
-        list(threads.map(lambda file: typed(up, "deploy", file), files))
+        list(threads.map(lambda file: run_funker(running_machine, "deploy", file), files))
 
     def publish() -> dict[str, str]:
         file = "@examples/upload/sales.csv"
-        told = json.loads(typed(up, "publish", "uploads.sales", "-d", file, "--json"))
+        told = json.loads(
+            run_funker(running_machine, "publish", "uploads.sales", "-d", file, "--json")
+        )
         return {each["function"]: each["id"] for each in told}
 
     until(lambda: len(publish()) == 3, "all of them")

@@ -30,14 +30,14 @@ def handle(do=""):
 """
 
 
-def listed(machine: Machine, *words: str) -> list[dict[str, Any]]:
+def listed_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
     done = machine.funker("calls", *words, "--json")
     assert done.code == 0, done.stderr
     found: list[dict[str, Any]] = json.loads(done.stdout)
     return found
 
 
-def stored(machine: Machine, *words: str) -> list[dict[str, Any]]:
+def stored_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
     """Return the records in the jobs' database."""
     asked = machine.funker("call", "funker.jobs", "do=calls", "--json", *words)
     assert asked.code == 0, asked.stderr
@@ -45,15 +45,17 @@ def stored(machine: Machine, *words: str) -> list[dict[str, Any]]:
     return found
 
 
-def test_the_record_of_a_call_outlives_router_replica_and_function(up: Machine) -> None:
-    up.deploy(HANDLER, "work", isolation="process", slots=1)
-    assert up.funker("call", "work").code == 0
-    assert up.funker("call", "work", "do=raise").code == 1
-    job = up.funker("submit", "work", "do=print").stdout.strip()
-    until(lambda: len(stored(up)) == 3, "the records")
-    kill(up.status()["children"]["router"])
-    assert up.funker("rm", "work", "-y").code == 0
-    long, failed, first = listed(up, "work")
+def test_the_record_of_a_call_outlives_router_replica_and_function(
+    running_machine: Machine,
+) -> None:
+    running_machine.deploy(HANDLER, "work", isolation="process", slots=1)
+    assert running_machine.funker("call", "work").code == 0
+    assert running_machine.funker("call", "work", "do=raise").code == 1
+    job = running_machine.funker("submit", "work", "do=print").stdout.strip()
+    until(lambda: len(stored_calls(running_machine)) == 3, "the records")
+    kill(running_machine.status()["children"]["router"])
+    assert running_machine.funker("rm", "work", "-y").code == 0
+    long, failed, first = listed_calls(running_machine, "work")
     assert (first["outcome"], first["source"], first.get("exit")) == ("ok", "call", None)
     assert first["cpu_us"] > 0
     assert first["memory"] > 1 << 20
@@ -61,100 +63,111 @@ def test_the_record_of_a_call_outlives_router_replica_and_function(up: Machine) 
     assert (first["body_size"], first["answer_size"]) == (2, 4)
     assert (failed["outcome"], failed["exit"]) == ("function_error", 0)
     assert long["source"] == f"job:{job}"
-    assert [each["id"] for each in listed(up, "--failed", "--since", "1h")] == [failed["id"]]
-    assert listed(up, "--since", "2000000000") == []
-    assert len(listed(up, "--since", "1960-01-01")) == 3
+    assert [each["id"] for each in listed_calls(running_machine, "--failed", "--since", "1h")] == [
+        failed["id"]
+    ]
+    assert listed_calls(running_machine, "--since", "2000000000") == []
+    assert len(listed_calls(running_machine, "--since", "1960-01-01")) == 3
     # Of 20 MB of output, only the end is kept.
-    said = up.funker("logs", "work", "--call", long["id"][:12])
+    said = running_machine.funker("logs", "work", "--call", long["id"][:12])
     assert said.stdout.endswith("x\nthe end\n")
     assert len(said.stdout) <= 8192
     assert "a router was killed" not in said.stderr
-    assert "a router was killed" in up.funker("calls").stderr
-    missing = up.funker("calls", "wrok")
+    assert "a router was killed" in running_machine.funker("calls").stderr
+    missing = running_machine.funker("calls", "wrok")
     assert (missing.code, missing.stdout) == (127, "")
 
 
 @pytest.mark.release
-def test_a_job_is_replayed_with_its_own_version_of_the_function(up: Machine) -> None:
+def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine: Machine) -> None:
     version = "import os\ndef handle(x=0): print('once more'); return [{}, x, os.environ['COLOUR']]"
-    up.deploy(version.format(1), "work", env={"COLOUR": "red"})
-    job = up.funker("submit", "work", "x=7").stdout.strip()
-    until(lambda: len(stored(up)) == 1, "the record")
-    call = stored(up)[0]["id"]
-    by_hand = up.funker("call", "work", "-v").stderr.split()[1]
-    up.deploy(version.format(2), "work", env={"COLOUR": "blue"})
-    done = up.funker("replay", call[:12])
+    running_machine.deploy(version.format(1), "work", env={"COLOUR": "red"})
+    job = running_machine.funker("submit", "work", "x=7").stdout.strip()
+    until(lambda: len(stored_calls(running_machine)) == 1, "the record")
+    call = stored_calls(running_machine)[0]["id"]
+    by_hand = running_machine.funker("call", "work", "-v").stderr.split()[1]
+    running_machine.deploy(version.format(2), "work", env={"COLOUR": "blue"})
+    done = running_machine.funker("replay", call[:12])
     assert (done.code, done.stdout) == (0, '[1,7,"blue"]\n'), done.stderr
     assert "once more" in done.stderr
-    until(lambda: by_hand in {each["id"] for each in stored(up)}, "the record")
-    refused = up.funker("replay", by_hand)
+    until(lambda: by_hand in {each["id"] for each in stored_calls(running_machine)}, "the record")
+    refused = running_machine.funker("replay", by_hand)
     assert "is not the call of a job" in refused.stderr
-    assert "there is no job" in up.funker("replay", "abcdef").stderr
+    assert "there is no job" in running_machine.funker("replay", "abcdef").stderr
     # The next run uses a version that doesn't end.
-    up.deploy("import signal\ndef handle(x=0): signal.pause()", "work", env={"COLOUR": "blue"})
-    assert up.funker("jobs", "retry", job).code == 0
-    assert up.funker("replay", job).stdout == '[1,7,"blue"]\n'
-    image = stored(up, "id=" + call)[0]["image"].removeprefix("sha256:")
-    (up.state.code / f"{image}.json").unlink()
-    gone = up.funker("replay", job)
+    running_machine.deploy(
+        "import signal\ndef handle(x=0): signal.pause()", "work", env={"COLOUR": "blue"}
+    )
+    assert running_machine.funker("jobs", "retry", job).code == 0
+    assert running_machine.funker("replay", job).stdout == '[1,7,"blue"]\n'
+    image = stored_calls(running_machine, "id=" + call)[0]["image"].removeprefix("sha256:")
+    (running_machine.state.code / f"{image}.json").unlink()
+    gone = running_machine.funker("replay", job)
     assert (gone.code, gone.stdout) == (125, "")
     assert f"error: the image of the job {job} is gone" in gone.stderr
     assert f"funker jobs retry {job}" in gone.stderr
-    assert [function.name for function in up.backend.functions()] == ["work"]
-    assert up.funker("jobs", "cancel", job).stdout == "cancelled\n"
+    assert [function.name for function in running_machine.backend.functions()] == ["work"]
+    assert running_machine.funker("jobs", "cancel", job).stdout == "cancelled\n"
 
 
 def test_callers_do_not_see_calls_of_functions_that_they_may_not_call(
-    up: Machine, tmp_path: Path
+    running_machine: Machine, tmp_path: Path
 ) -> None:
     for name in ("work", "other"):
-        up.deploy(HANDLER, name, isolation="process", slots=1)
-        assert up.funker("call", name).code == 0
-    until(lambda: len(stored(up)) == 2, "the records")
+        running_machine.deploy(HANDLER, name, isolation="process", slots=1)
+        assert running_machine.funker("call", name).code == 0
+    until(lambda: len(stored_calls(running_machine)) == 2, "the records")
     key = tmp_path / "key"
-    key.write_text(create_key(up.backend, "shop", call=["other", "funker.jobs"], serve=[]).file)
-    environ = {"FUNKER_ROUTER": up.state.router_endpoint, "FUNKER_KEY_FILE": str(key)}
+    key.write_text(
+        create_key(running_machine.backend, "shop", call=["other", "funker.jobs"], serve=[]).file
+    )
+    environ = {"FUNKER_ROUTER": running_machine.state.router_endpoint, "FUNKER_KEY_FILE": str(key)}
     for words in (["calls"], ["calls", "work"], ["call", "funker.jobs", "do=calls"]):
-        seen = up.funker(*words, env=environ)
+        seen = running_machine.funker(*words, env=environ)
         assert "work  " not in seen.stdout
         assert '"work"' not in seen.stdout
         assert ("other" in seen.stdout) == ("work" not in words), seen.stderr
 
 
 @pytest.mark.release
-def test_without_the_jobs_process_the_router_s_history_remains(up: Machine) -> None:
-    up.deploy(HANDLER, "work", isolation="process", slots=1)
-    assert stored(up) == []  # connected to the router
-    jobs = up.status()["children"]["jobs"]
+def test_without_the_jobs_process_the_router_s_history_remains(running_machine: Machine) -> None:
+    running_machine.deploy(HANDLER, "work", isolation="process", slots=1)
+    assert stored_calls(running_machine) == []  # connected to the router
+    jobs = running_machine.status()["children"]["jobs"]
     os.kill(jobs, signal.SIGSTOP)
     try:
-        assert up.funker("call", "work").code == 0
-        done = up.funker("calls", "work")
+        assert running_machine.funker("call", "work").code == 0
+        done = running_machine.funker("calls", "work")
         assert "work       ok" in done.stdout
         assert "earlier calls are missing" in done.stderr
     finally:
         os.kill(jobs, signal.SIGCONT)
-    until(lambda: len(stored(up)) == 1, "the record")
+    until(lambda: len(stored_calls(running_machine)) == 1, "the record")
     # Only the jobs' process was killed, not the router, so nothing is missing.
     kill(jobs)
-    until(lambda: up.status()["children"].get("jobs") not in (None, jobs), "the next process")
-    assert len(stored(up)) == 1
-    assert up.funker("calls").stderr == ""
+    until(
+        lambda: running_machine.status()["children"].get("jobs") not in (None, jobs),
+        "the next process",
+    )
+    assert len(stored_calls(running_machine)) == 1
+    assert running_machine.funker("calls").stderr == ""
     # A normal shutdown leaves no gap: the last records are fetched just before.
-    assert up.funker("call", "work").code == 0
-    up.down()
-    up.up()
-    assert len(stored(up)) == 2
-    assert up.funker("calls").stderr == ""
+    assert running_machine.funker("call", "work").code == 0
+    running_machine.down()
+    running_machine.up()
+    assert len(stored_calls(running_machine)) == 2
+    assert running_machine.funker("calls").stderr == ""
 
 
-def test_as_many_calls_are_listed_as_asked_for(up: Machine) -> None:
+def test_as_many_calls_are_listed_as_asked_for(running_machine: Machine) -> None:
     now = time.time()
     records = [CallRecord(f"{n:032x}", "work", "ok", at=now + n / 1000) for n in range(2500)]
-    up.funker.ok("jobs", "ls")  # returns when the store exists
-    store = Store(str(up.state.jobs))
+    running_machine.funker.ok("jobs", "ls")  # returns when the store exists
+    store = Store(str(running_machine.state.jobs))
     CallHistoryStore(store).add(records, RouterProgress("", now, 0, 0.0, complete=True))
     store.close()
     latest = [each.id for each in reversed(records)]
-    assert [each["id"] for each in listed(up, "work", "-n", "2200")] == latest[:2200]
-    assert [each["id"] for each in listed(up, "work", "-n", "9999")] == latest
+    assert [each["id"] for each in listed_calls(running_machine, "work", "-n", "2200")] == latest[
+        :2200
+    ]
+    assert [each["id"] for each in listed_calls(running_machine, "work", "-n", "9999")] == latest

@@ -18,7 +18,7 @@ from tests.integration.local.conftest import Machine, kill
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Records each run in its own file before the replica may be lost.
-NOTE = """
+RECORD_RUN = """
 import os, time
 def handle(place, n=0, sleep=0.0, fail=False, **_):
     with open(os.path.join(place, str(n)), "a") as file:
@@ -31,26 +31,28 @@ def handle(place, n=0, sleep=0.0, fail=False, **_):
 
 
 @pytest.fixture
-def place(up: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
+def place(running_machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The directory for the runs of `note`. This process finds the controller."""
-    up.deploy(NOTE, "note", isolation="process", slots=4, writable=(str(up.sources),))
-    monkeypatch.setenv("FUNKER_STATE_DIR", str(up.root))
-    monkeypatch.setenv("FUNKER_ROUTER", up.state.router_endpoint)
-    place = up.sources / "runs"
+    running_machine.deploy(
+        RECORD_RUN, "note", isolation="process", slots=4, writable=(str(running_machine.sources),)
+    )
+    monkeypatch.setenv("FUNKER_STATE_DIR", str(running_machine.root))
+    monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
+    place = running_machine.sources / "runs"
     place.mkdir()
     return place
 
 
-def runs(place: Path) -> dict[str, int]:
+def run_counts(place: Path) -> dict[str, int]:
     return {file.name: len(file.read_text()) for file in place.iterdir()}
 
 
-def kill_jobs(machine: Machine) -> None:
+def kill_job_service(machine: Machine) -> None:
     if pid := machine.status()["children"]["jobs"]:  # otherwise a restart is coming
         kill(pid)
 
 
-def typed(machine: Machine, *words: str) -> str:
+def run_funker(machine: Machine, *words: str) -> str:
     return machine.funker.ok(*words).stdout.strip()
 
 
@@ -92,15 +94,17 @@ def handle(place, answer):
 """
 
 
-def test_work_whose_answer_can_never_be_sent_is_done_once(up: Machine, place: Path) -> None:
-    inner = up.sources / "inner"
+def test_work_whose_answer_can_never_be_sent_is_done_once(
+    running_machine: Machine, place: Path
+) -> None:
+    inner = running_machine.sources / "inner"
     inner.mkdir()
-    up.deploy(
+    running_machine.deploy(
         UNSENDABLE,
         "unsendable",
         isolation="process",
         slots=4,
-        writable=(str(up.sources),),
+        writable=(str(running_machine.sources),),
         env={"INNER": str(inner)},
         calls=CallPolicy(retries=2, backoff=0.01, idempotent=True),
     )
@@ -110,8 +114,8 @@ def test_work_whose_answer_can_never_be_sent_is_done_once(up: Machine, place: Pa
     for job in jobs:
         with pytest.raises((funker.FunctionError, funker.PayloadTooLarge)):
             job.result(WAIT_TIMEOUT_S)
-    assert runs(place) == dict.fromkeys(answers, 1)
-    assert runs(inner) == {"object": 1}
+    assert run_counts(place) == dict.fromkeys(answers, 1)
+    assert run_counts(inner) == {"object": 1}
 
 
 #: Returns its input, and stores the callback of a job.
@@ -119,7 +123,7 @@ LARGE = """
 def handle(data: bytes):
     return data
 """
-TOLD = """
+CALLBACK = """
 import os
 def handle(id, state, size, **_):
     with open(os.environ["TOLD"], "w") as file:
@@ -128,10 +132,10 @@ def handle(id, state, size, **_):
 
 
 @pytest.mark.release
-def test_a_job_may_be_as_large_as_a_call(up: Machine, place: Path) -> None:
-    up.deploy(LARGE, "large", isolation="process", slots=1)
-    up.deploy(
-        TOLD,
+def test_a_job_may_be_as_large_as_a_call(running_machine: Machine, place: Path) -> None:
+    running_machine.deploy(LARGE, "large", isolation="process", slots=1)
+    running_machine.deploy(
+        CALLBACK,
         "told",
         isolation="process",
         env={"TOLD": str(place / "told")},
@@ -148,39 +152,44 @@ def test_a_job_may_be_as_large_as_a_call(up: Machine, place: Path) -> None:
     assert large.submit(b"1").result(WAIT_TIMEOUT_S) == b"1"
 
 
-def test_commands_submit_list_cancel_and_retry_jobs(up: Machine, place: Path) -> None:
+def test_commands_submit_list_cancel_and_retry_jobs(running_machine: Machine, place: Path) -> None:
     to = f"place={place}"
-    id = typed(up, "submit", "note", to, "n=1", "--idempotency-key", "one")
-    assert typed(up, "submit", "note", to, "n=1", "--idempotency-key", "one") == id
-    assert typed(up, "jobs", "result", id) == "1"
-    later = typed(up, "submit", "note", to, "n=2", "--delay", "1h")
-    assert "   in 59m" in typed(up, "jobs", "ls", "--state", "waiting")
-    assert typed(up, "jobs", "rm", later) == "0"
-    assert typed(up, "jobs", "cancel", later[:12]) == "cancelled"
-    running = typed(up, "submit", "note", to, "n=3", "sleep=60")
-    until(lambda: "3" in runs(place), "its run")
-    assert typed(up, "jobs", "cancel", running) == "cancelled"
-    dead = typed(up, "submit", "note", to, "n=4", "fail=true", "--retries", "1")
-    until(lambda: typed(up, "jobs", "ls", "--state", "dead", "-o", "name") == dead, "its end")
-    assert typed(up, "jobs", "retry", "--function", "note") == "1"
-    until(lambda: runs(place)["4"] == 4, "two more tries")
-    assert typed(up, "jobs", "rm", id[:12]) == "1"
-    assert runs(place) == {"1": 1, "3": 1, "4": 4}
+    id = run_funker(running_machine, "submit", "note", to, "n=1", "--idempotency-key", "one")
+    assert (
+        run_funker(running_machine, "submit", "note", to, "n=1", "--idempotency-key", "one") == id
+    )
+    assert run_funker(running_machine, "jobs", "result", id) == "1"
+    later = run_funker(running_machine, "submit", "note", to, "n=2", "--delay", "1h")
+    assert "   in 59m" in run_funker(running_machine, "jobs", "ls", "--state", "waiting")
+    assert run_funker(running_machine, "jobs", "rm", later) == "0"
+    assert run_funker(running_machine, "jobs", "cancel", later[:12]) == "cancelled"
+    running = run_funker(running_machine, "submit", "note", to, "n=3", "sleep=60")
+    until(lambda: "3" in run_counts(place), "its run")
+    assert run_funker(running_machine, "jobs", "cancel", running) == "cancelled"
+    dead = run_funker(running_machine, "submit", "note", to, "n=4", "fail=true", "--retries", "1")
+    until(
+        lambda: run_funker(running_machine, "jobs", "ls", "--state", "dead", "-o", "name") == dead,
+        "its end",
+    )
+    assert run_funker(running_machine, "jobs", "retry", "--function", "note") == "1"
+    until(lambda: run_counts(place)["4"] == 4, "two more tries")
+    assert run_funker(running_machine, "jobs", "rm", id[:12]) == "1"
+    assert run_counts(place) == {"1": 1, "3": 1, "4": 4}
 
 
-def test_all_failed_jobs_of_a_function_are_removed(up: Machine) -> None:
-    typed(up, "jobs", "ls")  # returns when the store exists
-    store = Store(str(up.state.jobs))
+def test_all_failed_jobs_of_a_function_are_removed(running_machine: Machine) -> None:
+    run_funker(running_machine, "jobs", "ls")  # returns when the store exists
+    store = Store(str(running_machine.state.jobs))
     later = time.time() + 3600
     store.add([NewJob("missing", due_at=later) for _ in range(2500)], time.time())
     with store.transaction() as connection:
         connection.exec_driver_sql("UPDATE jobs SET state = 'dead', ended_at = created_at")
-    assert typed(up, "jobs", "rm", "--function", "missing") == "2500"
+    assert run_funker(running_machine, "jobs", "rm", "--function", "missing") == "2500"
     assert store.count()["dead"] == 0
     store.close()
 
 
-def test_invalid_commands_are_explained(up: Machine, place: Path) -> None:
+def test_invalid_commands_are_explained(running_machine: Machine, place: Path) -> None:
     for words, told in {
         ("submit", "note", "--at", "soon"): 'error: --at: "soon" isn\'t a time',
         (
@@ -201,52 +210,56 @@ def test_invalid_commands_are_explained(up: Machine, place: Path) -> None:
         ("jobs", "retry", "--function", "notte"): "hint: Did you mean note?",
         ("jobs", "rm"): "hint: Give ids, or `--function NAME`.",
     }.items():
-        done = up.funker(*words)
+        done = running_machine.funker(*words)
         assert done.code in (2, 127)
         assert told in done.stderr
 
 
 @pytest.mark.release
-def test_a_long_run_outlives_the_jobs_process(up: Machine, place: Path) -> None:
+def test_a_long_run_outlives_the_jobs_process(running_machine: Machine, place: Path) -> None:
     job = funker.submit("note", place=str(place), n=1, sleep=12.0)
-    until(lambda: runs(place), "its run")
-    kill_jobs(up)
+    until(lambda: run_counts(place), "its run")
+    kill_job_service(running_machine)
     # Longer than callers may usually be silent.
     assert job.result(WAIT_TIMEOUT_S) == 1
-    assert runs(place) == {"1": 1}
+    assert run_counts(place) == {"1": 1}
 
 
-def test_a_function_s_job_has_the_function_s_permissions(up: Machine, place: Path) -> None:
+def test_a_function_s_job_has_the_function_s_permissions(
+    running_machine: Machine, place: Path
+) -> None:
     code = """
     import funker
     def handle(function, **given):
         return funker.submit(function, **given).id
     """
-    up.deploy(code, "shop", may_call=["add", "funker.jobs"])
-    id = up.call("shop", function="note", place=str(place))
+    running_machine.deploy(code, "shop", may_call=["add", "funker.jobs"])
+    id = running_machine.call("shop", function="note", place=str(place))
     with pytest.raises(funker.Unauthorized, match="shop may not call note"):
         funker.Job(id).result(WAIT_TIMEOUT_S)
-    assert runs(place) == {}
+    assert run_counts(place) == {}
     with pytest.raises(funker.FunctionError, match="called by jobs"):
         funker.submit("funker.fleet", do="ls")
 
 
 @pytest.mark.release
-def test_a_job_waits_until_the_router_knows_its_submitter(up: Machine, place: Path) -> None:
+def test_a_job_waits_until_the_router_knows_its_submitter(
+    running_machine: Machine, place: Path
+) -> None:
     code = """
     import funker
     def handle(**given):
         return funker.function("note").later(delay=2).submit(**given).id
     """
-    up.deploy(code, "shop", may_call=["note", "funker.jobs"])
-    job = funker.Job(up.call("shop", place=str(place), n=1))
-    children = up.status()["children"]
+    running_machine.deploy(code, "shop", may_call=["note", "funker.jobs"])
+    job = funker.Job(running_machine.call("shop", place=str(place), n=1))
+    children = running_machine.status()["children"]
     os.kill(children["reconciler"], signal.SIGSTOP)
     try:
-        (up.state.dispatch_log / "catalogue").unlink()  # as after a power cut
+        (running_machine.state.dispatch_log / "catalogue").unlink()  # as after a power cut
         kill(children["router"])
         until(lambda: job.status()["state"] == "running", "its call")
-        assert runs(place) == {}
+        assert run_counts(place) == {}
     finally:
         os.kill(children["reconciler"], signal.SIGCONT)
     assert job.result(WAIT_TIMEOUT_S) == 1
@@ -254,7 +267,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(up: Machine, place: Pa
 
 @pytest.mark.release
 def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
-    up: Machine, place: Path
+    running_machine: Machine, place: Path
 ) -> None:
     jobs: dict[int, funker.Job] = {}
     note = funker.function("note")
@@ -269,7 +282,7 @@ def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
                 except CallError:
                     continue  # not acknowledged, but perhaps stored
                 if len(jobs) % 16 == 0:
-                    kill_jobs(up)
+                    kill_job_service(running_machine)
 
     submitting = [threading.Thread(target=submit, args=(first,)) for first in (0, 20, 40, 60)]
     for thread in submitting:
@@ -280,4 +293,4 @@ def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
     results = {n: job.result(WAIT_TIMEOUT_S) for n, job in jobs.items()}
     assert results == {n: n for n in range(80)}
     assert {job.status()["state"] for job in jobs.values()} == {"done"}
-    assert all(count == 1 for count in runs(place).values()), runs(place)
+    assert all(count == 1 for count in run_counts(place).values()), run_counts(place)

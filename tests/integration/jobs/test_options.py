@@ -18,7 +18,7 @@ from funker.client import jobs_api
 from funker.jobs.api.job_requests import OPTION_NAMES, Submit
 from funker.jobs.queue.store import Store
 from funker.spec import CallPolicy
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.waiting import WAIT_TIMEOUT_S
 
 INPUT = {"function", "value", "body", "content_type"}
@@ -52,7 +52,7 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="module")
 def controller():
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.up()
         machine.deploy(HANDLER, "add", isolation="none", slots=4)
         machine.deploy(HANDLER, "note", isolation="none", calls=CallPolicy(retries=1, backoff=0.01))

@@ -6,7 +6,7 @@ import pytest
 
 import funker
 from funker.spec import ScalePolicy
-from tests.integration.jobs.test_jobs import kill_jobs
+from tests.integration.jobs.test_jobs import kill_job_service
 from tests.integration.local.conftest import kill
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -22,9 +22,9 @@ def handle(place, label, gate=""):
 
 
 @pytest.fixture
-def place(up, monkeypatch, tmp_path):
-    monkeypatch.setenv("FUNKER_STATE_DIR", str(up.root))
-    monkeypatch.setenv("FUNKER_ROUTER", up.state.router_endpoint)
+def place(running_machine, monkeypatch, tmp_path):
+    monkeypatch.setenv("FUNKER_STATE_DIR", str(running_machine.root))
+    monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
     (tmp_path / "starts").touch()
     return tmp_path
 
@@ -40,10 +40,12 @@ def submit(place, function, label, gate="", **options):
 
 
 @pytest.mark.parametrize("backlogs", [2, pytest.param(20, marks=pytest.mark.release)])
-def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(up, place, backlogs):
+def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(
+    running_machine, place, backlogs
+):
     names = [f"import{number}" for number in range(backlogs)]
     for name in (*names, "mail"):
-        up.deploy(GATED, name, isolation="none", replicas=1, timeout=600)
+        running_machine.deploy(GATED, name, isolation="none", replicas=1, timeout=600)
     for name in names:
         for _ in range(70):
             submit(place, name, name, gate=name)
@@ -52,8 +54,8 @@ def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(up, place
     submit(place, "mail", "mail").result(timeout=WAIT_TIMEOUT_S)
 
     urgent = submit(place, "import0", "urgent", priority=1)
-    kill_jobs(up)
-    kill(up.status()["children"]["router"])
+    kill_job_service(running_machine)
+    kill(running_machine.status()["children"]["router"])
     (place / "import0").touch()
     until(lambda: starts(place).count("import0") == 70, "the rest of the backlog")
     assert starts(place)[backlogs : backlogs + 2] == ["mail", "urgent"]
@@ -62,10 +64,10 @@ def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(up, place
         (place / name).touch()
 
 
-def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(up, place):
+def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(running_machine, place):
     scale = ScalePolicy(min=0, max=2, idle=1)
-    up.deploy(GATED, "wide", isolation="none", slots=40, scale=scale, timeout=600)
-    until(lambda: up.backend.find("wide").wanted == 0, "scale to zero")
+    running_machine.deploy(GATED, "wide", isolation="none", slots=40, scale=scale, timeout=600)
+    until(lambda: running_machine.backend.find("wide").wanted == 0, "scale to zero")
     jobs = [submit(place, "wide", "bulk", gate="open") for _ in range(90)]
     until(lambda: len(starts(place)) == 80, "a job in each slot")
     assert funker.call("funker.jobs", do="count", function="wide")["running"] == 80
@@ -75,8 +77,8 @@ def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(up, place):
     assert len(starts(place)) == 90
 
 
-def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(up, place):
-    up.deploy(GATED, "index", isolation="none", replicas=1, slots=1)
+def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(running_machine, place):
+    running_machine.deploy(GATED, "index", isolation="none", replicas=1, slots=1)
     with ThreadPoolExecutor() as threads:
         threads.submit(funker.call, "index", place=str(place), label="call", gate="open")
         try:
@@ -84,7 +86,7 @@ def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(up, plac
             first = submit(place, "index", "first", debounce="page")
             until(lambda: first.status()["state"] == "running", "the job's call")
             (call,) = funker.call("funker.jobs", do="inspect", id=first.id)["calls"]
-            with up.backend.controller() as router:
+            with running_machine.backend.controller() as router:
                 until(lambda: router.query("call", id=call["id"]), "the call in the queue")
             second = submit(place, "index", "second", debounce="page")
             until(lambda: first.status()["state"] == "cancelled", "the cancellation")

@@ -16,7 +16,7 @@ from funker.backends.local.backend import Local
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
 from funker.jobs.queue.store import LEASE_TTL_S, Store
-from tests.integration.jobs.test_jobs import kill_jobs, place, runs
+from tests.integration.jobs.test_jobs import kill_job_service, place, run_counts
 from tests.integration.local.conftest import Machine, kill
 from tests.postgres import Postgres
 from tests.waiting import WAIT_TIMEOUT_S, until
@@ -26,7 +26,7 @@ __all__ = ["place"]
 
 
 @pytest.fixture
-def up(machine: Machine, postgres: Postgres) -> Machine:
+def running_machine(machine: Machine, postgres: Postgres) -> Machine:
     machine.environ["FUNKER_STORE"] = postgres.database()
     machine.backend = Local(machine.environ)
     machine.up()
@@ -34,9 +34,11 @@ def up(machine: Machine, postgres: Postgres) -> Machine:
 
 
 @pytest.fixture
-def second(up: Machine) -> Iterator[subprocess.Popen[bytes]]:
+def second_job_service(running_machine: Machine) -> Iterator[subprocess.Popen[bytes]]:
     """A second jobs' process beside the controller's own."""
-    processes = controller_processes(StateDirectory.of(up.environ), up.environ)
+    processes = controller_processes(
+        StateDirectory.of(running_machine.environ), running_machine.environ
+    )
     (jobs,) = (process for process in processes if process.name == "jobs")
     process = Popen([sys.executable, "-m", "funker.jobs"], env=jobs._environment)
     yield process
@@ -46,7 +48,7 @@ def second(up: Machine) -> Iterator[subprocess.Popen[bytes]]:
 
 @pytest.mark.release
 def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_killed(
-    up: Machine, place: Path, second: subprocess.Popen[bytes]
+    running_machine: Machine, place: Path, second_job_service: subprocess.Popen[bytes]
 ) -> None:
     note = funker.function("note")
     results: dict[int, object] = {}
@@ -56,7 +58,7 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
             job = note.later(idempotency_key=str(n)).submit(place=str(place), n=n, sleep=0.05)
             results[n] = job.result(WAIT_TIMEOUT_S)
             if n in (10, 60):
-                kill_jobs(up)
+                kill_job_service(running_machine)
 
     threads = [threading.Thread(target=submit, args=(first,)) for first in (0, 25, 50, 75)]
     for thread in threads:
@@ -64,9 +66,9 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
     for thread in threads:
         thread.join(WAIT_TIMEOUT_S)
     assert results == {n: n for n in range(100)}
-    assert all(count == 1 for count in runs(place).values()), runs(place)
-    assert second.poll() is None
-    store = Store(up.environ["FUNKER_STORE"])
+    assert all(count == 1 for count in run_counts(place).values()), run_counts(place)
+    assert second_job_service.poll() is None
+    store = Store(running_machine.environ["FUNKER_STORE"])
     with store.transaction() as connection:
         owners = connection.exec_driver_sql("SELECT count(DISTINCT owner) FROM jobs").scalar()
     store.close()
@@ -75,44 +77,44 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
 
 
 @pytest.mark.release
-@pytest.mark.usefixtures("second")
+@pytest.mark.usefixtures("second_job_service")
 def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_second_run(
-    up: Machine, place: Path, postgres: Postgres
+    running_machine: Machine, place: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
     jobs = [note.submit(place=str(place), n=n, sleep=LEASE_TTL_S + 4) for n in range(3)]
-    until(lambda: len(runs(place)) == 3, "their runs")
+    until(lambda: len(run_counts(place)) == 3, "their runs")
     jobs += [note.later(delay=1).submit(place=str(place), n=n) for n in range(3, 30)]
     postgres.stop("immediate")
     try:
         with pytest.raises(funker.QueueFull, match="no connection to the jobs' store"):
             note.submit(place=str(place), n=30)
-        assert up.call("note", place=str(place), n=31) == 31
+        assert running_machine.call("note", place=str(place), n=31) == 31
         time.sleep(LEASE_TTL_S + 1)
     finally:
         postgres.start()
     assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(30)]
-    assert runs(place) == {str(n): 1 for n in (*range(30), 31)}
+    assert run_counts(place) == {str(n): 1 for n in (*range(30), 31)}
 
 
 @pytest.mark.release
 def test_no_job_runs_twice_though_routers_change_while_the_database_is_away(
-    up: Machine, place: Path, postgres: Postgres
+    running_machine: Machine, place: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
     for n in range(4):  # one for each replica
         note.submit(place=str(place), n=n, sleep=6.0)
-    until(lambda: len(runs(place)) == 4, "their runs")
+    until(lambda: len(run_counts(place)) == 4, "their runs")
     job = note.submit(place=str(place), n=4)
     until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
     postgres.stop("immediate")
     try:
-        kill(up.status()["children"]["router"])
+        kill(running_machine.status()["children"]["router"])
         for n in (5, 6):  # by then the next router accepts the job
-            assert up.call("note", place=str(place), n=n, sleep=0.5) == n
-        up.kill_all()
+            assert running_machine.call("note", place=str(place), n=n, sleep=0.5) == n
+        running_machine.kill_all()
     finally:
         postgres.start()
-    up.up()
+    running_machine.up()
     assert job.result(WAIT_TIMEOUT_S) == 4
-    assert runs(place)["4"] == 1
+    assert run_counts(place)["4"] == 1

@@ -11,20 +11,22 @@ from typing import Any
 import pytest
 
 import funker
-from tests.integration.router.conftest import hub
-from tests.integration.router.hub import Hub
+from tests.integration.router.conftest import router
+from tests.integration.router.router_process import RouterProcess
 from tests.waiting import SHORT_TIMEOUT_S
 
-__all__ = ["hub"]
+__all__ = ["router"]
 
 NAME = "import os\ndef handle(**_): return os.environ['FUNKER_FUNCTION']"
 
 
 @pytest.fixture
-def _jobs(hub: Hub, environment: Mapping[str, str], tmp_path: Path) -> Iterator[None]:
+def _job_service(
+    router: RouterProcess, environment: Mapping[str, str], tmp_path: Path
+) -> Iterator[None]:
     """The process that serves `funker.jobs`."""
     told = {
-        "FUNKER_ROUTER": hub.address,
+        "FUNKER_ROUTER": router.address,
         "FUNKER_ROUTER_KEY_FILE": str(tmp_path / "router-key"),
         "FUNKER_STORE": str(tmp_path / "jobs.db"),
     }
@@ -35,18 +37,18 @@ def _jobs(hub: Hub, environment: Mapping[str, str], tmp_path: Path) -> Iterator[
 
 
 @pytest.mark.release
-@pytest.mark.usefixtures("_jobs")
+@pytest.mark.usefixtures("_job_service")
 def test_a_job_keeps_the_function_of_its_caller_s_stack(
-    hub: Hub, serve: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+    router: RouterProcess, start_replica: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one = {"blog_name": {"names": ["name"]}}
     both = {**one, "shop_name": {"names": ["name"]}}
-    hub.learn(**one)
+    router.send_catalogue(**one)
     from_outside = funker.function("name").later(delay=1, callback="name").submit()
-    hub.learn(**both)
-    hub.until("shop_name", names=["name"])
+    router.send_catalogue(**both)
+    router.wait_for_status("shop_name", names=["name"])
     for name in both:
-        serve(NAME, name=name, **hub.variables)
+        start_replica(NAME, name=name, **router.variables)
     monkeypatch.setenv("FUNKER_SERVICE", "shop_front")
     from_shop = funker.submit("name")
     assert from_shop.status()["function"] == "shop_name"

@@ -24,7 +24,7 @@ from funker.protocol.grants import pinned_tls
 from funker.protocol.grants.message_stream import MessageReader, pack
 from funker.protocol.messages import JSON, Busy, Call, Message, Result
 from tests import releases
-from tests.integration.jobs.test_jobs import place, runs
+from tests.integration.jobs.test_jobs import place, run_counts
 from tests.integration.jobs.test_scheduling import GATED
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
@@ -113,36 +113,42 @@ def send_with_new_ticket(call: Call) -> Message:
 
 
 @pytest.fixture
-def shop_key(up: Machine, place: Path) -> Path:
+def shop_key(running_machine: Machine, place: Path) -> Path:
     """The file with a key that may only use its own jobs."""
-    file = up.sources / "shop.key"
-    file.write_text(up.funker.ok("keys", "create", "shop", "--call", "note,funker.jobs").stdout)
+    file = running_machine.sources / "shop.key"
+    file.write_text(
+        running_machine.funker.ok("keys", "create", "shop", "--call", "note,funker.jobs").stdout
+    )
     return file
 
 
 @pytest.mark.smoke
-async def test_submissions_results_and_steps_use_a_ticket(up: Machine, place: Path) -> None:
-    up.deploy(WORKFLOW, isolation="none")
-    use_ticket(up, lambda: python(up, CLIENT, "2"))  # only the handler makes enough requests
+async def test_submissions_results_and_steps_use_a_ticket(
+    running_machine: Machine, place: Path
+) -> None:
+    running_machine.deploy(WORKFLOW, isolation="none")
+    use_ticket(
+        running_machine, lambda: python(running_machine, CLIENT, "2")
+    )  # only the handler makes enough requests
 
-    use_ticket(up, lambda: funker.submit("note", place=str(place)))
+    use_ticket(running_machine, lambda: funker.submit("note", place=str(place)))
     job = funker.submit("note", place=str(place), n=7)
-    use_ticket(up, lambda: job.result(WAIT_TIMEOUT_S))
-    before = ticket_calls(up)
+    use_ticket(running_machine, lambda: job.result(WAIT_TIMEOUT_S))
+    before = ticket_calls(running_machine)
     for _ in range(100):
         assert await job == 7
-    assert ticket_calls(up) > before
+    assert ticket_calls(running_machine) > before
 
 
-def test_a_process_with_few_requests_does_not_import_ssl(up: Machine) -> None:
-    up.deploy("def handle():\n    return 1", isolation="none")
-    until(lambda: python(up, CLIENT, "200") == "1 True", "a ticket")
-    assert python(up, CLIENT, "2") == "1 False"
+def test_a_process_with_few_requests_does_not_import_ssl(running_machine: Machine) -> None:
+    running_machine.deploy("def handle():\n    return 1", isolation="none")
+    until(lambda: python(running_machine, CLIENT, "200") == "1 True", "a ticket")
+    assert python(running_machine, CLIENT, "2") == "1 False"
 
 
-def test_forked_children_have_their_own_connections(up: Machine) -> None:
-    python(up, FORKING_CLIENT)
-    assert ticket_calls(up) > 0
+def test_forked_children_have_their_own_connections(running_machine: Machine) -> None:
+    python(running_machine, FORKING_CLIENT)
+    assert ticket_calls(running_machine) > 0
 
 
 def test_a_ticket_has_only_the_rights_of_its_key(
@@ -161,9 +167,9 @@ def test_a_ticket_has_only_the_rights_of_its_key(
 
 
 def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
-    up: Machine, place: Path
+    running_machine: Machine, place: Path
 ) -> None:
-    up.deploy(GATED, isolation="none", replicas=1, slots=1)
+    running_machine.deploy(GATED, isolation="none", replicas=1, slots=1)
     with ThreadPoolExecutor() as threads:
         # Behind a call that isn't a job, one job waits in the router's queue.
         blocker = threads.submit(funker.call, "add", place=str(place), label="call", gate="open")
@@ -173,9 +179,10 @@ def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
             call = build_jobs_call(jobs_api.submit("add", body, JSON, debounce="page"))
             assert isinstance(send_with_new_ticket(call), Result)
             calls = until(
-                lambda: up.call("funker.jobs", do="inspect", id=call.id)["calls"], "the call"
+                lambda: running_machine.call("funker.jobs", do="inspect", id=call.id)["calls"],
+                "the call",
             )
-            with up.backend.controller() as router:
+            with running_machine.backend.controller() as router:
                 until(lambda: router.query("call", id=calls[0]["id"]), "the call in the queue")
 
             assert json.loads(pool.transport().run(call).body) == {"id": call.id}
@@ -184,30 +191,37 @@ def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
         blocker.result()
 
     assert funker.Job(call.id).result(WAIT_TIMEOUT_S) is None  # it hasn't debounced itself
-    assert len(up.call("funker.jobs", do="ls", function="add")) == 1
+    assert len(running_machine.call("funker.jobs", do="ls", function="add")) == 1
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGTERM], ids=lambda fault: fault.name)
-def test_requests_continue_with_the_next_job_service(up: Machine, place: Path, fault: int) -> None:
+def test_requests_continue_with_the_next_job_service(
+    running_machine: Machine, place: Path, fault: int
+) -> None:
     jobs = []
 
     def submit() -> None:
         jobs.append(funker.submit("note", place=str(place), n=len(jobs)))
 
-    use_ticket(up, submit)
-    pid = up.controller()["jobs"]
+    use_ticket(running_machine, submit)
+    pid = running_machine.controller()["jobs"]
     os.kill(pid, fault)
-    until(lambda: submit() or up.controller()["jobs"] not in (pid, None), "the next job service")
-    use_ticket(up, submit)
+    until(
+        lambda: submit() or running_machine.controller()["jobs"] not in (pid, None),
+        "the next job service",
+    )
+    use_ticket(running_machine, submit)
     assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(len(jobs))]
-    assert set(runs(place).values()) == {1}
+    assert set(run_counts(place).values()) == {1}
 
 
-def test_a_client_of_an_earlier_release_ignores_tickets(up: Machine, tmp_path: Path) -> None:
+def test_a_client_of_an_earlier_release_ignores_tickets(
+    running_machine: Machine, tmp_path: Path
+) -> None:
     source = releases.unpacked(releases.WITHOUT_ROLLOUT_RECORDS, tmp_path)
-    up.deploy("def handle():\n    return 1", isolation="none")
-    assert python(up, CLIENT, "200", PYTHONPATH=str(source)) == "1 False"
-    assert ticket_calls(up) == 0
+    running_machine.deploy("def handle():\n    return 1", isolation="none")
+    assert python(running_machine, CLIENT, "200", PYTHONPATH=str(source)) == "1 False"
+    assert ticket_calls(running_machine) == 0
 
 
 def test_a_client_works_with_a_controller_that_has_no_tickets(
@@ -222,31 +236,35 @@ def test_a_client_works_with_a_controller_that_has_no_tickets(
 
 
 def test_once_keys_rm_returns_the_keys_ticket_is_refused(
-    up: Machine, shop_key: Path, monkeypatch: pytest.MonkeyPatch
+    running_machine: Machine, shop_key: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FUNKER_KEY_FILE", str(shop_key))
     call = build_jobs_call(jobs_api.submit("note", b"{}", JSON, delay=3600))
     assert isinstance(send_with_new_ticket(call), Result)
     ticket = new_ticket()
 
-    remove_key(up.backend, "shop")  # not the command, whose start would use up the ticket's time
+    remove_key(
+        running_machine.backend, "shop"
+    )  # not the command, whose start would use up the ticket's time
 
     assert send(ticket, call) == Busy(id=call.id)
     with pytest.raises(funker.Unauthorized):
         funker.submit("note")
 
 
-def test_a_job_service_that_falls_silent_is_left_to_the_router(up: Machine, place: Path) -> None:
+def test_a_job_service_that_falls_silent_is_left_to_the_router(
+    running_machine: Machine, place: Path
+) -> None:
     def is_at_the_router() -> bool:
-        with up.backend.controller() as router:
+        with running_machine.backend.controller() as router:
             return router.query("call", id=call.id) is not None
 
     job = funker.function("note").later(delay=3600).submit()
-    use_ticket(up, job.status)
+    use_ticket(running_machine, job.status)
     call = build_jobs_call(
         jobs_api.submit("note", json.dumps({"place": str(place)}).encode(), JSON)
     )
-    pid = up.controller()["jobs"]
+    pid = running_machine.controller()["jobs"]
     with ThreadPoolExecutor(1) as threads:
         os.kill(pid, signal.SIGSTOP)
         try:
@@ -256,7 +274,7 @@ def test_a_job_service_that_falls_silent_is_left_to_the_router(up: Machine, plac
             os.kill(pid, signal.SIGCONT)
         assert isinstance(outcome.result(), Result)
     funker.Job(call.id).result(WAIT_TIMEOUT_S)
-    assert runs(place) == {"0": 1}
+    assert run_counts(place) == {"0": 1}
 
 
 def test_the_metrics_count_calls_with_a_ticket(machine: Machine) -> None:

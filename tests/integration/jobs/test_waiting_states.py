@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 import funker
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 HANDLER = """
@@ -31,7 +31,7 @@ def handle(do="", **_):
         funker.start_child("later", funker.function("work").later(delay="1d")).result()
 """
 #: Returns the state of the job whose callback it is.
-NOTE = "def handle(id, state, **_):\n    return [id, state]"
+CALLBACK = "def handle(id, state, **_):\n    return [id, state]"
 #: Long enough for a job to reach its state.
 DEADLINE_S = 4
 
@@ -70,13 +70,13 @@ def connect(machine, patch):
 
 @pytest.fixture(scope="module")
 def controller():
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.up()
         for name, replicas, slots in (("work", 1, 8), ("busy", 1, 1), ("stopped", 0, 1)):
             machine.deploy(
                 HANDLER, name, isolation="none", replicas=replicas, slots=slots, timeout=600
             )
-        machine.deploy(NOTE, "note", isolation="none")
+        machine.deploy(CALLBACK, "note", isolation="none")
         with pytest.MonkeyPatch.context() as patch:
             connect(machine, patch)
             blockers = [

@@ -82,7 +82,7 @@ class Machine:
             answer = invoke(transport, function, body, content_type, deadline=deadline)
         return decode_value(answer.content_type, answer.body or b"")
 
-    def call_later(self, function: str = "add", /, **arguments) -> Callable[[], Any]:
+    def call_in_background(self, function: str = "add", /, **arguments) -> Callable[[], Any]:
         """Make a call in a thread. Returns a function that waits for the answer."""
         answers: list[Any] = []
 
@@ -152,17 +152,17 @@ class Machine:
             for pid in processes:
                 kill(pid)
 
-    def is_clear(self) -> bool:
+    def is_clean(self) -> bool:
         """Whether no process, socket or scratch directory remains."""
         places = (self.state.run, self.state.sockets, self.state.controller)
         return not self.processes() and not any(place.exists() for place in places)
 
 
-class Command:
+class ForegroundCommand:
     """A `funker` command in the foreground, with its own directories."""
 
     def __init__(self, place: Path) -> None:
-        self.place = place
+        self.directory = place
         self._started: list[subprocess.Popen[str]] = []
         kept = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
         self.environ = {
@@ -177,7 +177,7 @@ class Command:
             (place / name).mkdir()
 
     def write(self, code: str, name: str = "add", file: str = "handler.py") -> Path:
-        directory = self.place / name
+        directory = self.directory / name
         directory.mkdir(exist_ok=True)
         (directory / file).write_text(textwrap.dedent(code))
         return directory
@@ -189,12 +189,15 @@ class Command:
     def start(self, *words: str | Path) -> subprocess.Popen[str]:
         """Start a command, and return when it prints how to call the function."""
         process = self.spawn(*words)
-        self.told("Call it", "in Python")
+        self.wait_for_stderr("Call it", "in Python")
         return process
 
     def spawn(self, *words: str | Path) -> subprocess.Popen[str]:
         """Start a command."""
-        with (self.place / "stdout").open("w") as out, (self.place / "stderr").open("w") as err:
+        with (
+            (self.directory / "stdout").open("w") as out,
+            (self.directory / "stderr").open("w") as err,
+        ):
             process = subprocess.Popen(
                 [FUNKER, *words],
                 env=self.environ,
@@ -208,13 +211,13 @@ class Command:
 
     @property
     def stdout(self) -> str:
-        return (self.place / "stdout").read_text()
+        return (self.directory / "stdout").read_text()
 
     @property
     def stderr(self) -> str:
-        return (self.place / "stderr").read_text()
+        return (self.directory / "stderr").read_text()
 
-    def told(self, *texts: str, times: int = 1) -> None:
+    def wait_for_stderr(self, *texts: str, times: int = 1) -> None:
         """Wait until the command has printed these texts."""
         give_up = time.monotonic() + WAIT_TIMEOUT_S
         while any(self.stderr.count(text) < times for text in texts):
@@ -227,18 +230,18 @@ class Command:
         name, _, value = variable.partition("=")
         return self.run("call", *words, **{name: value})
 
-    def ended(self, process: subprocess.Popen[str]) -> int:
+    def wait_for_exit(self, process: subprocess.Popen[str]) -> int:
         """Return the exit code, and check that nothing remains."""
         code = process.wait(WAIT_TIMEOUT_S)
-        assert self.is_clear(), (self.processes(), list((self.place / "tmp").iterdir()))
+        assert self.is_clean(), (self.processes(), list((self.directory / "tmp").iterdir()))
         return code
 
     def processes(self) -> list[int]:
-        return processes_with(os.fsencode(self.place / "tmp"))
+        return processes_with(os.fsencode(self.directory / "tmp"))
 
-    def is_clear(self) -> bool:
+    def is_clean(self) -> bool:
         """Whether no processes and files remain, except the cache."""
-        places = (self.place / "tmp", self.place / "state")
+        places = (self.directory / "tmp", self.directory / "state")
         return not self.processes() and not any(any(place.iterdir()) for place in places)
 
     def clear(self) -> None:
@@ -259,11 +262,11 @@ def kill(pid: int) -> None:
 @pytest.fixture
 def machine() -> Iterator[Machine]:
     """A backend in a short path: pytest's directories are too long for sockets."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         yield machine
 
 
-class MachineOfItsOwn:
+class TemporaryMachine:
     def __enter__(self) -> Machine:
         self._place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
         self._machine = Machine(self._place / "state", self._place)
@@ -273,7 +276,7 @@ class MachineOfItsOwn:
         machine = self._machine
         try:
             machine.down()
-            clear = machine.is_clear()
+            clear = machine.is_clean()
             left = machine.processes()
         finally:
             log = machine.state.agent_log
@@ -294,7 +297,7 @@ def shared_controller() -> Iterator[Callable[[], Machine]]:
             nonlocal machine, began
             if machine is None or machine.controller() != began:
                 cleanup.close()
-                machine = cleanup.enter_context(MachineOfItsOwn())
+                machine = cleanup.enter_context(TemporaryMachine())
                 machine.up()
                 began = machine.controller()
             return machine
@@ -303,7 +306,7 @@ def shared_controller() -> Iterator[Callable[[], Machine]]:
 
 
 @pytest.fixture
-def shared_up(shared_controller: Callable[[], Machine]) -> Iterator[Machine]:
+def shared_machine(shared_controller: Callable[[], Machine]) -> Iterator[Machine]:
     """A running controller without functions, for tests that ignore its history."""
     machine = shared_controller()
     environ = dict(machine.environ)
@@ -319,17 +322,17 @@ def shared_up(shared_controller: Callable[[], Machine]) -> Iterator[Machine]:
 
 
 @pytest.fixture
-def up(machine: Machine) -> Machine:
+def running_machine(machine: Machine) -> Machine:
     """A running controller for one test."""
     machine.up()
     return machine
 
 
 @pytest.fixture
-def command() -> Iterator[Command]:
+def command() -> Iterator[ForegroundCommand]:
     """Runs `funker run` and `funker dev` in new directories, and kills their processes."""
     place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
-    command = Command(place)
+    command = ForegroundCommand(place)
     try:
         yield command
     finally:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -30,7 +30,7 @@ ORDER = """
 """
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
     body: bytes
@@ -39,7 +39,7 @@ class Answer(NamedTuple):
         return json.loads(self.body)
 
 
-class Told(NamedTuple):
+class Callback(NamedTuple):
     """A callback, as the URL's server receives it."""
 
     path: str
@@ -48,15 +48,15 @@ class Told(NamedTuple):
 
 
 @pytest.fixture
-def web() -> Iterator[tuple[str, queue.Queue[Told]]]:
+def callback_server() -> Iterator[tuple[str, queue.Queue[Callback]]]:
     """A server for callbacks, which answers the first with an error: the URL and the requests."""
-    told: queue.Queue[Told] = queue.Queue()
+    told: queue.Queue[Callback] = queue.Queue()
     statuses = iter([503])
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            told.put(Told(self.path, self.headers, body))
+            told.put(Callback(self.path, self.headers, body))
             self.send_response(next(statuses, 204))
             self.end_headers()
 
@@ -72,82 +72,89 @@ def web() -> Iterator[tuple[str, queue.Queue[Told]]]:
 
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         yield machine
 
 
 @pytest.fixture(scope="module")
-def ask(machine: Machine) -> Callable[..., Answer]:
+def send_request(machine: Machine) -> Callable[..., Response]:
     """ask("POST", "/async-function/order", {"n": 1}, Authorization="Bearer …")"""
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     for name, public in (("order", True), ("secret", False)):
         machine.deploy(ORDER, name, public=public, isolation="process", slots=4)
 
-    def ask(method: str, path: str, body=None, **headers: str) -> Answer:
+    def send_request(method: str, path: str, body=None, **headers: str) -> Response:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)
         named = {name.replace("_", "-"): text for name, text in headers.items()}
         sent = None if body is None else json.dumps(body)
         connection.request(method, path, sent, {"Content-Type": "application/json", **named})
         response = connection.getresponse()
-        answer = Answer(response.status, response.headers, response.read())
+        answer = Response(response.status, response.headers, response.read())
         connection.close()
         return answer
 
-    until(lambda: ask("GET", "/function/order").status == 201, "the public function")
-    return ask
+    until(lambda: send_request("GET", "/function/order").status == 201, "the public function")
+    return send_request
 
 
-def test_a_request_is_promised_and_its_answer_fetched(ask: Callable[..., Answer]) -> None:
-    status, headers, body = ask("POST", "/async-function/order.openfaas-fn/new", {"n": 7})
+def test_a_request_is_promised_and_its_answer_fetched(
+    send_request: Callable[..., Response],
+) -> None:
+    status, headers, body = send_request("POST", "/async-function/order.openfaas-fn/new", {"n": 7})
     assert (status, body) == (202, b"")
     path = headers["location"]
     assert path == f"/async-function/{headers['x-call-id']}"
-    status, headers, body = ask("GET", f"{path}/result?wait=1m")
+    status, headers, body = send_request("GET", f"{path}/result?wait=1m")
     assert (status, headers["location"], json.loads(body)) == (
         201, "/orders/7", ["POST", "/new", 7]
     )  # fmt: skip
-    assert ask("GET", path).json()["state"] == headers["x-job-state"] == "done"
+    assert send_request("GET", path).json()["state"] == headers["x-job-state"] == "done"
 
-    path = ask("POST", "/async-function/order", {"n": -1}).headers["location"]
-    failed = ask("GET", f"{path}/result?wait=60")
+    path = send_request("POST", "/async-function/order", {"n": -1}).headers["location"]
+    failed = send_request("GET", f"{path}/result?wait=60")
     assert (failed.status, failed.json()["error"]) == (500, "function_error")
 
-    slow = ask("POST", "/async-function/order", {"sleep": 60}, X_Call_Id="mine")
+    slow = send_request("POST", "/async-function/order", {"sleep": 60}, X_Call_Id="mine")
     assert slow.headers["x-call-id"] == "mine"
     path = slow.headers["location"]
-    pending = ask("GET", f"{path}/result")
+    pending = send_request("GET", f"{path}/result")
     assert (pending.status, pending.headers["x-job-state"]) == (202, pending.json()["state"])
-    assert ask("DELETE", path).json()["state"] == "cancelled"
-    assert ask("GET", f"{path}/result").status == 499
+    assert send_request("DELETE", path).json()["state"] == "cancelled"
+    assert send_request("GET", f"{path}/result").status == 499
 
 
-def test_a_key_means_one_job_for_one_input(ask: Callable[..., Answer]) -> None:
+def test_a_key_means_one_job_for_one_input(send_request: Callable[..., Response]) -> None:
     once = {"Idempotency_Key": "order-7"}
-    first = ask("POST", "/async-function/order", {"n": 7}, **once).headers["x-call-id"]
-    assert ask("POST", "/async-function/order", {"n": 7}, **once).headers["x-call-id"] == first
-    other = ask("POST", "/async-function/order", {"n": 8}, **once)
+    first = send_request("POST", "/async-function/order", {"n": 7}, **once).headers["x-call-id"]
+    assert (
+        send_request("POST", "/async-function/order", {"n": 7}, **once).headers["x-call-id"]
+        == first
+    )
+    other = send_request("POST", "/async-function/order", {"n": 8}, **once)
     assert (other.status, other.json()["error"]) == (422, "key_reused")
     assert first not in str(other.json())  # or a client could guess keys and read answers
 
 
-def test_a_guessed_key_does_not_find_an_anonymous_job(ask: Callable[..., Answer]) -> None:
-    path = ask("POST", "/async-function/order", {"n": 17}, Idempotency_Key="order-17")
-    assert ask("GET", f"{path.headers['location']}/result?wait=60").status == 201
+def test_a_guessed_key_does_not_find_an_anonymous_job(
+    send_request: Callable[..., Response],
+) -> None:
+    path = send_request("POST", "/async-function/order", {"n": 17}, Idempotency_Key="order-17")
+    assert send_request("GET", f"{path.headers['location']}/result?wait=60").status == 201
     for method, end in (("GET", ""), ("GET", "/result"), ("GET", "/result?wait=1"), ("DELETE", "")):
-        guess = ask(method, f"/async-function/order-17{end}")
+        guess = send_request(method, f"/async-function/order-17{end}")
         assert (guess.status, guess.json()["error"]) == (404, "job_not_found")
 
 
 def test_a_token_finds_its_job_by_key_whatever_strangers_submit(
-    machine: Machine, ask: Callable[..., Answer]
+    machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     token = create_key(machine.backend, "admin", call=["funker.fleet"], serve=[]).token
     admin, key = {"Authorization": f"Bearer {token}"}, {"Idempotency_Key": "order-18"}
-    anonymous = ask("POST", "/async-function/order", {}, **key).headers["x-call-id"]
-    assert ask("GET", "/async-function/order-18", **admin).json()["id"] == anonymous
-    own = ask("POST", "/async-function/order", {}, **key, **admin).headers["x-call-id"]
-    assert ask("GET", "/async-function/order-18", **admin).json()["id"] == own != anonymous
+    anonymous = send_request("POST", "/async-function/order", {}, **key).headers["x-call-id"]
+    assert send_request("GET", "/async-function/order-18", **admin).json()["id"] == anonymous
+    own = send_request("POST", "/async-function/order", {}, **key, **admin).headers["x-call-id"]
+    assert send_request("GET", "/async-function/order-18", **admin).json()["id"] == own != anonymous
 
 
 @pytest.mark.parametrize(
@@ -160,57 +167,69 @@ def test_a_token_finds_its_job_by_key_whatever_strangers_submit(
     ],
 )
 def test_another_client_gets_the_id_only_for_a_random_key(
-    ask: Callable[..., Answer], end: str, headers: dict[str, str]
+    send_request: Callable[..., Response], end: str, headers: dict[str, str]
 ) -> None:
     for key, is_told in ((f"order {end} {[*headers]}", False), (str(uuid.uuid4()), True)):
-        first = ask("POST", "/async-function/order", {"n": 1}, Idempotency_Key=key)
-        other = ask("POST", f"/async-function/order{end}", {"n": 1}, Idempotency_Key=key, **headers)
+        first = send_request("POST", "/async-function/order", {"n": 1}, Idempotency_Key=key)
+        other = send_request(
+            "POST", f"/async-function/order{end}", {"n": 1}, Idempotency_Key=key, **headers
+        )
         assert other.status == 202
         assert other.headers["location"] == (first.headers["location"] if is_told else None)
         assert (first.headers["x-call-id"] in str(other.headers)) == is_told
 
 
-def test_a_stranger_cannot_block_a_key(ask: Callable[..., Answer]) -> None:
+def test_a_stranger_cannot_block_a_key(send_request: Callable[..., Response]) -> None:
     key = {"Idempotency_Key": "order-19"}
-    stranger = ask("POST", "/async-function/order", {"n": 0}, X_Forwarded_For="192.0.2.7", **key)
-    first, retry = (ask("POST", "/async-function/order", {"n": 19}, **key) for _ in range(2))
+    stranger = send_request(
+        "POST", "/async-function/order", {"n": 0}, X_Forwarded_For="192.0.2.7", **key
+    )
+    first, retry = (
+        send_request("POST", "/async-function/order", {"n": 19}, **key) for _ in range(2)
+    )
     path = first.headers["location"]
     assert retry.headers["location"] == path != stranger.headers["location"]
-    assert ask("GET", f"{path}/result?wait=60").json()[2] == 19
-    assert ask("GET", path).json()["idempotency_key"] == "order-19"
+    assert send_request("GET", f"{path}/result?wait=60").json()[2] == 19
+    assert send_request("GET", path).json()["idempotency_key"] == "order-19"
 
 
-def test_what_may_be_called_may_be_promised(machine: Machine, ask: Callable[..., Answer]) -> None:
-    assert ask("POST", "/async-function/secret", {}).status == 401
-    assert ask("POST", "/async-function/odrer", {}).json() == {
+def test_what_may_be_called_may_be_promised(
+    machine: Machine, send_request: Callable[..., Response]
+) -> None:
+    assert send_request("POST", "/async-function/secret", {}).status == 401
+    assert send_request("POST", "/async-function/odrer", {}).json() == {
         "error": "function_not_found", "message": "no function 'odrer'",
         "hint": "did you mean 'order'?",
     }  # fmt: skip
-    assert ask("POST", "/async-function/order", {}, X_Callback_Url="odrer").status == 404
+    assert send_request("POST", "/async-function/order", {}, X_Callback_Url="odrer").status == 404
     token = create_key(machine.backend, "shop", call=["secret"], serve=[]).token
     shop = {"Authorization": f"Bearer {token}"}
     for name in ("secret", "order"):  # the key doesn't allow `order`, which is public
-        path = ask("POST", f"/async-function/{name}", {"n": 1}, **shop).headers["location"]
-        assert ask("GET", f"{path}/result?wait=60", **shop).status == 201
-        assert ask("GET", path).json()["error"] == "job_not_found"
-        assert ask("DELETE", path).status == 404
-    public = ask("POST", "/async-function/order", {}).headers["location"]
-    assert ask("GET", public, **shop).status == 404
+        path = send_request("POST", f"/async-function/{name}", {"n": 1}, **shop).headers["location"]
+        assert send_request("GET", f"{path}/result?wait=60", **shop).status == 201
+        assert send_request("GET", path).json()["error"] == "job_not_found"
+        assert send_request("DELETE", path).status == 404
+    public = send_request("POST", "/async-function/order", {}).headers["location"]
+    assert send_request("GET", public, **shop).status == 404
     # The platform's functions stay closed to clients, in asynchronous requests, too.
-    assert ask("POST", "/function/funker.jobs", {"do": "ls"}, **shop).status == 403
-    assert ask("POST", "/async-function/funker.jobs", {"do": "ls"}).status == 401
-    assert ask("POST", "/function/funker.callback", {}, **shop).status == 403
+    assert send_request("POST", "/function/funker.jobs", {"do": "ls"}, **shop).status == 403
+    assert send_request("POST", "/async-function/funker.jobs", {"do": "ls"}).status == 401
+    assert send_request("POST", "/function/funker.callback", {}, **shop).status == 403
 
 
 def test_a_url_is_told_until_it_listens(
-    machine: Machine, ask: Callable[..., Answer], web: tuple[str, queue.Queue[Told]]
+    machine: Machine,
+    send_request: Callable[..., Response],
+    callback_server: tuple[str, queue.Queue[Callback]],
 ) -> None:
-    url, told = web
-    refused = ask("POST", "/async-function/order", {}, X_Callback_Url=f"{url}/done")
+    url, told = callback_server
+    refused = send_request("POST", "/async-function/order", {}, X_Callback_Url=f"{url}/done")
     assert (refused.status, "requires a token" in refused.json()["message"]) == (400, True)
     token = create_key(machine.backend, "web", call=["order"], serve=[]).token
     headers = {"X_Callback_Url": f"{url}/done?a=b", "X_Call_Id": "mine"}
-    ask("POST", "/async-function/order", {"n": 7}, Authorization=f"Bearer {token}", **headers)
+    send_request(
+        "POST", "/async-function/order", {"n": 7}, Authorization=f"Bearer {token}", **headers
+    )
     first, second = told.get(timeout=WAIT_TIMEOUT_S), told.get(timeout=WAIT_TIMEOUT_S)
     assert first[0] == second[0] == "/done?a=b"
     assert json.loads(second.body) == ["POST", "/", 7]

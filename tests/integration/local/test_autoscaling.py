@@ -41,16 +41,18 @@ def call_concurrently(machine: Machine, *, callers: int, seconds: float = 0.0) -
     return results
 
 
-def test_the_first_burst_of_an_empty_handler_starts_no_replica(up: Machine) -> None:
-    up.deploy("def handle(): return 1", isolation="none", scale=ScalePolicy(min=1, max=20))
-    up.until_free()
-    assert call_concurrently(up, callers=16, seconds=2) == {b"1"}
-    assert len(up.replicas()) == 1
+def test_the_first_burst_of_an_empty_handler_starts_no_replica(running_machine: Machine) -> None:
+    running_machine.deploy(
+        "def handle(): return 1", isolation="none", scale=ScalePolicy(min=1, max=20)
+    )
+    running_machine.until_free()
+    assert call_concurrently(running_machine, callers=16, seconds=2) == {b"1"}
+    assert len(running_machine.replicas()) == 1
 
 
-def test_short_calls_to_a_sleeping_function_load_it_once(up: Machine) -> None:
-    up.deploy(SLOW_LOAD, isolation="none", scale=ScalePolicy(min=0, max=20, idle=3))
+def test_short_calls_to_a_sleeping_function_load_it_once(running_machine: Machine) -> None:
+    running_machine.deploy(SLOW_LOAD, isolation="none", scale=ScalePolicy(min=0, max=20, idle=3))
     for _ in ("before any call has ended", "with a measured service time"):
-        until(lambda: not up.replicas(), "a scale to zero")
-        assert len(call_concurrently(up, callers=30)) == 1
-        assert len(up.replicas()) == 1
+        until(lambda: not running_machine.replicas(), "a scale to zero")
+        assert len(call_concurrently(running_machine, callers=30)) == 1
+        assert len(running_machine.replicas()) == 1

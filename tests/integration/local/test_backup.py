@@ -20,7 +20,7 @@ from funker.backup import archive_format, writer
 from funker.backup.encryption import read_key_file
 from funker.backup.restore_state import RestoreMarker
 from tests.command_line import FUNKER, Finished
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.postgres import Postgres
 from tests.waiting import until
 
@@ -57,7 +57,7 @@ class Backup:
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
     """A backup of a machine that no longer exists, with a function and a finished job."""
     place = tmp_path_factory.mktemp("backup")
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.up()
         source = machine.write(ADD)
         (source / "link.py").symlink_to("handler.py")
@@ -160,7 +160,7 @@ def test_a_restore_finds_its_jobs_in_postgresql_and_runs_none_until_it_is_resume
     machine: Machine, postgres: Postgres, tmp_path: Path
 ) -> None:
     archive, key = tmp_path / "a.age", tmp_path / "a.key"
-    with MachineOfItsOwn() as lost:
+    with TemporaryMachine() as lost:
         variables = {"FUNKER_STORE": postgres.database()}
         lost.funker.ok("--backend", "local", "up", "--http", "off", env=variables)
         lost.deploy(ADD)
@@ -213,7 +213,7 @@ def test_an_archive_of_2_gb_needs_less_than_200_mb_of_memory(
     try:
         assert peak_mb(machine, "backup", archive) < 200
         assert archive.stat().st_size > 2 * 2**30
-        with MachineOfItsOwn() as other:
+        with TemporaryMachine() as other:
             assert peak_mb(other, "restore", archive, "--key", backup.key) < 200
             assert other.state.jobs.stat().st_size > 2 * 2**30
     finally:

@@ -25,7 +25,7 @@ ADD = ROOT / "examples" / "add"
 #: Seconds for one command.
 STEP_TIMEOUT_S = 60.0
 
-ACTS = """
+HANDLER = """
 import time
 
 
@@ -117,24 +117,24 @@ def user() -> Iterator[User]:
 
 
 @pytest.fixture(scope="module")
-def up(user: User) -> User:
+def user_with_controller(user: User) -> User:
     """The user with a running controller, which commands find without a flag."""
     assert "started the local controller" in user.ok("up", "--backend", "local")
     return user
 
 
 @pytest.fixture(scope="module")
-def acts(up: User) -> Callable[..., Finished]:
+def call_acts(user_with_controller: User) -> Callable[..., Finished]:
     """Runs `funker call acts WORDS`. The function does what its argument `act` says."""
-    up.ok("deploy", up.write(ACTS, "acts"))
-    return lambda *words, **options: up("call", "acts", *words, **options)
+    user_with_controller.ok("deploy", user_with_controller.write(HANDLER, "acts"))
+    return lambda *words, **options: user_with_controller("call", "acts", *words, **options)
 
 
 @pytest.fixture
-def add(up: User) -> User:
+def user_with_add(user_with_controller: User) -> User:
     """The user with the example `add` deployed."""
-    assert up.ok("deploy", ADD) == "add\n"
-    return up
+    assert user_with_controller.ok("deploy", ADD) == "add\n"
+    return user_with_controller
 
 
 def test_without_a_controller_one_is_told_how_to_get_it(user: User) -> None:
@@ -149,59 +149,59 @@ def test_without_a_controller_one_is_told_how_to_get_it(user: User) -> None:
     assert "funker up --backend local" in done.stderr
 
 
-def test_a_function_s_life_is_typed_as_on_a_swarm(up: User) -> None:
-    assert "nothing was changed" in up.ok("up")
-    done = up("deploy", ADD)
+def test_a_function_s_life_is_typed_as_on_a_swarm(user_with_controller: User) -> None:
+    assert "nothing was changed" in user_with_controller.ok("up")
+    done = user_with_controller("deploy", ADD)
     assert (done.code, done.stdout) == (0, "add\n")
     assert "add created: 1 replica of add:" in done.stderr
     assert "funker call add x=... y=..." in done.stderr
-    assert up.ok("call", "add", "x=1", "y=2") == "3\n"
+    assert user_with_controller.ok("call", "add", "x=1", "y=2") == "3\n"
 
     give_up = time.monotonic() + STEP_TIMEOUT_S
     # Wait until all replicas run: the next is starting, on a slow machine soon more than one.
-    while not re.search(r" (\d+)/\1 ", (done := up("ls")).stdout):
+    while not re.search(r" (\d+)/\1 ", (done := user_with_controller("ls")).stdout):
         assert time.monotonic() < give_up, done
-    assert done.stderr.splitlines()[0] == f"backend: local ({up.state})"
+    assert done.stderr.splitlines()[0] == f"backend: local ({user_with_controller.state})"
     header, row = done.stdout.splitlines()
     listed = dict(zip(header.split(), row.split(), strict=False))
     assert (listed["NAME"], listed["STATUS"]) == ("add", "ok")
     assert (listed["CALLS/5MIN"], listed["P50"][-1]) == ("1", "s")
-    assert up("ls", "--json").stderr == ""
-    assert up.ok("ls", "-q") == "add\n"
+    assert user_with_controller("ls", "--json").stderr == ""
+    assert user_with_controller.ok("ls", "-q") == "add\n"
 
-    assert '"wanted": ' in up.ok("inspect", "add")
-    calls = up.ok("calls").splitlines()
+    assert '"wanted": ' in user_with_controller.ok("inspect", "add")
+    calls = user_with_controller.ok("calls").splitlines()
     assert calls[1].split()[1:3] == ["add", "ok"]
     id = calls[1].split()[0]
-    assert f"call {id}" in up("logs", "add", "--call", id).stderr
+    assert f"call {id}" in user_with_controller("logs", "add", "--call", id).stderr
 
-    assert up.ok("scale", "add", "2") == "add\n"
-    assert up.ok("call", "add", "x=1", "y=2") == "3\n"
-    assert up.ok("rm", "add", "-y") == "add\n"
-    assert up.ok("ls", "-q") == ""
+    assert user_with_controller.ok("scale", "add", "2") == "add\n"
+    assert user_with_controller.ok("call", "add", "x=1", "y=2") == "3\n"
+    assert user_with_controller.ok("rm", "add", "-y") == "add\n"
+    assert user_with_controller.ok("ls", "-q") == ""
 
 
-def test_functions_outlive_their_controller(add: User) -> None:
-    out = add.ok("down", "-y")
+def test_functions_outlive_their_controller(user_with_add: User) -> None:
+    out = user_with_add.ok("down", "-y")
     assert "stopped the local controller" in out
     assert "1 function stays" in out
-    assert add.left_behind() == []
-    assert add("call", "add", "x=1", "y=2").code == 125
-    add.ok("up", "--backend", "local")
-    assert add.ok("call", "add", "x=1", "y=2") == "3\n"
+    assert user_with_add.left_behind() == []
+    assert user_with_add("call", "add", "x=1", "y=2").code == 125
+    user_with_add.ok("up", "--backend", "local")
+    assert user_with_add.ok("call", "add", "x=1", "y=2") == "3\n"
 
 
 def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
-    up: User, acts: Callable[..., Finished]
+    user_with_controller: User, call_acts: Callable[..., Finished]
 ) -> None:
-    assert acts("act=first").code == acts("act=second").code == 0
-    lines = up.ok("logs", "acts").splitlines()
+    assert call_acts("act=first").code == call_acts("act=second").code == 0
+    lines = user_with_controller.ok("logs", "acts").splitlines()
     assert [line.rpartition("|")[2].strip() for line in lines[-2:]] == [
         "this is first",
         "this is second",
     ]
-    id = up.ok("calls", "acts", "-o", "name").splitlines()[1]
-    assert up.ok("logs", "acts", "--call", id) == "this is first\n"
+    id = user_with_controller.ok("calls", "acts", "-o", "name").splitlines()[1]
+    assert user_with_controller.ok("logs", "acts", "--call", id) == "this is first\n"
 
 
 @pytest.mark.parametrize(
@@ -216,26 +216,26 @@ def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
     ],
 )
 def test_what_goes_wrong_has_a_code_and_a_line(
-    acts: Callable[..., Finished], words: list[str], code: int, said: str
+    call_acts: Callable[..., Finished], words: list[str], code: int, said: str
 ) -> None:
-    done = acts(*words)
+    done = call_acts(*words)
     assert (done.code, done.stdout) == (code, ""), done
     assert said in done.stderr
 
 
 def test_a_function_s_error_comes_with_its_traceback_and_output(
-    acts: Callable[..., Finished],
+    call_acts: Callable[..., Finished],
 ) -> None:
-    err = acts("act=raise").stderr
+    err = call_acts("act=raise").stderr
     assert re.search(r"^  replica: acts\.\d+\.", err, re.MULTILINE)
     assert 'raise ValueError("too big")' in err
     assert "this is raise" in err
 
 
 @pytest.mark.parametrize("command", ["call", "inspect", "logs", "scale", "rm"])
-def test_a_misspelled_name_is_told_with_the_nearest(add: User, command: str) -> None:
+def test_a_misspelled_name_is_told_with_the_nearest(user_with_add: User, command: str) -> None:
     more = {"scale": ["2"], "rm": ["-y"]}.get(command, [])
-    done = add(command, "ad", *more)
+    done = user_with_add(command, "ad", *more)
     assert (done.code, done.stdout) == (127, "")
     assert done.stderr.splitlines()[-1] == "hint: Did you mean add?"
 
@@ -261,51 +261,53 @@ def test_a_misspelled_name_is_told_with_the_nearest(add: User, command: str) -> 
     ],
 )
 def test_what_can_t_be_done_is_refused_and_changes_nothing(
-    add: User, words: list[str], code: int, said: str
+    user_with_add: User, words: list[str], code: int, said: str
 ) -> None:
-    before = _lasting(add)
-    done = add(*words)
+    before = _stored_settings(user_with_add)
+    done = user_with_add(*words)
     assert done.code == code, done
     assert said in done.stderr
-    assert _lasting(add) == before
+    assert _stored_settings(user_with_add) == before
 
 
-def _lasting(add: User):
+def _stored_settings(user_with_add: User):
     """Return the function's state without live figures."""
-    (shown,) = json.loads(add.ok("inspect", "add", "-o", "json"))
+    (shown,) = json.loads(user_with_add.ok("inspect", "add", "-o", "json"))
     del shown["live"]
     return shown
 
 
-def test_variables_for_an_engine_are_passed_over(add: User) -> None:
+def test_variables_for_an_engine_are_passed_over(user_with_add: User) -> None:
     variables = {"FUNKER_BASE": "python:3.12-slim", "FUNKER_REGISTRY": "ghcr.io/me"}
-    assert add.ok("deploy", ADD, **variables) == "add\n"
-    assert re.fullmatch(r"add:[0-9a-f]{12}\n", add.ok("build", ADD, **variables))
-    assert "nothing was changed" in add.ok("up", **variables)
+    assert user_with_add.ok("deploy", ADD, **variables) == "add\n"
+    assert re.fullmatch(r"add:[0-9a-f]{12}\n", user_with_add.ok("build", ADD, **variables))
+    assert "nothing was changed" in user_with_add.ok("up", **variables)
 
 
-def test_a_broken_handler_is_told_with_its_traceback_and_the_old_one_goes_on(up: User) -> None:
-    place = up.write("def handle(): return 1", "fragile")
-    up.ok("deploy", place)
+def test_a_broken_handler_is_told_with_its_traceback_and_the_old_one_goes_on(
+    user_with_controller: User,
+) -> None:
+    place = user_with_controller.write("def handle(): return 1", "fragile")
+    user_with_controller.ok("deploy", place)
     (place / "handler.py").write_text("1 / 0\n")
-    done = up("deploy", place)
+    done = user_with_controller("deploy", place)
     assert (done.code, done.stdout) == (1, "")
     assert "ZeroDivisionError" in done.stderr
-    assert up.ok("call", "fragile") == "1\n"
+    assert user_with_controller.ok("call", "fragile") == "1\n"
     (place / "handler.py").write_text("def handle(:\n")
-    done = up("deploy", place)
+    done = user_with_controller("deploy", place)
     assert done.code == 2
     assert "handler.py:1" in done.stderr
-    assert up.ok("rm", "fragile", "-y") == "fragile\n"
+    assert user_with_controller.ok("rm", "fragile", "-y") == "fragile\n"
 
 
-def test_a_key_is_a_program_s_way_in(add: User) -> None:
-    file = add.home / "key"
-    file.write_text(add.ok("keys", "create", "program", "--call", "add"))
+def test_a_key_is_a_program_s_way_in(user_with_add: User) -> None:
+    file = user_with_add.home / "key"
+    file.write_text(user_with_add.ok("keys", "create", "program", "--call", "add"))
     program = "import funker; print(funker.call('add', x=1, y=2))"
     done = subprocess.run(
         [sys.executable, "-c", program],
-        env={**add.env, "XDG_STATE_HOME": "/nowhere", "FUNKER_KEY_FILE": str(file)},
+        env={**user_with_add.env, "XDG_STATE_HOME": "/nowhere", "FUNKER_KEY_FILE": str(file)},
         capture_output=True,
         text=True,
         timeout=STEP_TIMEOUT_S,
@@ -314,25 +316,25 @@ def test_a_key_is_a_program_s_way_in(add: User) -> None:
     assert done.stdout == "3\n", done.stderr
 
 
-def test_the_shell_completes_the_names_of_local_functions(add: User) -> None:
+def test_the_shell_completes_the_names_of_local_functions(user_with_add: User) -> None:
     completing = {
         "_FUNKER_COMPLETE": "complete_bash",
         "COMP_WORDS": "funker call a",
         "COMP_CWORD": "2",
     }
-    assert "add" in add.ok(**completing).split()
+    assert "add" in user_with_add.ok(**completing).split()
 
 
-def test_a_removal_asks_on_a_terminal(add: User) -> None:
-    assert add("rm", "add").code == 2  # no terminal to ask on
+def test_a_removal_asks_on_a_terminal(user_with_add: User) -> None:
+    assert user_with_add("rm", "add").code == 2  # no terminal to ask on
     manager, terminal = pty.openpty()
     with os.fdopen(manager, "r+b", buffering=0) as screen:
         asking = subprocess.Popen(
-            [*add.command, "rm", "add"],
+            [*user_with_add.command, "rm", "add"],
             stdin=terminal,
             stdout=subprocess.PIPE,
             stderr=terminal,
-            env=add.env,
+            env=user_with_add.env,
         )
         os.close(terminal)
         seen = b""
@@ -341,4 +343,4 @@ def test_a_removal_asks_on_a_terminal(add: User) -> None:
         screen.write(b"y\n")
         out, _ = asking.communicate(timeout=STEP_TIMEOUT_S)
     assert (asking.returncode, out) == (0, b"add\n")
-    assert "add" not in add.ok("ls", "-q").split()
+    assert "add" not in user_with_add.ok("ls", "-q").split()

@@ -35,15 +35,15 @@ def output_on_a_terminal(words, *, env, cwd):
     return " ".join(shown.decode().split())
 
 
-def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_up):
-    site = shared_up.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
+def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_machine):
+    site = shared_machine.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
     # The spinner would shorten a progress message to one line, and then erase it.
-    assert WARNING in output_on_a_terminal(["deploy"], env=shared_up.environ, cwd=site)
-    assert ".env" in shared_up.call("site")
+    assert WARNING in output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=site)
+    assert ".env" in shared_machine.call("site")
 
     (site / ".dockerignore").write_text(".env\n")
-    assert ".env" not in shared_up.funker.ok("deploy", cwd=site).stderr
-    assert ".env" not in shared_up.call("site")
+    assert ".env" not in shared_machine.funker.ok("deploy", cwd=site).stderr
+    assert ".env" not in shared_machine.call("site")
 
 
 def test_run_warns(command):
@@ -58,12 +58,12 @@ def test_dev_warns_when_a_secret_appears_and_not_after_each_edit(command):
     source = command.write(LISTING)
     process = command.start("dev", source)
     (source / ".env").write_text("A=b\n")
-    command.told(WARNING, "is up again")
+    command.wait_for_stderr(WARNING, "is up again")
     command.write(f"{LISTING}# edited\n")
-    command.told("is up again", times=2)
+    command.wait_for_stderr("is up again", times=2)
     assert command.stderr.count(WARNING) == 1
     process.terminate()
-    command.ended(process)
+    command.wait_for_exit(process)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])

@@ -44,7 +44,7 @@ def _child(name: str) -> Callable[[Any], int]:
     return find
 
 
-def _front(machine) -> int:
+def _main_process(machine) -> int:
     return int(machine.replicas()[0]["pid"])
 
 
@@ -89,7 +89,7 @@ def _kill(machine, find: Callable[[Any], int]) -> None:
 VICTIMS = {
     "router": _child("router"),
     "reconciler": _child("reconciler"),
-    "front": _front,
+    "front": _main_process,
     "worker": _worker,
 }
 
@@ -103,91 +103,95 @@ VICTIMS = {
         pytest.param("front", marks=pytest.mark.release),
     ],
 )
-def test_the_next_call_is_answered_after_killing(up, victim: str) -> None:
-    up.deploy(ADD)
+def test_the_next_call_is_answered_after_killing(running_machine, victim: str) -> None:
+    running_machine.deploy(ADD)
     for number in range(3):
-        _kill(up, VICTIMS[victim])
-        assert up.call(x=number, y=1) == number + 1
-    up.down()
-    assert up.is_clear()
+        _kill(running_machine, VICTIMS[victim])
+        assert running_machine.call(x=number, y=1) == number + 1
+    running_machine.down()
+    assert running_machine.is_clean()
 
 
 @pytest.mark.release
-def test_an_answer_given_just_before_the_router_died_delays_no_call(up) -> None:
+def test_an_answer_given_just_before_the_router_died_delays_no_call(running_machine) -> None:
     """The only replica can't know that the caller has received the answer."""
-    up.deploy(ADD)
-    router = VICTIMS["router"](up)
+    running_machine.deploy(ADD)
+    router = VICTIMS["router"](running_machine)
     content_type, body = encode_value({"x": 1, "y": 1})
-    with up.backend.transport() as transport:
+    with running_machine.backend.transport() as transport:
         invoke(transport, "add", body, content_type, deadline=WAIT_TIMEOUT_S)
         os.kill(router, signal.SIGKILL)
-    assert up.call(x=1, y=2, deadline=GUARANTEED_RETENTION_S) == 3
+    assert running_machine.call(x=1, y=2, deadline=GUARANTEED_RETENTION_S) == 3
 
 
-def test_up_restarts_a_killed_controller(up) -> None:
-    up.deploy(ADD)
+def test_up_restarts_a_killed_controller(running_machine) -> None:
+    running_machine.deploy(ADD)
     for number in range(3):
-        _kill(up, _agent)
-        assert up.up()
-        assert up.call(x=number, y=1) == number + 1
+        _kill(running_machine, _agent)
+        assert running_machine.up()
+        assert running_machine.call(x=number, y=1) == number + 1
 
 
-def test_after_killing_all_processes_the_next_call_is_answered(up) -> None:
-    up.deploy(ADD)
-    up.call(x=1, y=1)
-    up.kill_all()
-    up.up()
-    assert up.call(x=1, y=2) == 3
-
-
-@pytest.mark.release
-def test_after_killing_all_processes_down_cleans_up(up) -> None:
-    up.deploy(ADD)
-    up.kill_all()
-    assert up.state.run.exists()
-    assert up.down()
-    assert up.is_clear()
-    assert up.down() == []
+def test_after_killing_all_processes_the_next_call_is_answered(running_machine) -> None:
+    running_machine.deploy(ADD)
+    running_machine.call(x=1, y=1)
+    running_machine.kill_all()
+    running_machine.up()
+    assert running_machine.call(x=1, y=2) == 3
 
 
 @pytest.mark.release
-def test_without_the_agent_idle_replicas_and_the_router_exit(up) -> None:
-    up.deploy(ADD, replicas=3)
-    _kill(up, _agent)
+def test_after_killing_all_processes_down_cleans_up(running_machine) -> None:
+    running_machine.deploy(ADD)
+    running_machine.kill_all()
+    assert running_machine.state.run.exists()
+    assert running_machine.down()
+    assert running_machine.is_clean()
+    assert running_machine.down() == []
+
+
+@pytest.mark.release
+def test_without_the_agent_idle_replicas_and_the_router_exit(running_machine) -> None:
+    running_machine.deploy(ADD, replicas=3)
+    _kill(running_machine, _agent)
     # Only a replica with a call waits `OUTCOME_RETENTION_S` for the next router.
-    until(lambda: not up.processes(), "the end of all processes", within=0.75 * OUTCOME_RETENTION_S)
+    until(
+        lambda: not running_machine.processes(),
+        "the end of all processes",
+        within=0.75 * OUTCOME_RETENTION_S,
+    )
 
 
 @pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])
-def test_a_call_survives_the_controller_and_runs_once(up, again: str) -> None:
-    up.deploy(COUNTED, replicas=2)
-    runs = up.sources / "runs"
-    answer = up.call_later(file=str(runs), seconds=2)
+def test_a_call_survives_the_controller_and_runs_once(running_machine, again: str) -> None:
+    running_machine.deploy(COUNTED, replicas=2)
+    runs = running_machine.sources / "runs"
+    answer = running_machine.call_in_background(file=str(runs), seconds=2)
     until(runs.exists, "the call to run")
-    os.kill(_agent(up), signal.SIGKILL)
+    os.kill(_agent(running_machine), signal.SIGKILL)
     if again == "later":
         # The busy replica stays: it finishes the call, then keeps the answer for the caller.
-        until(lambda: len(up.processes()) <= 2, "the end of what is idle")
+        until(lambda: len(running_machine.processes()) <= 2, "the end of what is idle")
         time.sleep(2.5)
-        assert up.processes()
-    up.up()
+        assert running_machine.processes()
+    running_machine.up()
     assert answer() == "done"
     assert runs.read_text() == "x"
 
 
-def test_a_call_survives_the_router(up) -> None:
-    up.deploy(COUNTED)
-    runs = up.sources / "runs"
-    answer = up.call_later(file=str(runs), seconds=1)
+def test_a_call_survives_the_router(running_machine) -> None:
+    running_machine.deploy(COUNTED)
+    runs = running_machine.sources / "runs"
+    answer = running_machine.call_in_background(file=str(runs), seconds=1)
     until(runs.exists, "the call to run")
-    os.kill(_child("router")(up), signal.SIGKILL)
+    os.kill(_child("router")(running_machine), signal.SIGKILL)
     assert answer() == "done"
     assert runs.read_text() == "x"
 
 
 @pytest.mark.release
-def test_processes_of_a_handler_end_with_a_killed_replica(up) -> None:
-    up.deploy(
+def test_processes_of_a_handler_end_with_a_killed_replica(running_machine) -> None:
+    running_machine.deploy(
         """
         import subprocess
 
@@ -199,28 +203,28 @@ def test_processes_of_a_handler_end_with_a_killed_replica(up) -> None:
             child.wait()
         """
     )
-    told = up.sources / "pid"
-    answer = up.call_later(file=str(told), deadline=30)
+    told = running_machine.sources / "pid"
+    answer = running_machine.call_in_background(file=str(told), deadline=30)
     until(told.exists, "the handler's own process")
     pid = int(told.read_text())
-    assert pid in up.processes()
-    os.kill(_front(up), signal.SIGKILL)
-    until(lambda: pid not in up.processes(), "its end")
+    assert pid in running_machine.processes()
+    os.kill(_main_process(running_machine), signal.SIGKILL)
+    until(lambda: pid not in running_machine.processes(), "its end")
     assert isinstance(answer(), ReplicaLost)
 
 
 @pytest.mark.release
-def test_down_stops_the_processes_of_a_killed_controller(up) -> None:
-    up.deploy(COUNTED)
-    runs = up.sources / "runs"
-    answer = up.call_later(file=str(runs), seconds=1, deadline=3)
+def test_down_stops_the_processes_of_a_killed_controller(running_machine) -> None:
+    running_machine.deploy(COUNTED)
+    runs = running_machine.sources / "runs"
+    answer = running_machine.call_in_background(file=str(runs), seconds=1, deadline=3)
     until(runs.exists, "the call to run")
-    os.kill(_agent(up), signal.SIGKILL)
+    os.kill(_agent(running_machine), signal.SIGKILL)
     # The caller gives up, so the replica keeps an answer for nothing.
     assert isinstance(answer(), RouterUnavailable)
-    changes = up.down()
+    changes = running_machine.down()
     assert "cleaned up after a controller that was killed" in changes[0]
-    assert up.is_clear()
+    assert running_machine.is_clean()
 
 
 #: A function whose replicas use no Linux-only features.
@@ -259,31 +263,37 @@ def _deploy_portable(machine) -> None:
 
 
 @pytest.mark.release
-def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_parents(up) -> None:
-    _deploy_portable(up)
-    assert up.call(file="") == "done"
-    told = up.sources / "pids"
-    answer = up.call_later(file=str(told), deadline=30)
+def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_parents(
+    running_machine,
+) -> None:
+    _deploy_portable(running_machine)
+    assert running_machine.call(file="") == "done"
+    told = running_machine.sources / "pids"
+    answer = running_machine.call_in_background(file=str(told), deadline=30)
     until(told.exists, "the handler's own process")
-    os.kill(_front(up), signal.SIGKILL)
+    os.kill(_main_process(running_machine), signal.SIGKILL)
     pids = {int(pid) for pid in told.read_text().split()}
-    until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
+    until(
+        lambda: not pids & set(running_machine.processes()), "the end of the worker and its child"
+    )
     assert isinstance(answer(), ReplicaLost)
-    assert up.call(file="") == "done"
-    _kill(up, _agent)
-    until(lambda: not up.processes(), "the end of all processes")
+    assert running_machine.call(file="") == "done"
+    _kill(running_machine, _agent)
+    until(lambda: not running_machine.processes(), "the end of all processes")
 
 
 @pytest.mark.release
-def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(up) -> None:
-    _deploy_portable(up)
-    told = up.sources / "pids"
-    answer = up.call_later(file=str(told), deadline=20)
+def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(running_machine) -> None:
+    _deploy_portable(running_machine)
+    told = running_machine.sources / "pids"
+    answer = running_machine.call_in_background(file=str(told), deadline=20)
     until(told.exists, "the handler's own process")
-    front = _front(up)
-    os.kill(_agent(up), signal.SIGKILL)
+    front = _main_process(running_machine)
+    os.kill(_agent(running_machine), signal.SIGKILL)
     os.kill(front, signal.SIGKILL)
-    up.up()
+    running_machine.up()
     pids = {int(pid) for pid in told.read_text().split()}
-    until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
+    until(
+        lambda: not pids & set(running_machine.processes()), "the end of the worker and its child"
+    )
     assert isinstance(answer(), ReplicaLost)

@@ -10,7 +10,7 @@ from funker.protocol.errors import FunctionError
 from tests.waiting import until
 
 #: Calls the other function once the file `begin` exists.
-ASKING = """
+CALLS_OTHER = """
 import pathlib
 import time
 
@@ -26,7 +26,7 @@ def handle(own, other=None, begin=""):
 def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine) -> None:
     machine.up()
     for name in ("order", "price"):
-        machine.deploy(ASKING, name, isolation="process", slots=1)
+        machine.deploy(CALLS_OTHER, name, isolation="process", slots=1)
     pairs = [("order", "price"), ("price", "order")]
 
     def are_busy() -> bool:
@@ -40,7 +40,7 @@ def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine
 
         def call(pairs: list[tuple[str, str]]) -> list[Any]:
             return [
-                machine.call_later(own, own=own, other=other, begin=str(begin))
+                machine.call_in_background(own, own=own, other=other, begin=str(begin))
                 for own, other in pairs
             ]
 

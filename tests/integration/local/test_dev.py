@@ -26,25 +26,27 @@ def test_an_edit_is_served_and_a_broken_edit_leaves_the_last_good_version(comman
     assert command.call("word").stdout == "1\n"
 
     handler.write_text(_handler(2))
-    command.told("word is up again")
+    command.wait_for_stderr("word is up again")
     assert command.call("word").stdout == "2\n"
 
     handler.write_text("def handle(:\n")
-    command.told(f"error: {handler}:1:12: invalid syntax", "the last working version keeps serving")
+    command.wait_for_stderr(
+        f"error: {handler}:1:12: invalid syntax", "the last working version keeps serving"
+    )
     assert command.call("word").stdout == "2\n"
 
     handler.write_text("import nothing_of_this_name\n" + _handler(3))
-    command.told("No module named 'nothing_of_this_name'")
-    command.told("the last working version keeps serving", times=2)
+    command.wait_for_stderr("No module named 'nothing_of_this_name'")
+    command.wait_for_stderr("the last working version keeps serving", times=2)
     assert command.call("word").stdout == "2\n"
 
     handler.write_text(_handler(4))
-    command.told("word is up again", times=2)
+    command.wait_for_stderr("word is up again", times=2)
     assert command.call("word").stdout == "4\n"
 
-    command.told("of word: ok on word.1", times=5)
+    command.wait_for_stderr("of word: ok on word.1", times=5)
     process.send_signal(signal.SIGINT)
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
     assert command.stdout == "word.1    | called\n" * 5
     assert not [line for line in command.stderr.splitlines() if line.startswith("warning")]
 
@@ -59,9 +61,9 @@ def test_changes_of_ignored_files_have_no_effect(command, source):
     (source / "handler.py").touch()
     (source / "data.txt").write_text("counts")
 
-    command.told("word is up again")  # once for simultaneous changes
+    command.wait_for_stderr("word is up again")  # once for simultaneous changes
     process.send_signal(signal.SIGTERM)
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
     assert command.stderr.count("word is up again") == 1
 
 
@@ -69,14 +71,14 @@ def test_changes_of_ignored_files_have_no_effect(command, source):
 def test_a_source_that_starts_out_broken_serves_once_it_is_fixed(command):
     source = command.write("def handle(:\n", "word")
     process = command.spawn("dev", source)
-    command.told("no version is serving yet; waiting for a change")
+    command.wait_for_stderr("no version is serving yet; waiting for a change")
 
     (source / "handler.py").write_text(_handler(1))
 
-    command.told("Call it", "in Python")
+    command.wait_for_stderr("Call it", "in Python")
     assert command.call("word").stdout == "1\n"
     process.send_signal(signal.SIGINT)
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
 
 
 @pytest.mark.release
@@ -88,10 +90,10 @@ def test_one_file_is_watched_though_editors_replace_it(command):
     draft.write_text(_handler(2))
     draft.replace(file)
 
-    command.told("one is up again")
+    command.wait_for_stderr("one is up again")
     assert command.call("one").stdout == "2\n"
     process.send_signal(signal.SIGINT)
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
 
 
 @pytest.mark.release

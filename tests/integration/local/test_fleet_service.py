@@ -14,41 +14,43 @@ from tests.waiting import until
 ADD = "def handle(x, y):\n    print('adding', flush=True)\n    return x + y\n"
 
 
-def ask(machine: Machine, do: str, **fields):
+def call_fleet(machine: Machine, do: str, **fields):
     return machine.call("funker.fleet", do=do, **fields)
 
 
 @pytest.mark.release
-def test_functions_are_told_read_and_scaled_but_not_deployed(up: Machine) -> None:
-    assert ask(up, "ls") == []
-    up.deploy(ADD, scale={"min": 1, "max": 3}, env={"COLOUR": "blue"})
-    (function,) = ask(up, "ls")
+def test_functions_are_told_read_and_scaled_but_not_deployed(running_machine: Machine) -> None:
+    assert call_fleet(running_machine, "ls") == []
+    running_machine.deploy(ADD, scale={"min": 1, "max": 3}, env={"COLOUR": "blue"})
+    (function,) = call_fleet(running_machine, "ls")
     assert (function["name"], function["env"]) == ("add", {"COLOUR": "blue"})
     assert (function["replicas"], function["running"]) == (1, 1)
-    inspected = ask(up, "inspect", name="add")
+    inspected = call_fleet(running_machine, "inspect", name="add")
     assert inspected.pop("config")["settings"]["timeout"] == 60
     assert inspected == function
 
-    assert up.call(x=1, y=2) == 3
-    log = ask(up, "logs", name="add")
+    assert running_machine.call(x=1, y=2) == 3
+    log = call_fleet(running_machine, "logs", name="add")
     assert [line["text"] for line in log["lines"]] == ["adding"]
-    assert ask(up, "logs", name="add", since=log["until"])["lines"] == []
+    assert call_fleet(running_machine, "logs", name="add", since=log["until"])["lines"] == []
 
-    assert ask(up, "scale", name="add", replicas=9) == {"replicas": 3}
-    assert ask(up, "inspect", name="add")["replicas"] == 3
+    assert call_fleet(running_machine, "scale", name="add", replicas=9) == {"replicas": 3}
+    assert call_fleet(running_machine, "inspect", name="add")["replicas"] == 3
 
-    assert up.funker.ok("call", "funker.fleet", "do=info").json["remote_deploy"] is False
+    assert (
+        running_machine.funker.ok("call", "funker.fleet", "do=info").json["remote_deploy"] is False
+    )
     for do in ("deploy", "rm", "secrets"):
         with pytest.raises(Unauthorized) as refused:
-            ask(up, do)
+            call_fleet(running_machine, do)
         assert "--remote-deploy" in refused.value.hint
 
 
 def test_a_deployer_deploys_and_removes_and_a_new_router_changes_nothing(machine: Machine) -> None:
     machine.backend.up({"FUNKER_REMOTE_DEPLOY": "1"})
     machine.deploy(ADD)
-    image = ask(machine, "inspect", name="add")["image"]
-    begun = ask(machine, "deploy", config={"name": "plus", "image": image})
+    image = call_fleet(machine, "inspect", name="add")["image"]
+    begun = call_fleet(machine, "deploy", config={"name": "plus", "image": image})
     assert begun == {"name": "plus", "created": True}
     until(lambda: machine.state.record("plus"), "the function")
     record = machine.state.record("plus")
@@ -56,9 +58,9 @@ def test_a_deployer_deploys_and_removes_and_a_new_router_changes_nothing(machine
     assert record.spec.may_call == ()  # only an operator may allow calls to other functions
 
     os.kill(machine.status()["children"]["router"], signal.SIGKILL)
-    assert [function["name"] for function in ask(machine, "ls")] == ["add", "plus"]
+    assert [function["name"] for function in call_fleet(machine, "ls")] == ["add", "plus"]
     assert machine.call("plus", x=1, y=2) == 3
 
-    assert ask(machine, "rm", name="plus") == {}
+    assert call_fleet(machine, "rm", name="plus") == {}
     with pytest.raises(FunctionNotFound):
-        ask(machine, "inspect", name="plus")
+        call_fleet(machine, "inspect", name="plus")

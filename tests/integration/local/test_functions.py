@@ -33,38 +33,38 @@ def handle(seconds):
 
 
 @pytest.fixture
-def up(shared_up):
+def running_machine(shared_machine):
     """One controller for all of these tests."""
-    return shared_up
+    return shared_machine
 
 
-def typed(machine, *words: str) -> Finished:
+def run_funker(machine, *words: str) -> Finished:
     """Run a `funker` command on this backend. The command must succeed."""
     return machine.funker.ok("--backend", "local", *words)
 
 
-def test_a_function_is_deployed_called_scaled_and_removed(up) -> None:
-    deployed = up.deploy(ADD, replicas=2)
+def test_a_function_is_deployed_called_scaled_and_removed(running_machine) -> None:
+    deployed = running_machine.deploy(ADD, replicas=2)
     assert (deployed.outcome, deployed.replicas, deployed.warnings) == ("created", 2, ())
-    assert [up.call(x=number, y=2) for number in range(6)] == [2, 3, 4, 5, 6, 7]
-    (listed,) = up.backend.functions()
+    assert [running_machine.call(x=number, y=2) for number in range(6)] == [2, 3, 4, 5, 6, 7]
+    (listed,) = running_machine.backend.functions()
     assert (listed.name, listed.wanted, listed.image) == ("add", 2, deployed.image)
-    up.backend.scale("add", 3)
-    assert up.backend.find("add").wanted == 3
-    assert len(up.replicas()) == 3
-    up.backend.scale("add", 0)
-    until(lambda: up.replicas() == [], "the end of all replicas")
-    up.backend.scale("add", 1)
-    assert up.call(x=1, y=2) == 3
-    up.backend.remove("add")
-    assert up.backend.functions() == []
+    running_machine.backend.scale("add", 3)
+    assert running_machine.backend.find("add").wanted == 3
+    assert len(running_machine.replicas()) == 3
+    running_machine.backend.scale("add", 0)
+    until(lambda: running_machine.replicas() == [], "the end of all replicas")
+    running_machine.backend.scale("add", 1)
+    assert running_machine.call(x=1, y=2) == 3
+    running_machine.backend.remove("add")
+    assert running_machine.backend.functions() == []
     with pytest.raises(FunctionNotFound, match='no function "add"'):
-        up.backend.find("add")
-    assert list(up.state.logs.glob("add*")) == []
+        running_machine.backend.find("add")
+    assert list(running_machine.state.logs.glob("add*")) == []
 
 
-def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up) -> None:
-    up.deploy(
+def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(running_machine) -> None:
+    running_machine.deploy(
         """
         import os, pathlib, tempfile
 
@@ -77,16 +77,16 @@ def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up) -> None:
             return [os.getpid(), tempfile.gettempdir(), os.listdir(tempfile.gettempdir())]
         """
     )
-    first, second = up.call(), up.call()
+    first, second = running_machine.call(), running_machine.call()
     assert first[0] != second[0]
     assert first[1] != second[1]
     assert sorted(second[2]) == ["locked", "mine"]
     until(lambda: not Path(first[1]).exists(), "the end of the first one's scratch directory")
 
 
-def test_no_call_writes_to_the_source_that_all_share(up) -> None:
+def test_no_call_writes_to_the_source_that_all_share(running_machine) -> None:
     """This holds for root as well, although root may ignore the modes of files."""
-    up.deploy("""
+    running_machine.deploy("""
 import os
 
 def handle():
@@ -95,16 +95,16 @@ def handle():
     except OSError as error:
         return [type(error).__name__, os.listdir(".")]
 """)
-    assert up.call() == [
+    assert running_machine.call() == [
         ("PermissionError", "OSError")[os.geteuid() == 0],
         ["__pycache__", "handler.py"],
     ]
 
 
 def test_a_function_gets_its_own_environment_and_none_of_the_users(
-    up, monkeypatch: pytest.MonkeyPatch
+    running_machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    up.deploy(
+    running_machine.deploy(
         """
         import os
 
@@ -114,15 +114,15 @@ def test_a_function_gets_its_own_environment_and_none_of_the_users(
         env={"COLOUR": "blue", "LANG": "xx"},
         timeout="7s",
     )
-    environ = up.call()
+    environ = running_machine.call()
     assert (environ["COLOUR"], environ["LANG"]) == ("blue", "xx")
     assert (environ["FUNKER_FUNCTION"], environ["FUNKER_TIMEOUT"]) == ("add", "7")
     assert "XDG_CACHE_HOME" not in environ
     assert environ["HOME"] == environ["TMPDIR"] != os.environ["HOME"]
 
 
-def test_a_function_sees_no_library_of_the_command_line(up) -> None:
-    up.deploy(
+def test_a_function_sees_no_library_of_the_command_line(running_machine) -> None:
+    running_machine.deploy(
         """
         import importlib.util
 
@@ -131,12 +131,12 @@ def test_a_function_sees_no_library_of_the_command_line(up) -> None:
             return [name for name in names if importlib.util.find_spec(name)]
         """
     )
-    assert up.call() == ["zmq", "funker.client"]
+    assert running_machine.call() == ["zmq", "funker.client"]
 
 
-def test_functions_call_each_other(up) -> None:
-    up.deploy(ADD)
-    up.deploy(
+def test_functions_call_each_other(running_machine) -> None:
+    running_machine.deploy(ADD)
+    running_machine.deploy(
         """
         import funker
 
@@ -145,40 +145,40 @@ def test_functions_call_each_other(up) -> None:
         """,
         "double",
     )
-    assert up.call("double", x=4) == 8
+    assert running_machine.call("double", x=4) == 8
 
 
-def test_the_source_may_change_while_its_function_runs(up) -> None:
-    up.deploy(ADD)
-    place = up.write("def handle(x, y): return x * y")
-    assert [up.call(x=3, y=4) for _ in range(3)] == [7, 7, 7]
-    assert up.deploy_source(place).outcome == "updated"
-    assert [up.call(x=3, y=4) for _ in range(3)] == [12, 12, 12]
-    assert up.deploy_source(place).outcome == "unchanged"
+def test_the_source_may_change_while_its_function_runs(running_machine) -> None:
+    running_machine.deploy(ADD)
+    place = running_machine.write("def handle(x, y): return x * y")
+    assert [running_machine.call(x=3, y=4) for _ in range(3)] == [7, 7, 7]
+    assert running_machine.deploy_source(place).outcome == "updated"
+    assert [running_machine.call(x=3, y=4) for _ in range(3)] == [12, 12, 12]
+    assert running_machine.deploy_source(place).outcome == "unchanged"
 
 
-def test_changes_that_dont_affect_replicas_restart_none(up) -> None:
-    up.deploy(ADD)
-    (before,) = up.replicas()
-    deployed = up.deploy(ADD, replicas=2, labels={"team": "blue"})
+def test_changes_that_dont_affect_replicas_restart_none(running_machine) -> None:
+    running_machine.deploy(ADD)
+    (before,) = running_machine.replicas()
+    deployed = running_machine.deploy(ADD, replicas=2, labels={"team": "blue"})
     assert (deployed.outcome, deployed.restarted) == ("updated", False)
-    assert before["pid"] in [replica["pid"] for replica in up.replicas()]
+    assert before["pid"] in [replica["pid"] for replica in running_machine.replicas()]
 
 
-def test_no_call_fails_while_a_function_is_updated(up) -> None:
+def test_no_call_fails_while_a_function_is_updated(running_machine) -> None:
     version = "def handle(): return {}"
-    up.deploy(version.format(1), replicas=2)
+    running_machine.deploy(version.format(1), replicas=2)
     answers: list[int] = []
     stop = threading.Event()
 
     def call() -> None:
         while not stop.is_set():
-            answers.append(up.call())
+            answers.append(running_machine.call())
 
     thread = threading.Thread(target=call)
     thread.start()
     try:
-        up.deploy(version.format(2), replicas=2)
+        running_machine.deploy(version.format(2), replicas=2)
         seen = len(answers)
         until(lambda: len(answers) > seen + 3, "more answers")
     finally:
@@ -189,24 +189,24 @@ def test_no_call_fails_while_a_function_is_updated(up) -> None:
     assert set(answers[seen + 1 :]) == {2}
 
 
-def test_a_broken_update_is_reverted(up) -> None:
-    up.deploy(ADD)
+def test_a_broken_update_is_reverted(running_machine) -> None:
+    running_machine.deploy(ADD)
     with pytest.raises(DeployFailed, match="ZeroDivisionError") as failed:
-        up.deploy("1 / 0")
+        running_machine.deploy("1 / 0")
     assert 'handler.py", line 1' in failed.value.traceback
     assert failed.value.hint.endswith("The version of add that was deployed before still serves.")
-    assert [up.call(x=number, y=1) for number in range(3)] == [1, 2, 3]
-    assert up.backend.find("add").warnings == ()
+    assert [running_machine.call(x=number, y=1) for number in range(3)] == [1, 2, 3]
+    assert running_machine.backend.find("add").warnings == ()
 
 
-def test_the_old_version_answers_during_a_broken_update(up) -> None:
-    up.deploy(ADD)
-    place = up.write("import time; time.sleep(2); 1 / 0")
+def test_the_old_version_answers_during_a_broken_update(running_machine) -> None:
+    running_machine.deploy(ADD)
+    place = running_machine.write("import time; time.sleep(2); 1 / 0")
     errors: list[Exception] = []
 
     def deploy() -> None:
         try:
-            up.deploy_source(place)
+            running_machine.deploy_source(place)
         except DeployFailed as error:
             errors.append(error)
 
@@ -214,25 +214,25 @@ def test_the_old_version_answers_during_a_broken_update(up) -> None:
     thread.start()
     answers = 0
     while thread.is_alive():
-        assert up.call(x=answers, y=1) == answers + 1
+        assert running_machine.call(x=answers, y=1) == answers + 1
         answers += 1
     thread.join()
     assert errors
     assert answers > 3
 
 
-def test_callers_of_a_new_function_that_cant_load_get_the_error(up) -> None:
+def test_callers_of_a_new_function_that_cant_load_get_the_error(running_machine) -> None:
     with pytest.raises(DeployFailed, match="ModuleNotFoundError"):
-        up.deploy("import nowhere")
+        running_machine.deploy("import nowhere")
     with pytest.raises(InitFailed, match="nowhere"):
-        up.call()
-    assert "nowhere" in up.backend.find("add").warnings[0]
-    assert up.deploy(ADD).outcome == "updated"
-    assert up.call(x=1, y=2) == 3
+        running_machine.call()
+    assert "nowhere" in running_machine.backend.find("add").warnings[0]
+    assert running_machine.deploy(ADD).outcome == "updated"
+    assert running_machine.call(x=1, y=2) == 3
 
 
-def test_errors_of_a_function_have_the_usual_types(up) -> None:
-    up.deploy(
+def test_errors_of_a_function_have_the_usual_types(running_machine) -> None:
+    running_machine.deploy(
         """
         import os
 
@@ -242,53 +242,58 @@ def test_errors_of_a_function_have_the_usual_types(up) -> None:
         """
     )
     with pytest.raises(FunctionError, match="ValueError"):
-        up.call(way="x")
+        running_machine.call(way="x")
     with pytest.raises(FunctionCrashed, match="status 3") as crashed:
-        up.call(way="crash")
+        running_machine.call(way="crash")
     assert crashed.value.output_tail == "so far\n"
 
 
-def test_removing_a_function_waits_for_its_call(up) -> None:
-    up.deploy(SLOW)
-    answer = up.call_later(seconds=1)
-    until(lambda: _running(up), "the call to run")
-    up.backend.remove("add")
+def test_removing_a_function_waits_for_its_call(running_machine) -> None:
+    running_machine.deploy(SLOW)
+    answer = running_machine.call_in_background(seconds=1)
+    until(lambda: _running(running_machine), "the call to run")
+    running_machine.backend.remove("add")
     assert answer() == "done"
 
 
-def test_functions_outlive_their_controller(up) -> None:
-    up.deploy(ADD)
-    assert up.down()[-1] == "1 function stays: `funker up --backend local` starts them again"
-    assert up.is_clear()
-    (listed,) = up.backend.functions()
+def test_functions_outlive_their_controller(running_machine) -> None:
+    running_machine.deploy(ADD)
+    assert (
+        running_machine.down()[-1]
+        == "1 function stays: `funker up --backend local` starts them again"
+    )
+    assert running_machine.is_clean()
+    (listed,) = running_machine.backend.functions()
     assert (listed.wanted, listed.running) == (1, 0)
-    up.backend.scale("add", 2)
-    up.up()
-    assert up.call(x=1, y=2) == 3
-    until(lambda: len(up.replicas()) == 2, "as many replicas as were asked for meanwhile")
+    running_machine.backend.scale("add", 2)
+    running_machine.up()
+    assert running_machine.call(x=1, y=2) == 3
+    until(
+        lambda: len(running_machine.replicas()) == 2, "as many replicas as were asked for meanwhile"
+    )
 
 
-def test_calls_that_wait_run_after_down_and_up(up) -> None:
-    up.deploy(ADD)
-    up.backend.scale("add", 0)
+def test_calls_that_wait_run_after_down_and_up(running_machine) -> None:
+    running_machine.deploy(ADD)
+    running_machine.backend.scale("add", 0)
     with subprocess.Popen(
         [sys.executable, "-c", "import funker; print(funker.call('add', x=1, y=2))"],
-        env=up.environ,
+        env=running_machine.environ,
         stdout=subprocess.PIPE,
         text=True,
     ) as program:
-        up.until_queued()
-        up.down()
-        up.up()
-        up.backend.scale("add", 1)
+        running_machine.until_queued()
+        running_machine.down()
+        running_machine.up()
+        running_machine.backend.scale("add", 1)
         assert program.communicate(timeout=60) == ("3\n", None)
 
 
-def test_going_down_waits_for_calls(up) -> None:
-    up.deploy(SLOW)
-    answer = up.call_later(seconds=1)
-    until(lambda: _running(up), "the call to run")
-    up.down()
+def test_going_down_waits_for_calls(running_machine) -> None:
+    running_machine.deploy(SLOW)
+    answer = running_machine.call_in_background(seconds=1)
+    until(lambda: _running(running_machine), "the call to run")
+    running_machine.down()
     assert answer() == "done"
 
 
@@ -321,13 +326,13 @@ def test_settings_that_need_an_engine_are_errors(machine, option: str, value: ob
     assert refused.value.hint
 
 
-def test_a_missing_snapshot_is_an_error(up) -> None:
+def test_a_missing_snapshot_is_an_error(running_machine) -> None:
     with pytest.raises(ImageMissing) as missing:
-        up.backend.deploy(FunctionSpec(name="add", image="sha256:" + "0" * 64))
+        running_machine.backend.deploy(FunctionSpec(name="add", image="sha256:" + "0" * 64))
     assert missing.value.hint == "Deploy it again."
 
 
-def test_neither_the_backend_nor_its_processes_need_docker(up) -> None:
+def test_neither_the_backend_nor_its_processes_need_docker(running_machine) -> None:
     code = "import sys, {}; sys.exit(any(name in sys.modules for name in ('docker', 'requests')))"
     for module in ("backend", "agent", "fleet"):
         command = [sys.executable, "-c", code.format(f"funker.backends.local.{module}")]
@@ -339,9 +344,9 @@ def _running(machine) -> bool:
         return bool(controller.query("status")["functions"]["add"]["busy"])
 
 
-def test_a_burst_of_calls_is_answered(up) -> None:
-    up.deploy(ADD, replicas=4)
-    waits = [up.call_later(x=number, y=1) for number in range(20)]
+def test_a_burst_of_calls_is_answered(running_machine) -> None:
+    running_machine.deploy(ADD, replicas=4)
+    waits = [running_machine.call_in_background(x=number, y=1) for number in range(20)]
     assert [wait() for wait in waits] == list(range(1, 21))
 
 
@@ -356,8 +361,8 @@ def test_ls_tells_when_calls_take_nearly_all_starts(machine) -> None:
     machine.deploy(ADD, replicas=8)
 
     def warning() -> str:
-        typed(machine, "call", "add", "x=1", "y=2", "--repeat", "50", "--concurrency", "8")
-        return typed(machine, "ls").stderr
+        run_funker(machine, "call", "add", "x=1", "y=2", "--repeat", "50", "--concurrency", "8")
+        return run_funker(machine, "ls").stderr
 
     until(lambda: "`funker deploy --isolation process`" in warning(), "the warning")
     machine.deploy(ADD, replicas=1, isolation="process")
@@ -365,43 +370,47 @@ def test_ls_tells_when_calls_take_nearly_all_starts(machine) -> None:
 
 
 @pytest.mark.parametrize("example", ["add", "program"])
-def test_the_examples_of_adding_run(up, example: str) -> None:
-    up.deploy_source(EXAMPLES / example, example)
-    assert up.call(example, x=1, y=2) == 3
+def test_the_examples_of_adding_run(running_machine, example: str) -> None:
+    running_machine.deploy_source(EXAMPLES / example, example)
+    assert running_machine.call(example, x=1, y=2) == 3
 
 
-def test_the_examples_of_counting_run(up) -> None:
-    up.deploy_source(EXAMPLES / "wordcount", "wordcount", replicas=3)
-    up.deploy_source(EXAMPLES / "fanout", "fanout", env={"PARTS": "3"})
-    assert up.call("fanout", b"a b\na c\nd a\n")["counts"]["a"] == 3
+def test_the_examples_of_counting_run(running_machine) -> None:
+    running_machine.deploy_source(EXAMPLES / "wordcount", "wordcount", replicas=3)
+    running_machine.deploy_source(EXAMPLES / "fanout", "fanout", env={"PARTS": "3"})
+    assert running_machine.call("fanout", b"a b\na c\nd a\n")["counts"]["a"] == 3
 
 
-def test_the_example_of_a_program_runs(up) -> None:
-    up.deploy_source(EXAMPLES / "exec-wc", "count")
-    assert up.call("count", b"a b\na c\nd a\n") == {"lines": 3, "words": 6, "bytes": 12}
+def test_the_example_of_a_program_runs(running_machine) -> None:
+    running_machine.deploy_source(EXAMPLES / "exec-wc", "count")
+    assert running_machine.call("count", b"a b\na c\nd a\n") == {
+        "lines": 3,
+        "words": 6,
+        "bytes": 12,
+    }
 
 
-def test_the_command_of_a_dockerfile_is_run(up) -> None:
-    source = up.sources / "upper"
+def test_the_command_of_a_dockerfile_is_run(running_machine) -> None:
+    source = running_machine.sources / "upper"
     source.mkdir()
     (source / "Dockerfile").write_text("FROM funker-python\nCOPY . .\nCMD tr a-z A-Z < words\n")
     (source / "words").write_text("to be\n")
-    up.deploy_source(source, "upper")
-    assert up.call("upper") == "TO BE\n"
+    running_machine.deploy_source(source, "upper")
+    assert running_machine.call("upper") == "TO BE\n"
 
 
 @pytest.mark.release
-def test_the_example_with_a_requirement_runs(up) -> None:
-    up.deploy_source(EXAMPLES / "thumbnail", "thumbnail")
-    png = up.call("thumbnail", (EXAMPLES / "thumbnail" / "picture.jpg").read_bytes())
+def test_the_example_with_a_requirement_runs(running_machine) -> None:
+    running_machine.deploy_source(EXAMPLES / "thumbnail", "thumbnail")
+    png = running_machine.call("thumbnail", (EXAMPLES / "thumbnail" / "picture.jpg").read_bytes())
     assert png[:8] == b"\x89PNG\r\n\x1a\n"
 
 
-def test_any_program_of_the_user_calls_functions_without_settings(up) -> None:
-    up.deploy(ADD)
+def test_any_program_of_the_user_calls_functions_without_settings(running_machine) -> None:
+    running_machine.deploy(ADD)
     done = subprocess.run(
         [sys.executable, "-c", "import funker; print(funker.call('add', x=1, y=2))"],
-        env=up.environ,
+        env=running_machine.environ,
         capture_output=True,
         text=True,
         check=True,

@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import MachineOfItsOwn, kill
+from tests.integration.local.conftest import TemporaryMachine, kill
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -79,7 +79,7 @@ FRAGILE = """
 """
 
 
-class Site:
+class Gateway:
     """A controller with a gateway that adds tracebacks, and a token for all functions."""
 
     def __init__(self, machine):
@@ -128,11 +128,11 @@ def assert_hidden(response):
 
 
 @pytest.fixture(scope="module")
-def site():
-    with MachineOfItsOwn() as machine:
-        site = Site(machine)
-        site.deploy("shop", "--public", "--hide-errors", "--isolation=none")
-        yield site
+def gateway():
+    with TemporaryMachine() as machine:
+        gateway = Gateway(machine)
+        gateway.deploy("shop", "--public", "--hide-errors", "--isolation=none")
+        yield gateway
 
 
 @pytest.fixture
@@ -164,75 +164,77 @@ DIAGONAL = {("python", "process"), ("javascript", "none"), ("program", "containe
         if case != ("program", "none")  # only web servers can stay running
     ],
 )
-def test_errors_and_crashes_are_hidden_in_each_runtime(site, language, isolation):
+def test_errors_and_crashes_are_hidden_in_each_runtime(gateway, language, isolation):
     if language == "javascript" and not shutil.which("node"):
         pytest.skip("needs Node.js")
     name = f"{language}-{isolation}"
     file, code = SOURCES[language]
-    site.deploy(name, "--public", "--hide-errors", f"--isolation={isolation}", file=file, code=code)
+    gateway.deploy(
+        name, "--public", "--hide-errors", f"--isolation={isolation}", file=file, code=code
+    )
     for way in ("raise", "stream", "crash"):
         path = f"/function/{name}?way={way}"
-        assert_hidden(site.request(path, accept="text/event-stream"))
-        response = site.request(path, token=site.token, accept="text/event-stream")
+        assert_hidden(gateway.request(path, accept="text/event-stream"))
+        response = gateway.request(path, token=gateway.token, accept="text/event-stream")
         assert ("status 3" if way == "crash" or language == "program" else SECRET) in response
-    site.machine.funker.ok("rm", "-y", name)
+    gateway.machine.funker.ok("rm", "-y", name)
 
 
 @pytest.mark.parametrize("accept", ["application/json", "text/plain", "text/html"])
 @pytest.mark.parametrize("token", ["", INVALID, "the-app-s-own"])
-def test_only_a_valid_token_gets_the_text(site, accept, token):
-    response = site.request("/function/shop?way=raise", token=token, accept=accept)
+def test_only_a_valid_token_gets_the_text(gateway, accept, token):
+    response = gateway.request("/function/shop?way=raise", token=token, accept=accept)
     assert response.startswith("500")
     assert f"x-call-id: {assert_hidden(response)}" in response
-    assert SECRET in site.request("/function/shop?way=raise", token=site.token, accept=accept)
+    assert SECRET in gateway.request("/function/shop?way=raise", token=gateway.token, accept=accept)
 
 
 @pytest.mark.smoke
-def test_the_id_leads_to_the_text(site):
-    response = site.request("/function/shop?way=raise", x_call_id="mine")
+def test_the_id_leads_to_the_text(gateway):
+    response = gateway.request("/function/shop?way=raise", x_call_id="mine")
     assert '"error": "function_error"' in response
     call_id = assert_hidden(response)
-    funker = site.machine.funker
+    funker = gateway.machine.funker
     until(lambda: SECRET in str(funker("logs", "shop", "--call", call_id)))
     until(lambda: SECRET in funker.ok("calls", "shop", "--failed", "-o", "json").stdout)
 
 
-def test_a_stream_without_events_just_breaks_off(site):
-    assert site.request("/function/shop?way=stream").endswith("\n\nfirst")
+def test_a_stream_without_events_just_breaks_off(gateway):
+    assert gateway.request("/function/shop?way=stream").endswith("\n\nfirst")
 
 
-def test_invalid_arguments_are_still_explained(site):
-    response = site.request("/function/shop")
+def test_invalid_arguments_are_still_explained(gateway):
+    response = gateway.request("/function/shop")
     assert response.startswith("400")
     assert "'way'" in response
     assert "Traceback" not in response
 
 
-def test_the_option_applies_as_soon_as_it_is_deployed(site):
+def test_the_option_applies_as_soon_as_it_is_deployed(gateway):
     path = "/function/blog?way=raise"
-    site.deploy("blog", "--public", "--isolation=none")
-    assert SECRET in site.request(path)
-    assert SECRET in site.request(site.submit("blog?way=raise") + "/result?wait=60s")
-    site.deploy("blog", "--public", "--isolation=none", "--hide-errors")
-    assert_hidden(site.request(path))
+    gateway.deploy("blog", "--public", "--isolation=none")
+    assert SECRET in gateway.request(path)
+    assert SECRET in gateway.request(gateway.submit("blog?way=raise") + "/result?wait=60s")
+    gateway.deploy("blog", "--public", "--isolation=none", "--hide-errors")
+    assert_hidden(gateway.request(path))
 
 
-def test_a_public_path_hides_errors_from_anonymous_clients(site):
-    site.deploy("inbox", "--public-path=/hook", "--hide-errors", "--isolation=none")
+def test_a_public_path_hides_errors_from_anonymous_clients(gateway):
+    gateway.deploy("inbox", "--public-path=/hook", "--hide-errors", "--isolation=none")
     path = "/function/inbox/hook?way=raise"
-    assert_hidden(site.request(path))
-    assert_hidden(site.request(path, token=INVALID))
-    assert SECRET in site.request(path, token=site.token)
+    assert_hidden(gateway.request(path))
+    assert_hidden(gateway.request(path, token=INVALID))
+    assert SECRET in gateway.request(path, token=gateway.token)
 
 
-def test_a_canary_s_option_applies_to_the_calls_that_it_gets(site):
-    site.deploy("cart", "--public", "--isolation=none", code="def handle(way): return 'old'")
-    source = site.machine.write(PYTHON, "cart")
+def test_a_canary_s_option_applies_to_the_calls_that_it_gets(gateway):
+    gateway.deploy("cart", "--public", "--isolation=none", code="def handle(way): return 'old'")
+    source = gateway.machine.write(PYTHON, "cart")
     options = ("--public", "--isolation=none", "--hide-errors", "--canary=90%")
-    with site.machine.funker.started("deploy", *options, source) as deploy:
+    with gateway.machine.funker.started("deploy", *options, source) as deploy:
         try:
             response = until(
-                lambda: (text := site.request("/function/cart?way=raise"))[0] == "5" and text
+                lambda: (text := gateway.request("/function/cart?way=raise"))[0] == "5" and text
             )
         finally:
             deploy.kill()
@@ -240,84 +242,84 @@ def test_a_canary_s_option_applies_to_the_calls_that_it_gets(site):
 
 
 @pytest.mark.parametrize("kind", ["handler", "web app"])
-def test_load_errors_are_hidden(site, kind, tmp_path):
+def test_load_errors_are_hidden(gateway, kind, tmp_path):
     name = kind.replace(" ", "-")
     options = ["--public", "--hide-errors", "--watch=off", "-e", f"BROKEN={tmp_path}/broken"]
     if kind == "web app":
         options += [f"--port={free_port()}", "--command=python3 handler.py"]
-    site.deploy(name, *options, code=FRAGILE)
+    gateway.deploy(name, *options, code=FRAGILE)
     if kind == "web app":
-        response = site.request("/function/web-app/drop")
+        response = gateway.request("/function/web-app/drop")
         assert response.startswith("502")
         assert_hidden(response)
     (tmp_path / "broken").touch()
-    for replica in site.machine.replicas(name):
+    for replica in gateway.machine.replicas(name):
         kill(replica["pid"])
     path = f"/function/{name}/"
-    until(lambda: "init_failed" in site.request(path, token=site.token))
+    until(lambda: "init_failed" in gateway.request(path, token=gateway.token))
     reason = "exited with status 1" if kind == "web app" else SECRET
-    assert reason in site.request(path, token=site.token)
-    assert_hidden(site.request(path))
+    assert reason in gateway.request(path, token=gateway.token)
+    assert_hidden(gateway.request(path))
     for headers in ({"accept": "text/html"}, {"user_agent": "Uptime-Kuma/1.23"}):
-        assert SECRET not in site.request(path, **headers)
-    assert_hidden(site.request(site.submit(name) + "/result?wait=60s"))
-    site.machine.funker.ok("rm", "-y", name)
+        assert SECRET not in gateway.request(path, **headers)
+    assert_hidden(gateway.request(gateway.submit(name) + "/result?wait=60s"))
+    gateway.machine.funker.ok("rm", "-y", name)
 
 
 @pytest.mark.parametrize("token", ["", INVALID])
-def test_an_anonymous_job_hides_its_error(site, webhook, token):
+def test_an_anonymous_job_hides_its_error(gateway, webhook, token):
     url, received = webhook
-    job = site.submit("shop?way=raise", token=token, x_callback_url=url)
-    call_id = assert_hidden(site.request(f"{job}/result?wait=60s", token=token))
-    assert assert_hidden(site.request(job, token=token)) == call_id
-    assert assert_hidden(site.request(job, "DELETE", token=token)) == call_id
+    job = gateway.submit("shop?way=raise", token=token, x_callback_url=url)
+    call_id = assert_hidden(gateway.request(f"{job}/result?wait=60s", token=token))
+    assert assert_hidden(gateway.request(job, token=token)) == call_id
+    assert assert_hidden(gateway.request(job, "DELETE", token=token)) == call_id
     assert assert_hidden(received.get(timeout=WAIT_TIMEOUT_S)) == call_id
-    assert SECRET in site.machine.funker.ok("jobs", "ls").stdout
+    assert SECRET in gateway.machine.funker.ok("jobs", "ls").stdout
 
 
-def test_a_job_with_a_token_keeps_its_error(site, webhook):
+def test_a_job_with_a_token_keeps_its_error(gateway, webhook):
     url, received = webhook
-    job = site.submit("shop?way=raise", token=site.token, x_callback_url=url)
-    assert SECRET in site.request(f"{job}/result?wait=60s", token=site.token)
-    assert SECRET in site.request(job, token=site.token)
+    job = gateway.submit("shop?way=raise", token=gateway.token, x_callback_url=url)
+    assert SECRET in gateway.request(f"{job}/result?wait=60s", token=gateway.token)
+    assert SECRET in gateway.request(job, token=gateway.token)
     assert SECRET in received.get(timeout=WAIT_TIMEOUT_S)
-    assert site.request(job).startswith("404")
+    assert gateway.request(job).startswith("404")
 
 
-def test_a_callback_function_gets_no_more_than_the_client(site, tmp_path):
+def test_a_callback_function_gets_no_more_than_the_client(gateway, tmp_path):
     file = tmp_path / "received"
     code = f"def handle(**fields): print(fields, file=open({str(file)!r}, 'w'), flush=True)"
-    site.deploy("board", "--public", "--isolation=none", code=code)
-    site.submit("shop?way=crash", x_callback_url="board")
+    gateway.deploy("board", "--public", "--isolation=none", code=code)
+    gateway.submit("shop?way=crash", x_callback_url="board")
     assert_hidden(until(lambda: file.exists() and file.read_text()))
 
 
-def test_the_jobs_of_a_removed_function_stay_hidden(site):
-    site.deploy("gone", "--public", "--hide-errors", "--isolation=none")
-    job = site.submit("gone?way=raise")
-    assert_hidden(site.request(f"{job}/result?wait=60s"))
-    site.machine.funker.ok("rm", "-y", "gone")
-    until(lambda: site.request("/function/gone").startswith("404"))
-    assert_hidden(site.request(job))
+def test_the_jobs_of_a_removed_function_stay_hidden(gateway):
+    gateway.deploy("gone", "--public", "--hide-errors", "--isolation=none")
+    job = gateway.submit("gone?way=raise")
+    assert_hidden(gateway.request(f"{job}/result?wait=60s"))
+    gateway.machine.funker.ok("rm", "-y", "gone")
+    until(lambda: gateway.request("/function/gone").startswith("404"))
+    assert_hidden(gateway.request(job))
 
 
-def test_the_jobs_of_a_function_that_became_private_stay_hidden(site):
-    site.deploy("closed", "--public", "--hide-errors", "--isolation=none")
-    job = site.submit("closed?way=raise")
-    assert_hidden(site.request(f"{job}/result?wait=60s"))
-    site.deploy("closed", "--isolation=none")
-    assert_hidden(site.request(job))
+def test_the_jobs_of_a_function_that_became_private_stay_hidden(gateway):
+    gateway.deploy("closed", "--public", "--hide-errors", "--isolation=none")
+    job = gateway.submit("closed?way=raise")
+    assert_hidden(gateway.request(f"{job}/result?wait=60s"))
+    gateway.deploy("closed", "--isolation=none")
+    assert_hidden(gateway.request(job))
 
 
-def test_tool_calls_need_a_valid_token(site):
+def test_tool_calls_need_a_valid_token(gateway):
     params = {"name": "shop", "arguments": {"way": "raise"}}
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
 
     def call(token):
-        return site.request("/mcp", "POST", token, body, content_type="application/json")
+        return gateway.request("/mcp", "POST", token, body, content_type="application/json")
 
     assert [call(token)[:3] for token in ("", INVALID)] == ["401", "401"]
-    token = create_key(site.machine.backend, "bob", call=["shop"], serve=[]).token
+    token = create_key(gateway.machine.backend, "bob", call=["shop"], serve=[]).token
     assert SECRET in call(token)
-    site.machine.funker.ok("keys", "rm", "bob")
+    gateway.machine.funker.ok("keys", "rm", "bob")
     assert SECRET not in call(token)  # the gateway may still have the key's list of tools

@@ -15,7 +15,7 @@ import pytest
 
 from tests.browser import launch_chromium
 from tests.certificates import make_certificate
-from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
+from tests.integration.local.conftest import Machine, TemporaryMachine, kill
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -104,7 +104,7 @@ def https() -> Iterator[Https]:
     if shutil.which("caddy") is None:
         assert os.environ.get("CI", "").lower() != "true", "Caddy isn't installed"
         pytest.skip("Caddy isn't installed: apt-get install caddy")
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         https = Https(machine)
         changes = https.up("--https", "--http", str(https.http))
         assert changes[-1] == f"functions have HTTPS: https://localhost:{https.port}/function/NAME"

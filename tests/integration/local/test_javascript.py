@@ -56,7 +56,7 @@ def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node) ->
     with_node.deploy_source(source)
     assert with_node.call(x=1, y=2) == 3
     with pytest.raises(FunctionError, match="RangeError: y is missing"):
-        raise with_node.call_later(x=4)()
+        raise with_node.call_in_background(x=4)()
     until(lambda: len(list(with_node.backend.logs("add"))) >= 2, "both lines")
     lines = list(with_node.backend.logs("add"))
     assert {"adding 1", "adding 4"} <= {line.text for line in lines}

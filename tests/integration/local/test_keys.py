@@ -23,12 +23,12 @@ CALL = "import funker, sys; print(funker.call(sys.argv[1], x=1, y=2))"
 
 
 @pytest.fixture
-def up(shared_up):
+def running_machine(shared_machine):
     """One controller for all of these tests."""
-    return shared_up
+    return shared_machine
 
 
-class Owner:
+class KeyHolder:
     """A process with only a key file."""
 
     def __init__(self, place: Path, file: str) -> None:
@@ -49,96 +49,102 @@ class Owner:
 
 
 def test_a_key_works_at_once_for_what_it_may_and_no_more_when_it_is_removed(
-    up, tmp_path: Path
+    running_machine, tmp_path: Path
 ) -> None:
-    up.deploy(ADD)
-    up.deploy(ADD, "mail")
-    made = create_key(up.backend, "shop", call=["add"], serve=[])
-    shop = Owner(tmp_path, made.file)
+    running_machine.deploy(ADD)
+    running_machine.deploy(ADD, "mail")
+    made = create_key(running_machine.backend, "shop", call=["add"], serve=[])
+    shop = KeyHolder(tmp_path, made.file)
     assert shop.call("add") == ("3", "")
     assert "the key shop may not call mail" in shop.call("mail")[1]
-    remove_key(up.backend, "shop")
+    remove_key(running_machine.backend, "shop")
     assert "Unauthorized" in shop.call("add")[1]
 
 
-def test_the_command_line_calls_with_the_key_that_it_is_given(up, tmp_path: Path) -> None:
-    up.deploy(ADD)
-    up.deploy(ADD, "mail")
+def test_the_command_line_calls_with_the_key_that_it_is_given(
+    running_machine, tmp_path: Path
+) -> None:
+    running_machine.deploy(ADD)
+    running_machine.deploy(ADD, "mail")
     file = tmp_path / "shop.key"
-    file.write_text(create_key(up.backend, "shop", call=["add"], serve=[]).file)
+    file.write_text(create_key(running_machine.backend, "shop", call=["add"], serve=[]).file)
     given = {"FUNKER_KEY_FILE": str(file)}
-    assert up.funker("call", "add", "x=1", "y=2", env=given).stdout == "3\n"
-    refused = up.funker("call", "mail", "x=1", "y=2", env=given)
+    assert running_machine.funker("call", "add", "x=1", "y=2", env=given).stdout == "3\n"
+    refused = running_machine.funker("call", "mail", "x=1", "y=2", env=given)
     assert (refused.code, "the key shop may not call mail" in refused.stderr) == (4, True)
-    missing = up.funker("call", "add", "x=1", "y=2", env={"FUNKER_KEY_FILE": str(tmp_path / "no")})
+    missing = running_machine.funker(
+        "call", "add", "x=1", "y=2", env={"FUNKER_KEY_FILE": str(tmp_path / "no")}
+    )
     assert (missing.code, "is not a key file" in missing.stderr) == (4, True)
 
 
-def test_the_history_says_which_right_a_key_lacks(up, tmp_path: Path) -> None:
-    up.deploy(ADD)
-    up.deploy(ADD, "mail")
+def test_the_history_says_which_right_a_key_lacks(running_machine, tmp_path: Path) -> None:
+    running_machine.deploy(ADD)
+    running_machine.deploy(ADD, "mail")
     for name in ("add", "mail"):
-        up.call(name, x=1, y=2)
+        running_machine.call(name, x=1, y=2)
     file = tmp_path / "shop.key"
-    file.write_text(create_key(up.backend, "shop", call=["add"], serve=[]).file)
-    given = {"FUNKER_KEY_FILE": str(file), "FUNKER_ROUTER": up.state.router_endpoint}
-    listed = up.funker("calls", "-o", "json", env=given)
+    file.write_text(create_key(running_machine.backend, "shop", call=["add"], serve=[]).file)
+    given = {"FUNKER_KEY_FILE": str(file), "FUNKER_ROUTER": running_machine.state.router_endpoint}
+    listed = running_machine.funker("calls", "-o", "json", env=given)
     assert {each["function"] for each in listed.json} == {"add"}
     assert "the key shop may not call funker.jobs" in listed.stderr
-    counted = up.funker("calls", "add", "--by-minute", env=given)
+    counted = running_machine.funker("calls", "add", "--by-minute", env=given)
     assert (counted.code, counted.stderr) == (0, "")
 
 
 @pytest.mark.release
-def test_keys_survive_the_controller(up, tmp_path: Path) -> None:
-    up.deploy(ADD)
-    shop = Owner(tmp_path, create_key(up.backend, "shop", call=["add"], serve=[]).file)
-    up.down()
-    up.up()
+def test_keys_survive_the_controller(running_machine, tmp_path: Path) -> None:
+    running_machine.deploy(ADD)
+    shop = KeyHolder(
+        tmp_path, create_key(running_machine.backend, "shop", call=["add"], serve=[]).file
+    )
+    running_machine.down()
+    running_machine.up()
     assert shop.call("add") == ("3", "")
-    up.down()
-    remove_key(up.backend, "shop")  # works without a controller
+    running_machine.down()
+    remove_key(running_machine.backend, "shop")  # works without a controller
     with pytest.raises(MissingResource):
-        remove_key(up.backend, "shop")
+        remove_key(running_machine.backend, "shop")
 
 
-def test_a_key_that_has_expired_is_refused(up, tmp_path: Path) -> None:
-    up.deploy(ADD)
-    made = create_key(up.backend, "shop", call=["add"], serve=[], ttl_s=2)
-    with up.backend.controller() as controller:
+def test_a_key_that_has_expired_is_refused(running_machine, tmp_path: Path) -> None:
+    running_machine.deploy(ADD)
+    made = create_key(running_machine.backend, "shop", call=["add"], serve=[], ttl_s=2)
+    with running_machine.backend.controller() as controller:
         until(lambda: not controller.query("key", id=made.key.public), "the end of the key")
     assert time.time() >= made.key.expires
-    assert "Unauthorized" in Owner(tmp_path, made.file).call("add")[1]
+    assert "Unauthorized" in KeyHolder(tmp_path, made.file).call("add")[1]
 
 
-def test_taken_and_misspelled_names_are_errors(up) -> None:
-    create_key(up.backend, "shop", call=["add"], serve=[])
+def test_taken_and_misspelled_names_are_errors(running_machine) -> None:
+    create_key(running_machine.backend, "shop", call=["add"], serve=[])
     with pytest.raises(NameTaken, match="a key shop already exists"):
-        create_key(up.backend, "shop", call=["mail"], serve=[])
+        create_key(running_machine.backend, "shop", call=["mail"], serve=[])
     with pytest.raises(MissingResource) as caught:
-        remove_key(up.backend, "shp")
+        remove_key(running_machine.backend, "shp")
     assert caught.value.hint == "Did you mean shop?"
 
 
-def test_a_function_calls_what_its_deploy_says(up) -> None:
+def test_a_function_calls_what_its_deploy_says(running_machine) -> None:
     calls = "import funker\ndef handle(name): return funker.call(name, x=1, y=2)"
-    up.deploy(ADD)
-    up.deploy(ADD, "mail")
-    up.deploy(calls, "shop", may_call="add")
-    assert up.call("shop", name="add") == 3
+    running_machine.deploy(ADD)
+    running_machine.deploy(ADD, "mail")
+    running_machine.deploy(calls, "shop", may_call="add")
+    assert running_machine.call("shop", name="add") == 3
     with pytest.raises(CallError, match="the key shop may not call mail"):
-        up.call("shop", name="mail")
-    before = up.replicas("shop")[0]["revision"]
-    up.deploy(calls, "shop", may_call="mail")
-    assert up.replicas("shop")[0]["revision"] == before
-    until(lambda: _answers(up, "mail"), "the new grant")
-    assert not _answers(up, "add")
+        running_machine.call("shop", name="mail")
+    before = running_machine.replicas("shop")[0]["revision"]
+    running_machine.deploy(calls, "shop", may_call="mail")
+    assert running_machine.replicas("shop")[0]["revision"] == before
+    until(lambda: _may_call(running_machine, "mail"), "the new grant")
+    assert not _may_call(running_machine, "add")
 
 
-def _answers(up, name: str) -> bool:
+def _may_call(running_machine, name: str) -> bool:
     """Return whether the function `shop` may call `name`."""
     try:
-        return bool(up.call("shop", name=name) == 3)
+        return bool(running_machine.call("shop", name=name) == 3)
     except CallError:
         return False
 
@@ -146,27 +152,27 @@ def _answers(up, name: str) -> bool:
 @pytest.mark.parametrize(
     "isolation", ["container", pytest.param("process", marks=pytest.mark.release)]
 )
-def test_rotating_a_functions_key_loses_no_call(up, isolation: str) -> None:
-    up.deploy(
+def test_rotating_a_functions_key_loses_no_call(running_machine, isolation: str) -> None:
+    running_machine.deploy(
         "import time\ndef handle(x, seconds=0): time.sleep(seconds); return x",
         replicas=2,
         isolation=isolation,
     )
-    old = read(str(up.state.function_key("add")))["CLIENT_PUBLIC"]
-    before = up.replicas()[0]["revision"]
-    long = up.call_later(x="long", seconds=1)
+    old = read(str(running_machine.state.function_key("add")))["CLIENT_PUBLIC"]
+    before = running_machine.replicas()[0]["revision"]
+    long = running_machine.call_in_background(x="long", seconds=1)
     done, answers = threading.Event(), []
 
     def call() -> None:
         while not done.is_set():
-            answers.append(up.call(x="short"))
+            answers.append(running_machine.call(x="short"))
 
-    with ThreadPoolExecutor() as threads, up.backend.controller() as controller:
+    with ThreadPoolExecutor() as threads, running_machine.backend.controller() as controller:
         until(lambda: controller.query("status")["functions"]["add"]["busy"], "the long call")
         calling = [threads.submit(call) for _ in range(3)]
         until(lambda: len(answers) > 3, "answers before it")
         try:
-            rotate_key(up.backend, "add")
+            rotate_key(running_machine.backend, "add")
             assert not controller.query("key", id=old)
             seen = len(answers)
             until(lambda: len(answers) > seen + 3, "answers after it")
@@ -174,19 +180,19 @@ def test_rotating_a_functions_key_loses_no_call(up, isolation: str) -> None:
             done.set()
         for one in calling:
             one.result()  # raises the error of a failed call
-        new = read(str(up.state.function_key("add")))["CLIENT_PUBLIC"]
+        new = read(str(running_machine.state.function_key("add")))["CLIENT_PUBLIC"]
         assert new != old
         assert controller.query("key", id=new)
     assert set(answers) == {"short"}
     assert long() == "long"
-    assert before not in {replica["revision"] for replica in up.replicas()}
+    assert before not in {replica["revision"] for replica in running_machine.replicas()}
 
 
-def test_removing_a_function_removes_its_key(up) -> None:
-    up.deploy(ADD)
-    key = read(str(up.state.function_key("add")))
-    with up.backend.controller() as controller:
+def test_removing_a_function_removes_its_key(running_machine) -> None:
+    running_machine.deploy(ADD)
+    key = read(str(running_machine.state.function_key("add")))
+    with running_machine.backend.controller() as controller:
         assert controller.query("key", id=key["CLIENT_PUBLIC"])
-        up.backend.remove("add")
+        running_machine.backend.remove("add")
         until(lambda: not controller.query("key", id=key["CLIENT_PUBLIC"]), "its end")
-    assert not up.state.function_key("add").exists()
+    assert not running_machine.state.function_key("add").exists()

@@ -13,7 +13,7 @@ import pytest
 
 import funker
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import MachineOfItsOwn
+from tests.integration.local.conftest import TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -81,7 +81,7 @@ class Reply(NamedTuple):
     body: bytes
 
 
-class Site:
+class Gateway:
     """A controller with the private `FUNCTIONS` in one language."""
 
     def __init__(self, machine, language):
@@ -117,11 +117,11 @@ class Site:
 
 
 @pytest.fixture(scope="module", params=SOURCES)
-def site(request):
+def gateway(request):
     if request.param == "javascript" and not shutil.which("node"):
         pytest.skip("needs Node.js")
-    with MachineOfItsOwn() as machine:
-        yield Site(machine, request.param)
+    with TemporaryMachine() as machine:
+        yield Gateway(machine, request.param)
 
 
 def field(event, path):
@@ -193,17 +193,17 @@ EVENTS = [
 
 
 @pytest.mark.parametrize(("function", "sent", "fields"), EVENTS, ids=range(len(EVENTS)))
-def test_the_event_describes_the_request(site, function, sent, fields):
-    reply = site.request(function, *sent)
+def test_the_event_describes_the_request(gateway, function, sent, fields):
+    reply = gateway.request(function, *sent)
     event = json.loads(reply.body)["event"]
     assert {path: field(event, path) for path in fields} == fields
-    assert site.token.encode() not in reply.body
+    assert gateway.token.encode() not in reply.body
 
 
 @pytest.mark.parametrize("function", FUNCTIONS)
-def test_the_context_describes_the_call_in_each_isolation(site, function):
+def test_the_context_describes_the_call_in_each_isolation(gateway, function):
     sent_at = int(time.time())
-    reply = site.request(function, headers=[("Accept", "text/csv")])
+    reply = gateway.request(function, headers=[("Accept", "text/csv")])
     seen = json.loads(reply.body)
     context = seen["event"]["requestContext"]
     assert seen["name"] == function
@@ -215,8 +215,8 @@ def test_the_context_describes_the_call_in_each_isolation(site, function):
 
 
 @pytest.mark.parametrize("line", ["GET /orders", "GET /orders/1/", "GET /files/a", "PUT /files/"])
-def test_a_request_without_a_route_gets_404(site, line):
-    reply = site.request("routes-v1", line)
+def test_a_request_without_a_route_gets_404(gateway, line):
+    reply = gateway.request("routes-v1", line)
     assert (reply.status, json.loads(reply.body)) == (404, {"message": "Not Found"})
 
 
@@ -261,8 +261,8 @@ RESPONSES = [
 
 
 @pytest.mark.parametrize(("function", "result", "status", "body", "headers"), RESPONSES)
-def test_the_result_becomes_the_response(site, function, result, status, body, headers):
-    reply = site.respond(function, result)
+def test_the_result_becomes_the_response(gateway, function, result, status, body, headers):
+    reply = gateway.respond(function, result)
     assert (reply.status, reply.body) == (status, body)
     assert {name: reply.headers.get_all(name) for name in headers} == headers
 
@@ -279,35 +279,35 @@ def test_the_result_becomes_the_response(site, function, result, status, body, h
     ],
 )
 def test_a_malformed_result_is_a_server_error_with_the_reason_in_the_log(
-    site, function, result, reason
+    gateway, function, result, reason
 ):
-    reply = site.respond(function, result)
+    reply = gateway.respond(function, result)
     assert reply.status == (502 if function == "v1" else 500)
     assert json.loads(reply.body)["message"].lower() == "internal server error"
-    until(lambda: reason in site.machine.funker.ok("logs", function).stderr, reason)
+    until(lambda: reason in gateway.machine.funker.ok("logs", function).stderr, reason)
 
 
 @pytest.mark.parametrize("function", ["v1", "v2"])
-def test_an_exception_is_a_function_error(site, function):
-    reply = site.request(function, headers=[("X-Fail", "1")])
+def test_an_exception_is_a_function_error(gateway, function):
+    reply = gateway.request(function, headers=[("X-Fail", "1")])
     assert (reply.status, json.loads(reply.body)["error"]) == (500, "function_error")
     assert b"no such order" in reply.body
 
 
 @pytest.mark.parametrize("event", [{"order": 17}, {}, [1, 2], "text"])
-def test_a_call_without_http_passes_its_value_and_gets_the_whole_result(site, event):
-    result = site.machine.call("routes-v1", event)
+def test_a_call_without_http_passes_its_value_and_gets_the_whole_result(gateway, event):
+    result = gateway.machine.call("routes-v1", event)
     assert result["statusCode"] == 200
     assert json.loads(result["body"])["event"] == event
 
 
-def test_binary_data_is_no_event(site):
+def test_binary_data_is_no_event(gateway):
     with pytest.raises(funker.BadRequest, match="a Lambda handler takes JSON"):
-        site.machine.call("v2", b"\xff")
+        gateway.machine.call("v2", b"\xff")
 
 
-def test_a_published_event_passes_its_data(site):
-    site.machine.funker.ok("publish", "orders.paid", "order=17")
-    (job,) = site.machine.funker.ok("jobs", "ls", "-o", "name").stdout.split()
-    result = json.loads(site.machine.funker.ok("jobs", "result", job).stdout)
+def test_a_published_event_passes_its_data(gateway):
+    gateway.machine.funker.ok("publish", "orders.paid", "order=17")
+    (job,) = gateway.machine.funker.ok("jobs", "ls", "-o", "name").stdout.split()
+    result = json.loads(gateway.machine.funker.ok("jobs", "result", job).stdout)
     assert json.loads(result["body"])["event"] == {"order": 17}

@@ -15,11 +15,11 @@ import pytest
 from funker.backends.local.backend import Local
 from funker.client.transport.base import invoke
 from funker.protocol.errors import FunctionCrashed, FunctionError, FunctionTimeout
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import until
 
-ACTS = Path(__file__).parent / "languages"
+SOURCES_DIR = Path(__file__).parent / "languages"
 #: The program that each language needs. `scripts/test release` installs the programs in Debian.
 PROGRAMS = {
     "python": "python3",
@@ -34,7 +34,7 @@ PROGRAMS = {
     "rust": "cargo",
 }
 #: Languages with `--isolation none`: one process handles call after call.
-STAY = ("python", "javascript", "typescript")
+LONG_LIVED_LANGUAGES = ("python", "javascript", "typescript")
 #: What every test run tries. Other programs run the same code as Bash and Go, and TypeScript the
 #: same as JavaScript.
 ALWAYS = {
@@ -49,7 +49,7 @@ ALWAYS = {
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
     """A controller with a gateway, and the function `double` for calls from other functions."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         path = [str(Path(sys.executable).parent), machine.environ["PATH"]]
         machine.environ["PATH"] = os.pathsep.join(path)
         machine.backend = Local(machine.environ)
@@ -58,15 +58,15 @@ def machine() -> Iterator[Machine]:
         yield machine
 
 
-def _each() -> Iterator[Any]:
+def _cases() -> Iterator[Any]:
     for language in PROGRAMS:
         for isolation in ("container", "process", "none"):
-            if isolation != "none" or language in STAY:
+            if isolation != "none" or language in LONG_LIVED_LANGUAGES:
                 marks = () if isolation in ALWAYS.get(language, ()) else pytest.mark.release
                 yield pytest.param((language, isolation), id=f"{language}-{isolation}", marks=marks)
 
 
-@pytest.fixture(scope="module", params=_each())
+@pytest.fixture(scope="module", params=_cases())
 def function(machine: Machine, request: pytest.FixtureRequest) -> Iterator[str]:
     """The function's name. Skips languages that aren't installed, but not in CI."""
     language, isolation = request.param
@@ -74,30 +74,30 @@ def function(machine: Machine, request: pytest.FixtureRequest) -> Iterator[str]:
     if not shutil.which(program, path=machine.environ["PATH"]) and "CI" not in os.environ:
         pytest.skip(f"there is no {program} on PATH")
     source = machine.sources / language
-    shutil.copytree(ACTS / language, source, dirs_exist_ok=True)
+    shutil.copytree(SOURCES_DIR / language, source, dirs_exist_ok=True)
     machine.deploy_source(source, "act", isolation=isolation)
     yield "act"
     machine.backend.remove("act")
 
 
-def _answer(machine: Machine, kind: str, body: bytes, **limits: float) -> tuple[str, bytes]:
+def _invoke(machine: Machine, kind: str, body: bytes, **limits: float) -> tuple[str, bytes]:
     with machine.backend.transport() as transport:
         answer = invoke(transport, "act", body, kind, **{"deadline": 60.0, **limits})
     return answer.content_type, answer.body or b""
 
 
 def test_json(machine: Machine, function: str) -> None:
-    kind, body = _answer(machine, "application/json", b'{"do":"add","x":4}')
+    kind, body = _invoke(machine, "application/json", b'{"do":"add","x":4}')
     assert (kind, json.loads(body)) == ("application/json", {"sum": 5})
 
 
 def test_a_binary_file(machine: Machine, function: str) -> None:
     data = b"\x89PNG\r\n\x1a\x00\xff"
-    assert _answer(machine, "application/octet-stream", data) == ("application/octet-stream", data)
+    assert _invoke(machine, "application/octet-stream", data) == ("application/octet-stream", data)
 
 
 def test_another_content_type(machine: Machine, function: str) -> None:
-    assert _answer(machine, "text/csv", b"a;b\n1;2\n")[1] == b"8 bytes of CSV"
+    assert _invoke(machine, "text/csv", b"a;b\n1;2\n")[1] == b"8 bytes of CSV"
 
 
 def test_it_calls_another_function(machine: Machine, function: str) -> None:
@@ -117,7 +117,7 @@ def test_an_error_says_what_went_wrong(machine: Machine, function: str) -> None:
 
 def test_a_call_that_takes_too_long_is_ended(machine: Machine, function: str) -> None:
     with pytest.raises(FunctionTimeout):
-        _answer(machine, "application/json", b'{"do":"sleep","x":1}', timeout=0.5)
+        _invoke(machine, "application/json", b'{"do":"sleep","x":1}', timeout=0.5)
 
 
 def test_a_crash_is_told_as_one(machine: Machine, function: str) -> None:

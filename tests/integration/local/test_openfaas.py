@@ -18,19 +18,19 @@ from funker.deploy.keys import create_key, remove_key
 from funker.protocol.errors import CallError
 from funker.protocol.messages import MAX_BODY
 from funker.spec import SpecError
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
 from tests.waiting import until
 
 ADD = "def handle(x, y):\n    print('adding', flush=True)\n    return x + y\n"
 #: The status and the body of a response. A JSON body is decoded.
-Answer = tuple[int, Any]
+Response = tuple[int, Any]
 
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[tuple[Machine, int, str]]:
     """A controller for all tests, its port, and Basic credentials for `funker.fleet`."""
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         port = free_port()
         machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_REMOTE_DEPLOY": "1"})
         made = create_key(machine.backend, "admin", call=["*", "funker.fleet"], serve=[])
@@ -46,11 +46,11 @@ def machine(shared: tuple[Machine, int, str]) -> Iterator[Machine]:
 
 
 @pytest.fixture
-def ask(shared: tuple[Machine, int, str]) -> Callable[..., Answer]:
+def send_request(shared: tuple[Machine, int, str]) -> Callable[..., Response]:
     """Send a request with credentials for `funker.fleet`: ask("GET", "/system/info")."""
     _, port, password = shared
 
-    def ask(method: str, path: str, body=None, **headers: str) -> Answer:
+    def send_request(method: str, path: str, body=None, **headers: str) -> Response:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
         sent = {"Authorization": f"Basic {password}", "User-Agent": "faas-cli/0.17.0", **headers}
         connection.request(method, path, None if body is None else json.dumps(body), sent)
@@ -60,15 +60,17 @@ def ask(shared: tuple[Machine, int, str]) -> Callable[..., Answer]:
         is_json = (response.getheader("content-type") or "").startswith("application/json")
         return response.status, json.loads(text) if is_json else text
 
-    return ask
+    return send_request
 
 
 def test_faas_cli_s_requests_are_answered_as_it_expects(
-    machine: Machine, ask: Callable[..., Answer]
+    machine: Machine, send_request: Callable[..., Response]
 ) -> None:
-    assert ask("GET", "/system/functions") == (200, [])  # login
-    assert ask("GET", "/system/functions", Authorization="Basic YWRtaW46d3Jvbmc=")[0] == 401
-    status, info = ask("GET", "/system/info")
+    assert send_request("GET", "/system/functions") == (200, [])  # login
+    assert (
+        send_request("GET", "/system/functions", Authorization="Basic YWRtaW46d3Jvbmc=")[0] == 401
+    )
+    status, info = send_request("GET", "/system/info")
     assert (status, info["provider"]["provider"]) == (200, "funker")
     for version in (info["version"], info["provider"]["version"]):
         assert version["sha"]
@@ -79,9 +81,9 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
     image = machine.backend.find("add").image
     labels = {"team": "shop", "com.openfaas.scale.min": "2"}
     wish = {"service": "plus", "image": image, "labels": labels, "annotations": {}}
-    assert ask("PUT", "/system/functions", wish)[0] == 404
-    assert ask("POST", "/system/functions", wish)[0] == 202
-    status, function = ask("GET", "/system/function/plus?namespace=openfaas-fn")
+    assert send_request("PUT", "/system/functions", wish)[0] == 404
+    assert send_request("POST", "/system/functions", wish)[0] == 202
+    status, function = send_request("GET", "/system/function/plus?namespace=openfaas-fn")
     assert (status, function["name"], function["image"]) == (200, "plus", image)
     assert function["labels"] == {**labels, "faas_function": "plus"}
     assert function["replicas"] == 2
@@ -89,23 +91,28 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
 
     # invoke, without credentials
     headers = {"Authorization": "", "Content-Type": "application/json"}
-    assert ask("POST", "/function/plus.openfaas-fn", {"x": 1, "y": 2}, **headers) == (200, 3)
+    assert send_request("POST", "/function/plus.openfaas-fn", {"x": 1, "y": 2}, **headers) == (
+        200,
+        3,
+    )
     labels = {"com.openfaas.scale.zero": "true"}
-    assert ask("PUT", "/system/functions", {**wish, "labels": labels})[0] == 202
-    status, log = ask("GET", "/system/logs?name=plus&tail=-1&follow=false")
+    assert send_request("PUT", "/system/functions", {**wish, "labels": labels})[0] == 202
+    status, log = send_request("GET", "/system/logs?name=plus&tail=-1&follow=false")
     assert [json.loads(line)["text"] for line in log.splitlines()] == ["adding"]
 
-    assert ask("POST", "/system/scale-function/plus", {"serviceName": "plus", "replicas": 2}) == (
+    assert send_request(
+        "POST", "/system/scale-function/plus", {"serviceName": "plus", "replicas": 2}
+    ) == (
         202,
         "",
     )
-    until(lambda: ask("GET", "/system/function/plus")[1]["replicas"] == 2, "two replicas")
+    until(lambda: send_request("GET", "/system/function/plus")[1]["replicas"] == 2, "two replicas")
     # The next call starts a function that was scaled to zero.
-    assert ask("POST", "/system/scale-function/plus", {"replicas": 0})[0] == 202
-    assert ask("POST", "/function/plus", {"x": 1, "y": 2}, **headers) == (200, 3)
+    assert send_request("POST", "/system/scale-function/plus", {"replicas": 0})[0] == 202
+    assert send_request("POST", "/function/plus", {"x": 1, "y": 2}, **headers) == (200, 3)
 
-    assert ask("DELETE", "/system/functions", {"functionName": "plus"})[0] == 202
-    until(lambda: ask("GET", "/system/function/plus")[0] == 404, "its end")
+    assert send_request("DELETE", "/system/functions", {"functionName": "plus"})[0] == 202
+    until(lambda: send_request("GET", "/system/function/plus")[0] == 404, "its end")
 
 
 @pytest.mark.parametrize(
@@ -121,7 +128,7 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
 )
 def test_what_can_t_be_done_is_told_in_words(
     machine: Machine,
-    ask: Callable[..., Answer],
+    send_request: Callable[..., Response],
     method: str,
     path: str,
     body,
@@ -129,12 +136,12 @@ def test_what_can_t_be_done_is_told_in_words(
     says: str,
 ) -> None:
     machine.deploy(ADD)
-    answered, text = ask(method, path, body)
+    answered, text = send_request(method, path, body)
     assert (answered, says in text) == (status, True), text
 
 
 def test_another_namespace_than_ours_is_refused_everywhere(
-    machine: Machine, ask: Callable[..., Answer]
+    machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     machine.deploy(ADD)
     there = {"namespace": "staging"}
@@ -151,23 +158,27 @@ def test_another_namespace_than_ours_is_refused_everywhere(
         ("DELETE", "/system/secrets", {"name": "key", **there}),
         ("GET", "/system/logs?name=add&namespace=staging", None),
     ):
-        status, text = ask(method, path, body)
+        status, text = send_request(method, path, body)
         assert (status, "openfaas-fn" in text) == (400, True), (method, path, text)
-    assert ask("GET", "/function/add.staging")[0] == 404
-    assert ask("GET", "/system/functions?namespace=openfaas-fn")[1][0]["replicas"] == 1
+    assert send_request("GET", "/function/add.staging")[0] == 404
+    assert send_request("GET", "/system/functions?namespace=openfaas-fn")[1][0]["replicas"] == 1
 
 
-def test_pages_of_other_sites_are_refused(ask: Callable[..., Answer]) -> None:
+def test_pages_of_other_sites_are_refused(send_request: Callable[..., Response]) -> None:
     headers = {"Sec-Fetch-Site": "cross-site"}
-    assert ask("GET", "/system/functions", **headers)[0] == 403
+    assert send_request("GET", "/system/functions", **headers)[0] == 403
 
 
-def test_a_body_that_is_too_large_is_refused(ask: Callable[..., Answer]) -> None:
-    status, text = ask("POST", "/system/secrets", {"name": "much", "value": "x" * MAX_BODY})
+def test_a_body_that_is_too_large_is_refused(send_request: Callable[..., Response]) -> None:
+    status, text = send_request(
+        "POST", "/system/secrets", {"name": "much", "value": "x" * MAX_BODY}
+    )
     assert (status, "the body has more than" in text) == (413, True), text
 
 
-def test_nobody_is_given_the_router_s_secret(machine: Machine, ask: Callable[..., Answer]) -> None:
+def test_nobody_is_given_the_router_s_secret(
+    machine: Machine, send_request: Callable[..., Response]
+) -> None:
     machine.deploy(ADD)
     image = machine.backend.find("add").image
     secret = "funker-router-key"
@@ -175,14 +186,14 @@ def test_nobody_is_given_the_router_s_secret(machine: Machine, ask: Callable[...
     with pytest.raises(CallError, match=f"the secret {secret} isn't available to this key"):
         machine.call("funker.fleet", do="deploy", config=config)
     wish = {"service": "thief", "image": image, "secrets": [secret]}
-    status, text = ask("POST", "/system/functions", wish)
+    status, text = send_request("POST", "/system/functions", wish)
     assert (status, f"the secret {secret} isn't available to this key" in text) == (400, True)
     assert machine.state.records().keys() == {"add"}
 
 
 @pytest.mark.parametrize("name", ["../router-key", "a/../../b", "..", "/etc/passwd"])
 def test_names_that_are_paths_lead_nowhere(
-    machine: Machine, ask: Callable[..., Answer], name: str
+    machine: Machine, send_request: Callable[..., Response], name: str
 ) -> None:
     machine.deploy(ADD)
     image = machine.backend.find("add").image
@@ -223,7 +234,7 @@ def test_names_that_are_paths_lead_nowhere(
         ("POST", "/system/secrets", {"name": name, "value": "x"}),
         ("DELETE", "/system/secrets", {"name": name}),
     ):
-        assert ask(method, path, body)[0] in (400, 404), (method, path)
+        assert send_request(method, path, body)[0] in (400, 404), (method, path)
 
     with pytest.raises(SpecError):
         create_key(machine.backend, name, call=["*"], serve=[])

@@ -31,17 +31,17 @@ NODE = Path(sys.executable).with_name("node")
 
 
 @pytest.fixture
-def up(shared_up, tmp_path: Path):
+def running_machine(shared_machine, tmp_path: Path):
     """One controller for all of these tests, with Node.js on the PATH, and a pinned uv.
 
     Funker chooses the versions of Poetry, Pipenv, pnpm and Yarn 2 or later. Their tests are marked
     `release`, and check the versions that users get on that day.
     """
     (tmp_path / "constraints.txt").write_text(f"uv=={metadata.version('uv')}\n")
-    shared_up.environ["PIP_CONSTRAINT"] = str(tmp_path / "constraints.txt")
-    shared_up.environ["PATH"] = os.pathsep.join([str(NODE.parent), os.environ["PATH"]])
-    shared_up.backend = Local(shared_up.environ)
-    return shared_up
+    shared_machine.environ["PIP_CONSTRAINT"] = str(tmp_path / "constraints.txt")
+    shared_machine.environ["PATH"] = os.pathsep.join([str(NODE.parent), os.environ["PATH"]])
+    shared_machine.backend = Local(shared_machine.environ)
+    return shared_machine
 
 
 def write(place: Path, files: dict[str, Any]) -> None:
@@ -64,16 +64,16 @@ def write(place: Path, files: dict[str, Any]) -> None:
         pytest.param("pipenv", ["12,345", "4.9.0"], marks=pytest.mark.release),
     ],
 )
-def test_a_function_has_the_versions_of_its_lock_file(up, tool: str, answer) -> None:
-    source = up.sources / "locked"
+def test_a_function_has_the_versions_of_its_lock_file(running_machine, tool: str, answer) -> None:
+    source = running_machine.sources / "locked"
     shutil.copytree(PACKAGES / tool, source)
-    up.deploy_source(source, "locked")
-    assert up.call("locked", n=12345) == answer
+    running_machine.deploy_source(source, "locked")
+    assert running_machine.call("locked", n=12345) == answer
 
 
-def test_a_pyproject_without_a_lock_file_installs_what_it_names(up) -> None:
-    up.deploy_source(PACKAGES / "pyproject", "project")
-    assert up.call("project", n=12345) == ["12,345", "4.16.0"]
+def test_a_pyproject_without_a_lock_file_installs_what_it_names(running_machine) -> None:
+    running_machine.deploy_source(PACKAGES / "pyproject", "project")
+    assert running_machine.call("project", n=12345) == ["12,345", "4.16.0"]
 
 
 class Index(SimpleHTTPRequestHandler):
@@ -179,22 +179,24 @@ acme-money = {version = "*", index = "acme"}
     ids=["uv", "poetry", "pipenv"],
 )
 def test_each_package_comes_from_the_index_that_the_lock_file_names(
-    up, index: str, manifest: str, lock: str, credentials: str
+    running_machine, index: str, manifest: str, lock: str, credentials: str
 ) -> None:
     name, _, text = manifest.partition("\n")
     handler = (
         "import acme_money, six\ndef handle(): return acme_money.__version__, six.__version__\n"
     )
-    write(up.sources / "f", {name: text.replace("INDEX", index), "handler.py": handler})
+    write(
+        running_machine.sources / "f", {name: text.replace("INDEX", index), "handler.py": handler}
+    )
     own = {f"{credentials}_USERNAME": "ann", f"{credentials}_PASSWORD": "s3cret"}
-    environ = {**up.environ, **own}
+    environ = {**running_machine.environ, **own}
     uv = tool(UV, environ, expected_path="bin/uv") / "bin"
     inside = {"PIPENV_VENV_IN_PROJECT": "1", "POETRY_VIRTUALENVS_IN_PROJECT": "1"}
     locking = {**environ, **inside, "PATH": f"{uv}:{environ['PATH']}"}
-    subprocess.run(lock.split(), cwd=up.sources / "f", env=locking, check=True)
-    up.backend = Local(environ)
-    up.deploy_source(up.sources / "f", "f")
-    assert up.call("f") == ["1.0", "1.17.0"]
+    subprocess.run(lock.split(), cwd=running_machine.sources / "f", env=locking, check=True)
+    running_machine.backend = Local(environ)
+    running_machine.deploy_source(running_machine.sources / "f", "f")
+    assert running_machine.call("f") == ["1.0", "1.17.0"]
 
 
 MONEY = "export const total = (price, count) => price * count\n"
@@ -238,26 +240,28 @@ WORKSPACE = {
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
 )
-def test_a_function_of_a_workspace_has_its_neighbours(up, manifest, version: str, more) -> None:
-    root = up.sources / "acme"
+def test_a_function_of_a_workspace_has_its_neighbours(
+    running_machine, manifest, version: str, more
+) -> None:
+    root = running_machine.sources / "acme"
     own = {"name": "@acme/api", "dependencies": {"@acme/money": version}}
     top = {"name": "acme", "private": True, "scripts": {"prepare": "husky"}, **manifest}
     write(root, {**WORKSPACE, "package.json": top, "packages/api/package.json": own, **more})
     source = read_source(root / "packages/api")
     assert not [file.path for file in source.files if "large" in file.path]
-    up.deploy_source(root / "packages/api", "api")
-    assert up.call("api", price=2) == 6
+    running_machine.deploy_source(root / "packages/api", "api")
+    assert running_machine.call("api", price=2) == 6
     # The next replica must not load the packages while they disappear.
-    up.until_free("api")
+    running_machine.until_free("api")
     # Calls reinstall packages that are missing from the cache.
-    (modules, *_) = up.state.code.glob("*/node_modules")
+    (modules, *_) = running_machine.state.code.glob("*/node_modules")
     shutil.rmtree(modules.readlink())
-    assert [up.call("api", price=price) for price in range(3)] == [0, 3, 6]
+    assert [running_machine.call("api", price=price) for price in range(3)] == [0, 3, 6]
 
 
-def test_a_package_beside_the_function_s_directory_belongs_to_it(up) -> None:
+def test_a_package_beside_the_function_s_directory_belongs_to_it(running_machine) -> None:
     write(
-        up.sources,
+        running_machine.sources,
         {
             "shop/package.json": {"dependencies": {"money": "file:../money"}},
             "shop/handler.mjs": HANDLER.replace("@acme/", ""),
@@ -265,8 +269,8 @@ def test_a_package_beside_the_function_s_directory_belongs_to_it(up) -> None:
             "money/i.mjs": MONEY,
         },
     )
-    up.deploy_source(up.sources / "shop", "shop")
-    assert up.call("shop", price=2) == 6
+    running_machine.deploy_source(running_machine.sources / "shop", "shop")
+    assert running_machine.call("shop", price=2) == 6
 
 
 PROJECT = """
@@ -286,9 +290,11 @@ name = "money"
     "how",
     ["requirements.txt", pytest.param("pyproject.toml", marks=pytest.mark.release), "workspace"],
 )
-def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up, how: str) -> None:
+def test_a_python_package_beside_the_function_s_directory_belongs_to_it(
+    running_machine, how: str
+) -> None:
     write(
-        up.sources,
+        running_machine.sources,
         {
             "libraries/money/pyproject.toml": PROJECT,
             "libraries/money/money.py": '"""Money."""\ndef total(x): return 3 * x\n',
@@ -297,56 +303,63 @@ def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up, how:
     )
     named = '[project]\nname = "shop"\nversion = "1"\ndependencies = ["acme-money"]\n'
     if how == "requirements.txt":
-        write(up.sources, {"shop/requirements.txt": "-e ../libraries/money\n"})
+        write(running_machine.sources, {"shop/requirements.txt": "-e ../libraries/money\n"})
     elif how == "pyproject.toml":
         path = '[tool.uv.sources]\nacme-money = {path = "../libraries/money"}\n'
-        write(up.sources, {"shop/pyproject.toml": named + path})
+        write(running_machine.sources, {"shop/pyproject.toml": named + path})
     else:
         path = "[tool.uv.sources]\nacme-money = {workspace = true}\n"
         members = '[tool.uv.workspace]\nmembers = ["shop", "libraries/*"]\n'
-        write(up.sources, {"shop/pyproject.toml": named + path, "pyproject.toml": members})
-    up.deploy_source(up.sources / "shop", "shop")
-    assert up.call("shop", price=2) == 6
+        write(
+            running_machine.sources,
+            {"shop/pyproject.toml": named + path, "pyproject.toml": members},
+        )
+    running_machine.deploy_source(running_machine.sources / "shop", "shop")
+    assert running_machine.call("shop", price=2) == 6
 
 
-def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(up) -> None:
+def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(running_machine) -> None:
     scripts = {"postinstall": "node setup.js", "prepare": "husky"}
     write(
-        up.sources / "app",
+        running_machine.sources / "app",
         {
             "package.json": {"dependencies": {"ms": "2.1.3"}, "scripts": scripts},
             "setup.js": 'require("fs").writeFileSync("made.json", JSON.stringify([1]))',
             "handler.js": 'exports.handle = () => [require("ms")("1s"), require("./made.json")]',
         },
     )
-    up.deploy_source(up.sources / "app", "app")
-    assert up.call("app") == [1000, [1]]
+    running_machine.deploy_source(running_machine.sources / "app", "app")
+    assert running_machine.call("app") == [1000, [1]]
 
 
-def test_a_failed_installation_or_build_is_an_error(up) -> None:
-    write(up.sources / "app", {"package.json": {"dependencies": {"no": "file:./no.tgz"}}})
-    write(up.sources / "app", {"handler.js": ""})
+def test_a_failed_installation_or_build_is_an_error(running_machine) -> None:
+    write(
+        running_machine.sources / "app", {"package.json": {"dependencies": {"no": "file:./no.tgz"}}}
+    )
+    write(running_machine.sources / "app", {"handler.js": ""})
     with pytest.raises(RequirementsFailed, match=r"package\.json can't") as caught:
-        up.backend.prepare(read_source(up.sources / "app"))
+        running_machine.backend.prepare(read_source(running_machine.sources / "app"))
     assert "no.tgz" in caught.value.output
-    write(up.sources / "made", {"go.mod": "module made\n", "main.go": "package main\n"})
-    up.environ["PATH"] = str(up.sources)
+    write(
+        running_machine.sources / "made", {"go.mod": "module made\n", "main.go": "package main\n"}
+    )
+    running_machine.environ["PATH"] = str(running_machine.sources)
     with pytest.raises(ToolMissing, match="there is no `go` on PATH") as missing:
-        Local(up.environ).prepare(read_source(up.sources / "made"))
+        Local(running_machine.environ).prepare(read_source(running_machine.sources / "made"))
     assert "apt install golang-go" in missing.value.hint
 
 
-def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up) -> None:
-    write(up.sources, {"one/handler.sh": "echo 1"})
-    up.deploy_source(up.sources / "one", "one")
-    write(up.sources, {"one/handler.sh": "if"})
+def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(running_machine) -> None:
+    write(running_machine.sources, {"one/handler.sh": "echo 1"})
+    running_machine.deploy_source(running_machine.sources / "one", "one")
+    write(running_machine.sources, {"one/handler.sh": "if"})
     with pytest.raises(RequirementsFailed, match="failed its syntax check"):
-        up.deploy_source(up.sources / "one", "one")
-    assert up.call("one") == 1
+        running_machine.deploy_source(running_machine.sources / "one", "one")
+    assert running_machine.call("one") == 1
 
 
-def test_requirements_may_name_a_wheel_by_its_path(up) -> None:
-    source, wheel = up.sources / "wheeled", "wheels/tax-1.0-py3-none-any.whl"
+def test_requirements_may_name_a_wheel_by_its_path(running_machine) -> None:
+    source, wheel = running_machine.sources / "wheeled", "wheels/tax-1.0-py3-none-any.whl"
     handler = "from tax import RATE\ndef handle(): return RATE"
     write(source, {"handler.py": handler, "requirements.txt": f"./{wheel}\n", wheel: ""})
     with zipfile.ZipFile(source / wheel, "w", zipfile.ZIP_DEFLATED) as archive:
@@ -356,5 +369,5 @@ def test_requirements_may_name_a_wheel_by_its_path(up) -> None:
         )
         archive.writestr("tax-1.0.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
         archive.writestr("tax-1.0.dist-info/RECORD", "")
-    up.deploy_source(source, "wheeled")
-    assert up.call("wheeled") == 19
+    running_machine.deploy_source(source, "wheeled")
+    assert running_machine.call("wheeled") == 19

@@ -18,16 +18,20 @@ def write_project(machine: Machine, **functions: str) -> Path:
     return file
 
 
-def test_a_setting_that_the_backend_lacks_is_reported_with_its_place(up: Machine) -> None:
-    up.write(WORKS, "f")
-    file = write_project(up, plain="source: f", limited="source: f, limit_memory: 256m")
+def test_a_setting_that_the_backend_lacks_is_reported_with_its_place(
+    running_machine: Machine,
+) -> None:
+    running_machine.write(WORKS, "f")
+    file = write_project(
+        running_machine, plain="source: f", limited="source: f, limit_memory: 256m"
+    )
     for command in (["deploy"], ["deploy", "--dry-run"]):
-        refused = up.funker(*command, "--file", file)
+        refused = running_machine.funker(*command, "--file", file)
         assert refused.code == 2
         assert (
             "funker.yaml:4:38: functions.limited.limit_memory: the local backend" in refused.stderr
         )
-        assert not up.backend.deployed()
+        assert not running_machine.backend.deployed()
 
 
 @pytest.mark.parametrize("by_key", [False, True])

@@ -50,9 +50,9 @@ backend-path = ["."]
 
 
 @pytest.fixture
-def up(shared_up):
+def running_machine(shared_machine):
     """One controller for all of these tests."""
-    return shared_up
+    return shared_machine
 
 
 def _source(machine, word: str = "Hello") -> Path:
@@ -65,26 +65,30 @@ def _source(machine, word: str = "Hello") -> Path:
     return place
 
 
-def test_requirements_are_installed_once_for_their_content(up) -> None:
-    place = _source(up)
-    up.deploy_source(place)
-    greeting, prefix = up.call(name="you")
+def test_requirements_are_installed_once_for_their_content(running_machine) -> None:
+    place = _source(running_machine)
+    running_machine.deploy_source(place)
+    greeting, prefix = running_machine.call(name="you")
     assert greeting == "Hello you"
-    assert Path(prefix).parent == Path(up.environ["XDG_CACHE_HOME"]) / "funker" / "envs"
-    up.deploy_source(place, "other")
-    assert up.call("other", name="all") == ["Hello all", prefix]
+    assert (
+        Path(prefix).parent == Path(running_machine.environ["XDG_CACHE_HOME"]) / "funker" / "envs"
+    )
+    running_machine.deploy_source(place, "other")
+    assert running_machine.call("other", name="all") == ["Hello all", prefix]
 
 
-def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(up) -> None:
-    place = _source(up)
+def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(
+    running_machine,
+) -> None:
+    place = _source(running_machine)
     (place / "requirements.txt").write_bytes("-e greeting/\r\n".encode("utf-16"))
-    up.deploy_source(place)
-    assert up.call(name="you")[0] == "Hello you"
+    running_machine.deploy_source(place)
+    assert running_machine.call(name="you")[0] == "Hello you"
 
 
 @pytest.mark.release
-def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(up) -> None:
-    place = _source(up)
+def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(running_machine) -> None:
+    place = _source(running_machine)
     (place / "requirements.txt").write_text("-r lists/more.txt\n")
     (place / "lists").mkdir()
     (place / "lists/more.txt").write_text("--editable=./greeting\n")
@@ -99,40 +103,40 @@ def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(up) -> N
         "from pathlib import Path\n"
         "def of(name): return Path(__file__).with_name('words.txt').read_text()\n"
     )
-    up.deploy_source(place)
-    assert up.call(name="you")[0] == "-e stays"
+    running_machine.deploy_source(place)
+    assert running_machine.call(name="you")[0] == "-e stays"
 
 
 @pytest.mark.release
-def test_missing_requirements_are_installed_again(up) -> None:
-    up.deploy_source(_source(up))
-    _, prefix = up.call(name="you")
-    up.until_free()  # the next replica must not load the packages while they disappear
+def test_missing_requirements_are_installed_again(running_machine) -> None:
+    running_machine.deploy_source(_source(running_machine))
+    _, prefix = running_machine.call(name="you")
+    running_machine.until_free()  # the next replica must not load the packages while they disappear
     shutil.rmtree(Path(prefix) / "bin")
-    assert [up.call(name=str(number)) for number in range(2)] == [
+    assert [running_machine.call(name=str(number)) for number in range(2)] == [
         ["Hello 0", prefix],
         ["Hello 1", prefix],
     ]
 
 
 @pytest.mark.release
-def test_a_changed_requirement_is_installed_again(up) -> None:
-    up.deploy_source(_source(up))
-    first = up.call(name="you")
-    up.deploy_source(_source(up, "Goodbye"))
-    second = up.call(name="you")
+def test_a_changed_requirement_is_installed_again(running_machine) -> None:
+    running_machine.deploy_source(_source(running_machine))
+    first = running_machine.call(name="you")
+    running_machine.deploy_source(_source(running_machine, "Goodbye"))
+    second = running_machine.call(name="you")
     assert second[0] == "Goodbye you"
     assert second[1] != first[1]
 
 
 @pytest.mark.release
-def test_two_deploys_at_once_install_once(up) -> None:
-    place = _source(up, "Hello both")
+def test_two_deploys_at_once_install_once(running_machine) -> None:
+    place = _source(running_machine, "Hello both")
     errors: list[BaseException] = []
 
     def deploy(name: str) -> None:
         try:
-            up.deploy_source(place, name)
+            running_machine.deploy_source(place, name)
         except BaseException as error:  # noqa: BLE001 - told below
             errors.append(error)
 
@@ -142,7 +146,7 @@ def test_two_deploys_at_once_install_once(up) -> None:
     for thread in threads:
         thread.join()
     assert not errors
-    assert up.call("one", name="a")[1] == up.call("two", name="a")[1]
+    assert running_machine.call("one", name="a")[1] == running_machine.call("two", name="a")[1]
 
 
 def test_the_error_of_a_failed_installation_has_pips_output(machine) -> None:
@@ -154,27 +158,27 @@ def test_the_error_of_a_failed_installation_has_pips_output(machine) -> None:
 
 
 @pytest.mark.release
-def test_an_incomplete_environment_is_created_again(up) -> None:
-    place = _source(up)
-    up.deploy_source(place)
-    prefix = Path(up.call(name="you")[1])
+def test_an_incomplete_environment_is_created_again(running_machine) -> None:
+    place = _source(running_machine)
+    running_machine.deploy_source(place)
+    prefix = Path(running_machine.call(name="you")[1])
     (prefix / ".complete").unlink()
     (prefix / "bin" / "python3").unlink()
-    up.deploy_source(place, "other")
-    assert up.call("other", name="all")[0] == "Hello all"
+    running_machine.deploy_source(place, "other")
+    assert running_machine.call("other", name="all")[0] == "Hello all"
 
 
-def test_a_running_replica_is_replaced_when_its_packages_are_deleted(up) -> None:
+def test_a_running_replica_is_replaced_when_its_packages_are_deleted(running_machine) -> None:
     code = "import sys\ndef handle(late=False):\n"
     code += "    return __import__('greeting').of('you') if late else sys.prefix\n"
-    place = _source(up, "Welcome")
+    place = _source(running_machine, "Welcome")
     (place / "handler.py").write_text(code)
-    up.deploy_source(place, isolation="process")
-    shutil.rmtree(up.call())
+    running_machine.deploy_source(place, isolation="process")
+    shutil.rmtree(running_machine.call())
 
     def late_import_works() -> bool:
         with contextlib.suppress(FunctionError):
-            return bool(up.call(late=True) == "Welcome you")
+            return bool(running_machine.call(late=True) == "Welcome you")
         return False
 
     until(late_import_works, "the packages", within=90)

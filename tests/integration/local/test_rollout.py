@@ -47,12 +47,12 @@ class Callers:
         #: A file for each thread, which grows by one byte with each answer.
         self.counters = [str(machine.sources / f"answers-{number}") for number in range(threads)]
         self._threads = [threading.Thread(target=self._call, args=[each]) for each in self.counters]
-        self.answers: list[Any] = []
+        self.results: list[Any] = []
 
     def _call(self, counter: str) -> None:
         with Path(counter).open("wb", buffering=0) as file:
             while not self._ended.wait(pause(0.02)):
-                self.answers.append(self._machine.call())
+                self.results.append(self._machine.call())
                 file.write(b".")
 
     def __enter__(self) -> Callers:
@@ -75,53 +75,53 @@ class Callers:
     ],
 )
 def test_no_call_waits_for_a_new_version_to_load(
-    shared_up, isolation: str, replicas: int, load_s: float
+    shared_machine, isolation: str, replicas: int, load_s: float
 ) -> None:
     wanted = {"isolation": isolation, "replicas": replicas}
-    shared_up.deploy(LOADS.format(seconds=0, version=1), **wanted)
-    with Callers(shared_up, threads=2) as callers:
+    shared_machine.deploy(LOADS.format(seconds=0, version=1), **wanted)
+    with Callers(shared_machine, threads=2) as callers:
         code = LOADS_DURING_CALLS.format(seconds=load_s, counters=callers.counters)
-        shared_up.deploy(code, **wanted)
-        until(lambda: callers.answers[-1] == 2, "an answer of the new version")
-    assert set(callers.answers) == {1, 2}
+        shared_machine.deploy(code, **wanted)
+        until(lambda: callers.results[-1] == 2, "an answer of the new version")
+    assert set(callers.results) == {1, 2}
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_after_a_deploy_no_call_reaches_the_old_version(shared_up, isolation: str) -> None:
+def test_after_a_deploy_no_call_reaches_the_old_version(shared_machine, isolation: str) -> None:
     """The old replica hears late that it shall stop."""
-    shared_up.deploy(LOADS.format(seconds=0, version=1), isolation=isolation)
-    (old,) = shared_up.replicas()
+    shared_machine.deploy(LOADS.format(seconds=0, version=1), isolation=isolation)
+    (old,) = shared_machine.replicas()
     os.kill(old["pid"], signal.SIGSTOP)
     try:
         deploy = threading.Thread(
-            target=shared_up.deploy,
+            target=shared_machine.deploy,
             args=(LOADS.format(seconds=0, version=2),),
             kwargs={"isolation": isolation},
         )
         deploy.start()
-        until(lambda: is_stopping(shared_up, old), "the end of the old replica")
+        until(lambda: is_stopping(shared_machine, old), "the end of the old replica")
         deploy.join(0.5)
         assert deploy.is_alive(), "the router still sends calls to the old replica"
     finally:
         os.kill(old["pid"], signal.SIGCONT)
     deploy.join()
-    assert shared_up.call() == 2
+    assert shared_machine.call() == 2
 
 
-def test_a_long_call_doesnt_hold_up_a_deploy(shared_up) -> None:
+def test_a_long_call_doesnt_hold_up_a_deploy(shared_machine) -> None:
     sleeps = "import time\ndef handle(seconds=0):\n    time.sleep(seconds)\n    return {}\n"
-    shared_up.deploy(sleeps.format(1))
-    (old,) = shared_up.replicas()
-    answer = shared_up.call_later(seconds=10)
+    shared_machine.deploy(sleeps.format(1))
+    (old,) = shared_machine.replicas()
+    answer = shared_machine.call_in_background(seconds=10)
 
     def runs() -> bool:
-        with shared_up.backend.controller() as router:
+        with shared_machine.backend.controller() as router:
             return router.functions()["add"].busy == 1
 
     until(runs, "the long call")
-    shared_up.deploy(sleeps.format(2))
-    assert shared_up.call() == 2
-    assert is_stopping(shared_up, old), "the long call still runs"
+    shared_machine.deploy(sleeps.format(2))
+    assert shared_machine.call() == 2
+    assert is_stopping(shared_machine, old), "the long call still runs"
     assert answer() == 1
 
 
@@ -131,18 +131,18 @@ def is_stopping(machine, replica) -> bool:
     ]
 
 
-def test_replicas_that_load_slowly_delay_no_others(shared_up) -> None:
-    shared_up.deploy("def handle():\n    return 1\n")
+def test_replicas_that_load_slowly_delay_no_others(shared_machine) -> None:
+    shared_machine.deploy("def handle():\n    return 1\n")
     many = STARTS_PER_CORE * (os.cpu_count() or 1)
     heavy = threading.Thread(
-        target=shared_up.deploy,
+        target=shared_machine.deploy,
         args=(LOADS.format(seconds=12, version=1), "heavy"),
         kwargs={"replicas": many, "isolation": "none"},
     )
     heavy.start()
-    until(lambda: len(loading(shared_up)) == many, "replicas that load")
-    assert [shared_up.call() for _ in range(5)] == [1] * 5  # each needs another replica
-    assert len(loading(shared_up)) == many
+    until(lambda: len(loading(shared_machine)) == many, "replicas that load")
+    assert [shared_machine.call() for _ in range(5)] == [1] * 5  # each needs another replica
+    assert len(loading(shared_machine)) == many
     heavy.join()
 
 
@@ -152,13 +152,13 @@ def loading(machine) -> list[Any]:
     return [replica for replica in replicas if replica["state"] == "starting"]
 
 
-def test_a_rollback_that_changes_only_labels_keeps_the_replica(up) -> None:
+def test_a_rollback_that_changes_only_labels_keeps_the_replica(running_machine) -> None:
     def replicas():
-        return [task["pid"] for task in up.backend.inspect("add")["tasks"]]
+        return [task["pid"] for task in running_machine.backend.inspect("add")["tasks"]]
 
     for public in (True, False):
-        up.deploy("def handle(): return 1", isolation="none", public=public)
+        running_machine.deploy("def handle(): return 1", isolation="none", public=public)
     before = replicas()
-    up.funker.ok("rollback", "add")
-    assert (up.call(), up.backend.deployed()["add"].public) == (1, True)
+    running_machine.funker.ok("rollback", "add")
+    assert (running_machine.call(), running_machine.backend.deployed()["add"].public) == (1, True)
     assert replicas() == before

@@ -35,11 +35,11 @@ SLOW = """
 """
 
 
-def _begun(command) -> tuple[subprocess.Popen[str], Path]:
+def _start_slow_run(command) -> tuple[subprocess.Popen[str], Path]:
     """Start `funker run` with a slow function. Also return the file that a call creates, and
     whose removal ends the call."""
     process = command.start("run", "-r", command.write(SLOW, "slow"))
-    return process, command.place / "began"
+    return process, command.directory / "began"
 
 
 def test_one_call_is_made_and_its_answer_alone_goes_to_stdout(command):
@@ -48,7 +48,7 @@ def test_one_call_is_made_and_its_answer_alone_goes_to_stdout(command):
     assert (done.code, done.stdout) == (0, "3\n")
     assert "adding 1\n" in done.stderr
     assert "aside\n" in done.stderr
-    assert command.is_clear()
+    assert command.is_clean()
 
 
 def test_a_call_that_fails_has_the_exit_code_of_a_call(command):
@@ -58,7 +58,7 @@ def test_a_call_that_fails_has_the_exit_code_of_a_call(command):
 
     assert (done.code, done.stdout) == (1, "")
     assert "error: function_error: ValueError: no\n" in done.stderr
-    assert command.is_clear()
+    assert command.is_clean()
 
 
 def test_a_file_alone_is_a_function(command):
@@ -71,7 +71,7 @@ def test_a_file_alone_is_a_function(command):
 
 @pytest.mark.release
 def test_a_program_alone_is_a_function(command):
-    program = command.place / "count.sh"
+    program = command.directory / "count.sh"
     program.write_text("#!/bin/sh\necho counting >&2\nexec wc -c\n")
     program.chmod(0o755)
 
@@ -93,7 +93,7 @@ def test_a_command_is_run_with_what_the_source_has(command):
 
 @pytest.mark.release
 def test_a_directory_of_a_repository_runs_at_a_ref_with_its_requirements(command):
-    repository = command.place / "repository"
+    repository = command.directory / "repository"
     package = repository / "jobs" / "greet" / "greeting"
     package.mkdir(parents=True)
     (package / "pyproject.toml").write_text(PROJECT)
@@ -120,7 +120,7 @@ def test_a_directory_of_a_repository_runs_at_a_ref_with_its_requirements(command
     done = command.run("run", f"file://{repository}//jobs/greet@v1", "--call", '{"name": "Ada"}')
 
     assert (done.code, done.stdout) == (0, "Hello Ada"), done.stderr
-    assert command.is_clear()
+    assert command.is_clean()
 
 
 def test_without_r_it_serves_one_call_and_ends(command):
@@ -129,7 +129,7 @@ def test_without_r_it_serves_one_call_and_ends(command):
     answer = command.call("add", "x=1", "y=2")
 
     assert (answer.code, answer.stdout) == (0, "3\n"), answer.stderr
-    assert command.ended(process) == 0
+    assert command.wait_for_exit(process) == 0
     assert command.stdout == "adding 1\n"  # separate streams, like `docker run`
     assert "aside\n" in command.stderr
 
@@ -139,7 +139,7 @@ def test_without_r_it_ends_as_the_call_did(command):
     process = command.start("run", command.write("def handle(): raise ValueError('no')", "fail"))
 
     assert command.call("fail").code == 1
-    assert command.ended(process) == 1
+    assert command.wait_for_exit(process) == 1
     assert "of fail: function_error on fail.1" in command.stderr
 
 
@@ -150,7 +150,7 @@ def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
     assert command.call("other").code == 127
     assert process.poll() is None
     assert command.call("add", "x=1").stdout == "2\n"
-    assert command.ended(process) == 0
+    assert command.wait_for_exit(process) == 0
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
     assert [command.call("plus", f"x={x}").stdout for x in (1, 2, 3)] == ["2\n", "3\n", "4\n"]
     process.send_signal(number)
 
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
     assert command.stdout == "adding 1\nadding 2\nadding 3\n"
     assert "Traceback" not in command.stderr
 
@@ -179,8 +179,8 @@ def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
     ],
 )
 def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, first, second):
-    process, began = _begun(command)
-    directory = next((command.place / "tmp").iterdir())
+    process, began = _start_slow_run(command)
+    directory = next((command.directory / "tmp").iterdir())
     with subprocess.Popen(
         [*_CALL, f"began={began}"],
         env={**command.environ, "FUNKER_STATE_DIR": str(directory)},
@@ -189,20 +189,20 @@ def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, firs
     ) as caller:
         until(began.exists, within=30)
         process.send_signal(first)
-        command.told("Press Ctrl-C again to kill them")
+        command.wait_for_stderr("Press Ctrl-C again to kill them")
         process.send_signal(second)
         with pytest.raises(subprocess.TimeoutExpired):
             caller.wait(4)  # seconds; a second Ctrl-C kills the call after two
         began.unlink()
 
         assert caller.communicate(timeout=30)[0] == "done"
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
 
 
 @pytest.mark.release
 def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
-    process, began = _begun(command)
-    directory = next((command.place / "tmp").iterdir())
+    process, began = _start_slow_run(command)
+    directory = next((command.directory / "tmp").iterdir())
     with subprocess.Popen(
         [*_CALL, f"began={began}"],
         env={**command.environ, "FUNKER_STATE_DIR": str(directory)},
@@ -210,12 +210,12 @@ def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
     ) as caller:
         until(began.exists, within=30)
         process.send_signal(signal.SIGINT)
-        command.told("Press Ctrl-C again to kill them")
+        command.wait_for_stderr("Press Ctrl-C again to kill them")
         process.send_signal(signal.SIGINT)
 
         assert process.wait(30) == 130
         caller.terminate()
-    assert command.ended(process) == 130
+    assert command.wait_for_exit(process) == 130
 
 
 def test_nothing_remains_after_a_kill(command):
@@ -225,7 +225,7 @@ def test_nothing_remains_after_a_kill(command):
     process.kill()
     process.wait()
 
-    until(command.is_clear)
+    until(command.is_clean)
 
 
 @pytest.mark.release
@@ -239,7 +239,7 @@ def test_run_reports_that_its_controller_has_ended(command):
 
     os.kill(agent, signal.SIGKILL)
 
-    assert command.ended(process) == 125
+    assert command.wait_for_exit(process) == 125
     assert "error: no local controller is up" in command.stderr
 
 
@@ -260,8 +260,8 @@ def test_a_source_that_cant_run_is_one_error_and_leaves_nothing(command):
     done = command.run("run", command.write("def handle(:"), "--call", "1")
 
     assert (done.code, done.stdout) == (2, "")
-    assert f"error: {command.place}/add/handler.py:1:12: invalid syntax" in done.stderr
-    assert command.is_clear()
+    assert f"error: {command.directory}/add/handler.py:1:12: invalid syntax" in done.stderr
+    assert command.is_clean()
 
 
 def test_a_call_and_r_exclude_each_other(command):

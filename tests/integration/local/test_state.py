@@ -32,16 +32,19 @@ def _agent(machine) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.release
-def test_a_second_agent_names_the_process_of_the_first(up) -> None:
-    second = _agent(up)
+def test_a_second_agent_names_the_process_of_the_first(running_machine) -> None:
+    second = _agent(running_machine)
     assert second.returncode == 1
-    assert f"process {up.status()['pid']} holds {up.root}/lock" in second.stderr
+    assert (
+        f"process {running_machine.status()['pid']} holds {running_machine.root}/lock"
+        in second.stderr
+    )
     assert "Traceback" not in second.stderr
-    assert up.up() == []
+    assert running_machine.up() == []
 
 
-def test_the_controllers_processes_have_names_and_none_of_the_agents_files(up) -> None:
-    children = {name: pid for name, pid in up.status()["children"].items() if pid}
+def test_the_controllers_processes_have_names_and_none_of_the_agents_files(running_machine) -> None:
+    children = {name: pid for name, pid in running_machine.status()["children"].items() if pid}
     assert children.keys() >= {"router", "reconciler", "jobs"}
     for name, pid in children.items():
         words = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
@@ -50,9 +53,9 @@ def test_the_controllers_processes_have_names_and_none_of_the_agents_files(up) -
         for entry in Path(f"/proc/{pid}/fd").iterdir():
             with contextlib.suppress(FileNotFoundError):  # closed since the process was asked
                 files.append(entry.readlink())
-        assert up.root / "lock" not in files
-        locks = [file for file in files if file.parent == up.root / "run"]
-        assert locks == [up.root / "run" / f"{name}.lock"]
+        assert running_machine.root / "lock" not in files
+        locks = [file for file in files if file.parent == running_machine.root / "run"]
+        assert locks == [running_machine.root / "run" / f"{name}.lock"]
 
 
 def test_simultaneous_ups_start_one_controller(machine) -> None:
@@ -89,10 +92,14 @@ def test_running_needs_no_answer_from_the_agent(machine) -> None:
     until(lambda: not is_running(machine.environ), "the end of its socket")
 
 
-def test_only_the_owner_can_enter_the_directory(up) -> None:
-    up.deploy(ADD)
-    assert up.root.stat().st_mode & 0o777 == 0o700
-    for file in (up.state.client_key, up.state.router_key, *up.state.functions.glob("*.json")):
+def test_only_the_owner_can_enter_the_directory(running_machine) -> None:
+    running_machine.deploy(ADD)
+    assert running_machine.root.stat().st_mode & 0o777 == 0o700
+    for file in (
+        running_machine.state.client_key,
+        running_machine.state.router_key,
+        *running_machine.state.functions.glob("*.json"),
+    ):
         assert file.stat().st_mode & 0o777 == 0o600
 
 
@@ -107,7 +114,7 @@ def test_functions_work_in_a_path_that_is_too_long_for_sockets(machine) -> None:
         assert other.call(x=1, y=2) == 3
     finally:
         other.down()
-    assert other.is_clear()
+    assert other.is_clean()
 
 
 def test_a_directory_of_sockets_that_others_can_enter_is_an_error(machine) -> None:

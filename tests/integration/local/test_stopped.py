@@ -20,7 +20,7 @@ from funker.client.jobs import build_jobs_call
 from funker.jobs.queue.scheduling.selection import RESERVED_BYTES
 from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
-from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
+from tests.integration.local.conftest import Machine, TemporaryMachine, kill
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -36,7 +36,7 @@ def handle(n):
 LARGE = 15 * 1024 * 1024
 
 
-class Told(NamedTuple):
+class Monitor(NamedTuple):
     machine: Machine
     port: int
     token: str
@@ -55,27 +55,27 @@ class Told(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def told() -> Iterator[Told]:
-    with MachineOfItsOwn() as machine:
+def monitor() -> Iterator[Monitor]:
+    with TemporaryMachine() as machine:
         port = free_port()
         machine.backend.up({"FUNKER_HTTP": str(port)})
         made = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
-        yield Told(machine, port, made["token"])
+        yield Monitor(machine, port, made["token"])
 
 
 @pytest.mark.release
-def test_a_full_disk_is_told_of(told: Told) -> None:
-    machine = told.machine
+def test_a_full_disk_is_told_of(monitor: Monitor) -> None:
+    machine = monitor.machine
     machine.deploy(ADD, isolation="process")
     with full_disk(machine):
-        until(lambda: "jobs aren't stored, and don't run: " in told.ls(), "the words")
-        said = told.metrics()
+        until(lambda: "jobs aren't stored, and don't run: " in monitor.ls(), "the words")
+        said = monitor.metrics()
         assert 'kind="store"' in said
         assert "jobs aren't stored, and don't run: " in said
         (item,) = machine.funker.ok("ls", "--json").json
         assert [each["kind"] for each in item["controller"]] == ["store"]
-    until(lambda: "jobs aren't stored" not in told.ls(), "the end")
-    assert told.metrics() == ""
+    until(lambda: "jobs aren't stored" not in monitor.ls(), "the end")
+    assert monitor.metrics() == ""
 
 
 @pytest.mark.release
@@ -85,42 +85,42 @@ def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_pa
     words = "the disk of the job store is nearly full"
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=50m", "tmpfs", tmp_path], check=True)
     try:
-        with MachineOfItsOwn() as machine:
+        with TemporaryMachine() as machine:
             port = free_port()
             machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_STORE": f"{tmp_path}/jobs.db"})
             key = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
-            told = Told(machine, port, key["token"])
-            assert words not in told.ls()
+            monitor = Monitor(machine, port, key["token"])
+            assert words not in monitor.ls()
             (tmp_path / "filler").write_bytes(bytes(46 * 2**20))
-            until(lambda: words in told.ls(), "the words")
-            assert f'kind="disk",says="{words}"' in told.metrics()
-            headers = {"authorization": f"Bearer {told.token}"}
+            until(lambda: words in monitor.ls(), "the words")
+            assert f'kind="disk",says="{words}"' in monitor.metrics()
+            headers = {"authorization": f"Bearer {monitor.token}"}
             dashboard = Request(f"http://127.0.0.1:{port}/page/controller", headers=headers)
             with urlopen(dashboard) as answer:
                 assert [condition["says"] for condition in json.load(answer)] == [words]
             (tmp_path / "filler").unlink()
-            until(lambda: words not in told.ls(), "the end")
+            until(lambda: words not in monitor.ls(), "the end")
     finally:
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
 @pytest.mark.release
-def test_the_schedule_of_a_stopped_function_is_told_of(told: Told) -> None:
-    machine = told.machine
+def test_the_schedule_of_a_stopped_function_is_told_of(monitor: Monitor) -> None:
+    machine = monitor.machine
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
     machine.funker.ok("scale", "add=0")
     words = "Can't run its schedule: add is stopped"
-    until(lambda: words in told.ls(), "the words")
-    assert "`funker scale add=1` starts one" in told.ls()
-    assert f'function="add",kind="schedule",says="{words}"' in told.metrics()
+    until(lambda: words in monitor.ls(), "the words")
+    assert "`funker scale add=1` starts one" in monitor.ls()
+    assert f'function="add",kind="schedule",says="{words}"' in monitor.metrics()
     machine.funker.ok("scale", "add=1")
-    until(lambda: words not in told.ls(), "the end")
+    until(lambda: words not in monitor.ls(), "the end")
 
 
 @pytest.mark.release
-def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
+def test_jobs_that_are_due_and_don_t_start_are_told_of(monitor: Monitor) -> None:
     """Running jobs take all the memory that one function's jobs may have."""
-    machine = told.machine
+    machine = monitor.machine
     code = "import time\ndef handle(data): time.sleep(600)"
     machine.deploy(code, "slow", isolation="none", slots=16, replicas=1)
     fields = {"do": "submit", "function": "slow", "value": {"data": "x" * LARGE}}
@@ -130,31 +130,31 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
             for _ in range(RESERVED_BYTES // LARGE + 1)
         ]
     words = "Due jobs don't start, because 8 others run or wait"
-    until(lambda: words in told.ls(), "the words")
-    assert f'function="slow",kind="due",says="{words}"' in told.metrics()
+    until(lambda: words in monitor.ls(), "the words")
+    assert f'function="slow",kind="due",says="{words}"' in monitor.metrics()
     machine.funker.ok("jobs", "cancel", ids[-1])
-    until(lambda: words not in told.ls(), "the end")
+    until(lambda: words not in monitor.ls(), "the end")
     machine.backend.remove("slow")
 
 
-def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(told: Told) -> None:
-    machine = told.machine
+def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(monitor: Monitor) -> None:
+    machine = monitor.machine
     code = "def handle(): raise OSError('no room')"
     machine.deploy(code, "nightly", isolation="process", triggers=Triggers(schedule="@daily"))
     series = 'funker_failed_jobs{function="nightly"}'
-    until(lambda: f"{series} 0.0" in told.metrics("funker_failed_jobs"), "the series")
+    until(lambda: f"{series} 0.0" in monitor.metrics("funker_failed_jobs"), "the series")
     job = machine.funker.ok("jobs", "run", "nightly").stdout.strip()
-    until(lambda: f"{series} 1.0" in told.metrics("funker_failed_jobs"), "the failure")
+    until(lambda: f"{series} 1.0" in monitor.metrics("funker_failed_jobs"), "the failure")
 
     other = machine.funker.ok("keys", "create", "other", "--call", "other", "--json").json
     with machine.backend.controller() as router:
         request = dashboard_api.failed_jobs()
         assert [*request.result(router.run(request.call()))["failed"]] == ["nightly"]
-    answer = until(lambda: failed_jobs_for(told.port, other["token"]), "the key")
+    answer = until(lambda: failed_jobs_for(monitor.port, other["token"]), "the key")
     assert answer == {"failed": {}, "unauthorized": {}}
 
     machine.funker.ok("jobs", "rm", job)
-    assert f"{series} 0.0" in told.metrics("funker_failed_jobs")
+    assert f"{series} 0.0" in monitor.metrics("funker_failed_jobs")
     machine.backend.remove("nightly")
 
 
@@ -172,16 +172,16 @@ def failed_jobs_for(port: int, token: str) -> object:
         return None
 
 
-def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:
-    machine = told.machine
+def test_functions_that_wait_for_each_other_are_told_of(monitor: Monitor) -> None:
+    machine = monitor.machine
     for name, other in (("order", "price"), ("price", "order")):
         machine.deploy(CALLS % other, name, isolation="process")
         machine.until_free(name)
-    answers = [machine.call_later(name, n=2) for name in ("order", "price")]
+    answers = [machine.call_in_background(name, n=2) for name in ("order", "price")]
     words = "order and price wait for each other (deadlock)"
-    until(lambda: words in told.ls(), "the words")
-    assert "more replicas only postpone that" in told.ls()
-    assert f'function="order",kind="circle",says="{words}"' in told.metrics()
+    until(lambda: words in monitor.ls(), "the words")
+    assert "more replicas only postpone that" in monitor.ls()
+    assert f'function="order",kind="circle",says="{words}"' in monitor.metrics()
     for wait in answers:
         wait()
     for name in ("order", "price"):
@@ -189,32 +189,32 @@ def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:
 
 
 @pytest.mark.release
-def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(told: Told) -> None:
-    machine = told.machine
+def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(monitor: Monitor) -> None:
+    machine = monitor.machine
     kill(machine.controller()["jobs"])
     until(lambda: machine.controller()["jobs"], "the next process")
-    assert "jobs" not in told.ls()
+    assert "jobs" not in monitor.ls()
     jobs = machine.controller()["jobs"]
     os.kill(jobs, signal.SIGSTOP)
     try:
         words = "the job service isn't responding, so jobs and schedules don't run"
-        until(lambda: words in told.metrics(), "the words")
-        assert words in told.ls()
+        until(lambda: words in monitor.metrics(), "the words")
+        assert words in monitor.ls()
     finally:
         os.kill(jobs, signal.SIGCONT)
-    until(lambda: told.metrics() == "", "the end")
+    until(lambda: monitor.metrics() == "", "the end")
 
 
 @pytest.mark.release
-def test_why_the_jobs_process_can_t_start_is_told(told: Told) -> None:
-    machine = told.machine
+def test_why_the_jobs_process_can_t_start_is_told(monitor: Monitor) -> None:
+    machine = monitor.machine
     # Also the write-ahead log, from which SQLite would restore the file's first page.
     for file in machine.state.jobs.parent.glob(f"{machine.state.jobs.name}*"):
         file.unlink()
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
     words = "the job service can't start: "
-    until(lambda: words in told.metrics(), "the words")
-    assert words in told.ls()
+    until(lambda: words in monitor.metrics(), "the words")
+    assert words in monitor.ls()
     machine.state.jobs.unlink()
-    until(lambda: told.metrics() == "", "the end")
+    until(lambda: monitor.metrics() == "", "the end")

@@ -74,12 +74,12 @@ def test_functions_of_the_oldest_release_serve_without_their_old_interpreters(ma
 
 
 @pytest.mark.release
-def test_a_missing_environment_is_installed_again(up, tmp_path: Path) -> None:
-    up.deploy(ADD)
-    (manifest,) = up.state.code.glob("*.json")
+def test_a_missing_environment_is_installed_again(running_machine, tmp_path: Path) -> None:
+    running_machine.deploy(ADD)
+    (manifest,) = running_machine.state.code.glob("*.json")
     environment = Path(json.loads(manifest.read_text())["interpreter"]).parents[1]
     environment.rename(tmp_path / "gone")
-    assert [up.call(x=number, y=1) for number in range(3)] == [1, 2, 3]
+    assert [running_machine.call(x=number, y=1) for number in range(3)] == [1, 2, 3]
 
 
 @pytest.mark.release
@@ -104,12 +104,12 @@ def _change(machine, **fields) -> Path:
     return other.replace(file)
 
 
-def test_unknown_fields_stay(up) -> None:
-    up.deploy(ADD)
-    file = _change(up, zone="north", spec={"colour": "blue"})
-    up.backend.scale("add", 2)
-    assert up.call(x=1, y=2) == 3
-    up.deploy(ADD, timeout=7)
+def test_unknown_fields_stay(running_machine) -> None:
+    running_machine.deploy(ADD)
+    file = _change(running_machine, zone="north", spec={"colour": "blue"})
+    running_machine.backend.scale("add", 2)
+    assert running_machine.call(x=1, y=2) == 3
+    running_machine.deploy(ADD, timeout=7)
     stored = json.loads(file.read_text())
     assert (stored["zone"], stored["spec"]["colour"]) == ("north", "blue")
     assert (stored["spec"]["timeout"], stored["funker"] != "99.1") == (7, True)
@@ -123,37 +123,40 @@ def test_unknown_fields_stay(up) -> None:
     ],
 )
 def test_a_function_of_a_later_release_stays_and_names_the_release(
-    up, fields: dict[str, Any]
+    running_machine, fields: dict[str, Any]
 ) -> None:
-    up.deploy(ADD)
-    up.deploy(ADD, "other")
-    before = _change(up, **fields).read_bytes()
+    running_machine.deploy(ADD)
+    running_machine.deploy(ADD, "other")
+    before = _change(running_machine, **fields).read_bytes()
     # The replicas keep running, and no command changes the file.
-    up.backend.scale("other", 2)
-    assert up.call(x=1, y=2) == 3
-    (add, _) = up.backend.functions()
+    running_machine.backend.scale("other", 2)
+    assert running_machine.call(x=1, y=2) == 3
+    (add, _) = running_machine.backend.functions()
     assert "add needs funker 99.1" in add.problem
-    for change in (lambda: up.deploy(ADD), lambda: up.backend.scale("add", 3)):
+    for change in (
+        lambda: running_machine.deploy(ADD),
+        lambda: running_machine.backend.scale("add", 3),
+    ):
         with pytest.raises(NotUnderstood, match=r"needs funker 99\.1"):
             change()
-    up.down()
-    for manifest in up.state.code.glob("*.json"):
+    running_machine.down()
+    for manifest in running_machine.state.code.glob("*.json"):
         os.utime(manifest, (0, time.time() - 2 * snapshot.UNUSED_SNAPSHOT_TTL_S))
-    up.up()
-    assert up.call("other", x=1, y=2) == 3
-    snapshot.prune(up.state, set())
-    assert len([*up.state.code.glob("*.json")]) == 1
-    assert (up.state.functions / "add.json").read_bytes() == before
-    assert (up.state.functions / "add.key").exists()
-    up.backend.remove("add")
-    assert not (up.state.functions / "add.json").exists()
+    running_machine.up()
+    assert running_machine.call("other", x=1, y=2) == 3
+    snapshot.prune(running_machine.state, set())
+    assert len([*running_machine.state.code.glob("*.json")]) == 1
+    assert (running_machine.state.functions / "add.json").read_bytes() == before
+    assert (running_machine.state.functions / "add.key").exists()
+    running_machine.backend.remove("add")
+    assert not (running_machine.state.functions / "add.json").exists()
 
 
 @pytest.mark.release
-def test_a_snapshot_of_a_later_release_names_the_release(up) -> None:
-    up.deploy(ADD)
-    (manifest,) = up.state.code.glob("*.json")
+def test_a_snapshot_of_a_later_release_names_the_release(running_machine) -> None:
+    running_machine.deploy(ADD)
+    (manifest,) = running_machine.state.code.glob("*.json")
     manifest.chmod(0o600)
     manifest.write_text('{"format": 99, "funker": "99.1"}')
     with pytest.raises(BackendError, match=r"needs funker 99\.1"):
-        snapshot.load(up.state, manifest.stem)
+        snapshot.load(running_machine.state, manifest.stem)

@@ -20,7 +20,7 @@ from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 from tests.waiting import until
 
-NOTE = """
+SUBSCRIBER = """
     import funker
 
     @funker.subscriber("orders.created")
@@ -39,7 +39,7 @@ SHOP = """
 """
 
 
-def ask(machine: Machine, do: str, **fields):
+def call_job_service(machine: Machine, do: str, **fields):
     """Ask `funker.jobs`, and ask again if the jobs' process is killed meanwhile."""
     content_type, body = encode_value({"do": do, **fields})
     with machine.backend.transport() as transport:
@@ -48,7 +48,7 @@ def ask(machine: Machine, do: str, **fields):
 
 
 def jobs_of(machine: Machine, function: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = ask(machine, "ls", function=function)
+    found: list[dict[str, Any]] = call_job_service(machine, "ls", function=function)
     return found
 
 
@@ -57,21 +57,32 @@ def funker(machine: Machine, *words: str | Path) -> str:
 
 
 @pytest.mark.smoke
-def test_each_subscriber_has_a_job_for_each_event(up: Machine) -> None:
-    funker(up, "deploy", up.write(NOTE, "note"))
-    up.deploy("def handle(order): return order", "bill", triggers=Triggers(subscribe="orders.*"))
-    up.deploy("def handle(order): return order", "other", triggers=Triggers(subscribe="users.*"))
-    up.deploy(SHOP, "shop")
+def test_each_subscriber_has_a_job_for_each_event(running_machine: Machine) -> None:
+    funker(running_machine, "deploy", running_machine.write(SUBSCRIBER, "note"))
+    running_machine.deploy(
+        "def handle(order): return order", "bill", triggers=Triggers(subscribe="orders.*")
+    )
+    running_machine.deploy(
+        "def handle(order): return order", "other", triggers=Triggers(subscribe="users.*")
+    )
+    running_machine.deploy(SHOP, "shop")
 
     def told() -> dict[str, str]:
         """Publish the same event again, and return the job of each subscriber."""
-        assert up.call("shop", order=17) == "order-17"
-        return {name: job["id"] for name in ("bill", "note", "other") for job in jobs_of(up, name)}
+        assert running_machine.call("shop", order=17) == "order-17"
+        return {
+            name: job["id"]
+            for name in ("bill", "note", "other")
+            for job in jobs_of(running_machine, name)
+        }
 
     until(lambda: len(told()) == 2, "both subscribers")
-    answers = {name: ask(up, "result", id=id, wait=60)["value"] for name, id in told().items()}
+    answers = {
+        name: call_job_service(running_machine, "result", id=id, wait=60)["value"]
+        for name, id in told().items()
+    }
     assert answers == {"bill": 17, "note": ["orders.created", "eu", 17]}
-    assert [len(jobs_of(up, name)) for name in ("bill", "note", "other")] == [1, 1, 0]
+    assert [len(jobs_of(running_machine, name)) for name in ("bill", "note", "other")] == [1, 1, 0]
 
 
 def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> None:
@@ -90,8 +101,8 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
     once = ("-H", "ce-id: 1", "-H", "content-type: application/json")
     until(lambda: len(post(*once, token=token)[0]["jobs"]) == 2, "both subscribers")
     (told,) = post(*once, token=token)
-    assert ask(machine, "result", id=told["jobs"]["bill"], wait=60)["value"] == 1
-    refused = ask(machine, "result", id=told["jobs"]["secret"], wait=60)
+    assert call_job_service(machine, "result", id=told["jobs"]["bill"], wait=60)["value"] == 1
+    refused = call_job_service(machine, "result", id=told["jobs"]["secret"], wait=60)
     assert (refused["state"], refused["failure"]["code"]) == ("dead", "unauthorized")
 
 
@@ -119,20 +130,31 @@ def test_an_event_over_http_outlasts_a_crash_of_the_jobs_process(machine: Machin
         response = json.loads(request.communicate()[0])
 
     assert isinstance(response, list), response
-    assert ask(machine, "result", id=response[0]["jobs"]["bill"], wait=60)["value"] == 1
+    assert (
+        call_job_service(machine, "result", id=response[0]["jobs"]["bill"], wait=60)["value"] == 1
+    )
     assert len(jobs_of(machine, "bill")) == 2
 
 
 @pytest.mark.release
-def test_each_tick_has_one_run_whoever_dies(up: Machine) -> None:
-    funker(up, "deploy", up.write(NOTE, "note"), "--schedule", "@every 1s", "--schedule-missed=all")
-    until(lambda: len(jobs_of(up, "note")) > 1, "the first runs")
-    os.kill(up.status()["children"]["jobs"], signal.SIGKILL)
-    runs = len(jobs_of(up, "note"))
-    until(lambda: len(jobs_of(up, "note")) > runs + 2, "further runs")
-    ticks = sorted(int(job["source"].rpartition("@")[2]) for job in jobs_of(up, "note"))
+def test_each_tick_has_one_run_whoever_dies(running_machine: Machine) -> None:
+    funker(
+        running_machine,
+        "deploy",
+        running_machine.write(SUBSCRIBER, "note"),
+        "--schedule",
+        "@every 1s",
+        "--schedule-missed=all",
+    )
+    until(lambda: len(jobs_of(running_machine, "note")) > 1, "the first runs")
+    os.kill(running_machine.status()["children"]["jobs"], signal.SIGKILL)
+    runs = len(jobs_of(running_machine, "note"))
+    until(lambda: len(jobs_of(running_machine, "note")) > runs + 2, "further runs")
+    ticks = sorted(
+        int(job["source"].rpartition("@")[2]) for job in jobs_of(running_machine, "note")
+    )
     assert ticks == [*range(ticks[0], ticks[-1] + 1)]
-    listed = funker(up, "jobs", "ls", "--schedules")
+    listed = funker(running_machine, "jobs", "ls", "--schedules")
     assert "@every 1s" in listed
-    id = funker(up, "jobs", "run", "note").strip()
-    assert ask(up, "result", id=id, wait=60)["value"] == ["run"]
+    id = funker(running_machine, "jobs", "run", "note").strip()
+    assert call_job_service(running_machine, "result", id=id, wait=60)["value"] == ["run"]

@@ -24,11 +24,11 @@ from tests.waiting import WAIT_TIMEOUT_S, until
 ADD = "def handle(x, y): return x + y"
 
 
-def up(machine: Machine, http: str) -> list[str]:
+def up_with_http(machine: Machine, http: str) -> list[str]:
     return machine.backend.up({"FUNKER_HTTP": http})
 
 
-def ask(port: int, *options: str) -> bytes:
+def curl_add(port: int, *options: str) -> bytes:
     url = f"http://127.0.0.1:{port}/function/add"
     curl = ["curl", "-s", url, "-d", '{"x": 1, "y": 2}', *options]
     return subprocess.run(curl, capture_output=True, check=True).stdout
@@ -36,30 +36,30 @@ def ask(port: int, *options: str) -> bytes:
 
 def test_a_function_has_a_url_from_up_until_down(machine: Machine) -> None:
     port, other = free_port(), free_port()
-    assert up(machine, str(port))[1:] == [
+    assert up_with_http(machine, str(port))[1:] == [
         f"functions have URLs: http://127.0.0.1:{port}/function/NAME"
     ]
     machine.deploy(ADD, public=True)
-    assert ask(port) == b"3"
-    assert up(machine, f"127.0.0.1:{port}") == []
+    assert curl_add(port) == b"3"
+    assert up_with_http(machine, f"127.0.0.1:{port}") == []
     kill(machine.status()["children"]["gateway"])
-    assert ask(port) == b"3"  # the request waits for the next gateway
-    assert up(machine, str(other)) == [
+    assert curl_add(port) == b"3"  # the request waits for the next gateway
+    assert up_with_http(machine, str(other)) == [
         f"functions have URLs: http://127.0.0.1:{other}/function/NAME"
     ]
-    assert ask(other) == b"3"
-    assert up(machine, "off") == ["functions have no URLs any more"]
+    assert curl_add(other) == b"3"
+    assert up_with_http(machine, "off") == ["functions have no URLs any more"]
 
 
 def test_a_function_that_isn_t_public_is_called_with_the_token_of_a_key(machine: Machine) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     machine.deploy(ADD)
-    assert json.loads(ask(port))["error"] == "unauthorized"
+    assert json.loads(curl_add(port))["error"] == "unauthorized"
     made = create_key(machine.backend, "shop", call=["add"], serve=[])
-    assert ask(port, "-H", f"Authorization: Bearer {made.token}") == b"3"
+    assert curl_add(port, "-H", f"Authorization: Bearer {made.token}") == b"3"
     remove_key(machine.backend, "shop")
-    refused = ask(port, "-H", f"Authorization: Bearer {made.token}")
+    refused = curl_add(port, "-H", f"Authorization: Bearer {made.token}")
     assert json.loads(refused)["error"] == "unauthorized"
 
 
@@ -67,30 +67,30 @@ def test_deploy_and_rollback_return_only_when_the_router_has_the_new_settings(
     machine: Machine,
 ) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     funker = Funker(machine.environ)
     source = machine.write(ADD, "add")
     funker.ok("deploy", source)
     reconciler = machine.controller()["reconciler"]
 
-    def ask_after(*words: str | Path) -> bytes:
+    def curl_add_after(*words: str | Path) -> bytes:
         """Run a command while the reconciler is late, and call the function at once."""
         os.kill(reconciler, signal.SIGSTOP)
         resume = threading.Timer(1.5, os.kill, (reconciler, signal.SIGCONT))
         resume.start()
         try:
             funker.ok(*words)
-            return ask(port)
+            return curl_add(port)
         finally:
             resume.join()
 
-    assert ask_after("deploy", "--public", source) == b"3"
-    assert json.loads(ask_after("rollback", "add"))["error"] == "unauthorized"
+    assert curl_add_after("deploy", "--public", source) == b"3"
+    assert json.loads(curl_add_after("rollback", "add"))["error"] == "unauthorized"
 
 
 def test_deploy_and_rollback_warn_if_the_router_keeps_the_old_settings(machine: Machine) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     funker = Funker(machine.environ)
     source = machine.write(ADD, "add")
     funker.ok("deploy", "--public", source)
@@ -102,22 +102,22 @@ def test_deploy_and_rollback_warn_if_the_router_keeps_the_old_settings(machine: 
     try:
         assert warning in funker.ok("rollback", "add").stderr
         assert warning in funker.ok("deploy", "--public", "--retries", "2", source).stderr
-        assert b"unauthorized" in ask(port)
+        assert b"unauthorized" in curl_add(port)
     finally:
         os.kill(reconciler, signal.SIGCONT)
-    until(lambda: ask(port) == b"3")
+    until(lambda: curl_add(port) == b"3")
 
 
 def test_a_404_names_the_reconciler_if_the_router_cannot_learn_of_the_function(
     machine: Machine,
 ) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     token = create_key(machine.backend, "shop", call=["add"], serve=[]).token
     reconciler = machine.controller()["reconciler"]
 
     def hint() -> str:
-        refused = json.loads(ask(port, "-H", f"Authorization: Bearer {token}"))
+        refused = json.loads(curl_add(port, "-H", f"Authorization: Bearer {token}"))
         assert refused["error"] == "function_not_found"
         return refused["hint"]
 
@@ -146,18 +146,18 @@ def test_a_port_that_is_taken_is_an_error_and_leaves_the_urls_alone(machine: Mac
     port, taken = free_port(), free_port()
     with socket.create_server(("127.0.0.1", taken)):
         with pytest.raises(ControllerFailed, match="functions have no URLs") as refused:
-            up(machine, str(taken))
+            up_with_http(machine, str(taken))
         assert f"`funker up --http {taken + 1}`" in refused.value.hint
         machine.deploy(ADD, public=True)
         assert machine.call(x=1, y=2) == 3  # the controller is up without URLs
-        up(machine, str(port))
+        up_with_http(machine, str(port))
         with pytest.raises(ControllerFailed, match=f"stay at http://127.0.0.1:{port}"):
-            up(machine, str(taken))
-        assert ask(port) == b"3"
-    assert up(machine, f"0.0.0.0:{port}") == [  # the gateway may keep its own port
+            up_with_http(machine, str(taken))
+        assert curl_add(port) == b"3"
+    assert up_with_http(machine, f"0.0.0.0:{port}") == [  # the gateway may keep its own port
         f"functions have URLs: http://0.0.0.0:{port}/function/NAME"
     ]
-    assert ask(port) == b"3"
+    assert curl_add(port) == b"3"
 
 
 @pytest.mark.parametrize("is_released", [True, False], ids=["released", "never released"])
@@ -165,9 +165,9 @@ def test_replicas_keep_running_while_up_waits_for_the_port_of_the_previous_gatew
     machine: Machine, is_released: bool
 ) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     machine.deploy("import os\ndef handle(): return os.environ.get('FUNKER_URL', '')", public=True)
-    assert ask(port)  # the gateway has started
+    assert curl_add(port)  # the gateway has started
     before = machine.status()
     gateway = before["children"]["gateway"]
     os.kill(gateway, signal.SIGSTOP)  # it keeps the port, as it does during a slow request
@@ -201,7 +201,7 @@ def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controll
     machine: Machine,
 ) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     machine.deploy(ADD)
     machine.deploy(
         """
@@ -232,7 +232,7 @@ def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controll
 @pytest.mark.release
 def test_a_function_s_host_name_comes_from_its_spec(machine: Machine) -> None:
     port = free_port()
-    up(machine, str(port))
+    up_with_http(machine, str(port))
     machine.deploy("def handle(): return 'mine'", "shop", http_host="shop.localhost", public=True)
 
     def answer() -> bytes:

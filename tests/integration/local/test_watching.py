@@ -34,41 +34,43 @@ def listed(machine: Machine) -> Callable[[], dict[str, str]]:
 
 
 def test_a_function_whose_calls_fail_is_told_of_until_it_is_mended(
-    up: Machine, listed: Callable[[], dict[str, str]]
+    running_machine: Machine, listed: Callable[[], dict[str, str]]
 ) -> None:
-    up.deploy(FLAKY, "bad", isolation="process")
-    up.deploy(FLAKY, "flaky", isolation="process")
+    running_machine.deploy(FLAKY, "bad", isolation="process")
+    running_machine.deploy(FLAKY, "flaky", isolation="process")
     assert listed() == {"bad": "ok", "flaky": "ok"}
     for x in (1, 1, 1, 2):
         for name, value in (("bad", 2), ("flaky", x)):
             with contextlib.suppress(FunctionError):
-                up.call(name, x=value)
+                running_machine.call(name, x=value)
     assert listed() == {
         "bad": "Every call fails: KeyError: 2",
         "flaky": "1 of 4 calls failed: KeyError: 2",
     }
-    shown = up.funker.ok("inspect", "bad", "--backend", "local")
+    shown = running_machine.funker.ok("inspect", "bad", "--backend", "local")
     assert "KeyError: 2; `funker calls bad --failed` lists them" in shown.stderr
     recent = shown.json[0]["live"]["recent"]
     assert (recent["calls"], recent["errors"], recent["error"]) == (4, 4, "KeyError: 2")
     assert 0 < recent["median_s"] <= recent["p95_s"]
 
-    up.deploy(FLAKY.replace("1", "2"), "bad", isolation="process")
+    running_machine.deploy(FLAKY.replace("1", "2"), "bad", isolation="process")
     until(lambda: listed()["bad"] == "ok", "the new version's own word")
 
 
-def test_that_no_router_answers_is_told(up: Machine, listed: Callable[[], dict[str, str]]) -> None:
-    up.deploy(FLAKY, isolation="process")
-    router = up.status()["children"]["router"]
+def test_that_no_router_answers_is_told(
+    running_machine: Machine, listed: Callable[[], dict[str, str]]
+) -> None:
+    running_machine.deploy(FLAKY, isolation="process")
+    router = running_machine.status()["children"]["router"]
     os.kill(router, signal.SIGSTOP)
     try:
         assert listed() == {"add": "unreachable: no router"}
     finally:
         os.kill(router, signal.SIGCONT)
     until(lambda: listed() == {"add": "ok"}, "the router's answer")
-    up.down()
+    running_machine.down()
     assert listed() == {"add": "unreachable: no router"}
-    assert "`funker up`" in up.funker("inspect", "add", "--backend", "local").stderr
+    assert "`funker up`" in running_machine.funker("inspect", "add", "--backend", "local").stderr
 
 
 @pytest.mark.release

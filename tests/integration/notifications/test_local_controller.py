@@ -28,7 +28,7 @@ from funker.notifications.problems import Problem, ProblemKey
 from funker.protocol.errors import CallError
 from funker.reconciler.notifications import open_notifier
 from funker.spec import Triggers
-from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
+from tests.integration.local.conftest import Machine, TemporaryMachine, kill
 from tests.notification_servers import SECRET, Webhook, webhook
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -39,7 +39,7 @@ NIGHTLY = {"isolation": "process", "triggers": Triggers(schedule="@daily")}
 
 @pytest.fixture
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         yield machine
 
 
@@ -127,7 +127,7 @@ def test_a_restore_drops_the_alerts_about_the_old_machine(machine: Machine, tmp_
     machine.backend.save_notification_state(stored_state.encode(saved))
     machine.funker.ok("backup", "--new-key", tmp_path / "key")
     machine.funker.ok("backup", tmp_path / "all.age")
-    with MachineOfItsOwn() as other:
+    with TemporaryMachine() as other:
         restore = ("restore", tmp_path / "all.age", "--key", tmp_path / "key")
         other.funker.ok(*restore, env={"FUNKER_BACKEND": "local"})
         (kept,) = stored_state.decode(other.backend.notification_state()).alerts

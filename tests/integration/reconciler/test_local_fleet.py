@@ -14,18 +14,18 @@ from funker.backends.local.fleet import LocalFleet, notify_agent
 from funker.deploy.keys import create_key, remove_key
 from funker.protocol.status import RouterStatus
 from funker.spec import ScalePolicy
-from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.limits import NEVER_S
 from tests.waiting import result_of, until
 
-SLEEPING = 200
+IDLE_FUNCTIONS = 200
 #: Seconds for which computing time is measured.
-MEASURED = 8.0
+MEASUREMENT_S = 8.0
 
 
 @pytest.fixture(scope="module")
 def machine() -> Iterator[Machine]:
-    with MachineOfItsOwn() as machine:
+    with TemporaryMachine() as machine:
         machine.up()
         machine.deploy("def handle(): return 1", isolation="process", scale=ScalePolicy(min=0))
         yield machine
@@ -52,24 +52,27 @@ def test_a_removed_key_ends_the_wait(machine: Machine) -> None:
 def test_two_hundred_sleeping_functions_cost_next_to_nothing(machine: Machine) -> None:
     one = machine.state.record("add")
     assert one is not None
-    for number in range(SLEEPING):
+    for number in range(IDLE_FUNCTIONS):
         spec = one.spec.changed(name=f"add-{number}", replicas=0)
         machine.state.put(dataclasses.replace(one, spec=spec))
     notify_agent(machine.state)
     with machine.backend.controller() as controller:
         until(
-            lambda: len(RouterStatus.from_json(controller.query("status")).functions) > SLEEPING,
+            lambda: (
+                len(RouterStatus.from_json(controller.query("status")).functions) > IDLE_FUNCTIONS
+            ),
             "the functions",
         )
-    before = _computed(machine)
-    time.sleep(MEASURED)
+    before = _cpu_seconds(machine)
+    time.sleep(MEASUREMENT_S)
     shares = {
-        name: (seconds - before[name]) / MEASURED for name, seconds in _computed(machine).items()
+        name: (seconds - before[name]) / MEASUREMENT_S
+        for name, seconds in _cpu_seconds(machine).items()
     }
     assert sum(shares.values()) < 0.15, shares
 
 
-def _computed(machine: Machine) -> dict[str, float]:
+def _cpu_seconds(machine: Machine) -> dict[str, float]:
     """Return the CPU seconds of each process of the controller."""
     found = {}
     for name, pid in machine.controller().items():

@@ -113,7 +113,7 @@ class Router:
         finally:
             dealer.close(linger=0)
 
-    async def until(self, function, **expected):
+    async def wait_for_status(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
         found = None
         for _ in range(int(SHORT_TIMEOUT_S / 0.05)):
@@ -129,7 +129,7 @@ class Router:
         self._context.term()
 
 
-class Fleet:
+class FakeFleet:
     """Functions made up by a test. Replicas that ended for good are in `dead`."""
 
     def __init__(self, *functions):
@@ -138,16 +138,16 @@ class Fleet:
         self.known_keys = []
         self.revivals = []
         self.failure = None
-        self.looks = 0
+        self.observation_count = 0
         self.threads = set()
         #: The numbers set; or an exception that scaling raises.
         self.scaled = []
-        self.refusal = None
+        self.scale_error = None
         self._changed = threading.Event()
 
     def observe(self):
         self.threads.add(threading.get_ident())
-        self.looks += 1
+        self.observation_count += 1
         if self.failure is not None:
             raise self.failure
         return [self.functions[name] for name in sorted(self.functions)]
@@ -173,8 +173,8 @@ class Fleet:
 
     def scale(self, replica_counts):
         self.threads.add(threading.get_ident())
-        if self.refusal is not None:
-            return dict.fromkeys(replica_counts, self.refusal)
+        if self.scale_error is not None:
+            return dict.fromkeys(replica_counts, self.scale_error)
         for name, replicas in replica_counts.items():
             self.scaled.append((name, replicas))
             self.put(self.functions[name], wanted=replicas)
@@ -199,18 +199,18 @@ class Fleet:
         self._changed.set()
 
 
-class Sayings(logging.Handler):
+class LogCollector(logging.Handler):
     """Collects the reconciler's log, and waits for lines."""
 
     def __init__(self):
         super().__init__()
         self.lines = []
-        self._news = asyncio.Event()
+        self._has_new_line = asyncio.Event()
         self._line = process_log.LineFormatter("", as_json=False)
 
     def emit(self, record):
         self.lines.append(self._line.format(record).removeprefix(": "))
-        self._news.set()
+        self._has_new_line.set()
 
     @contextlib.contextmanager
     def attached(self):
@@ -220,12 +220,12 @@ class Sayings(logging.Handler):
         yield self
         logger.removeHandler(self)
 
-    async def hears(self, words):
+    async def wait_for_line(self, words):
         """Return the first line with these words."""
         async with asyncio.timeout(SHORT_TIMEOUT_S):
             while not (found := [line for line in self.lines if words in line]):
-                self._news.clear()
-                await self._news.wait()
+                self._has_new_line.clear()
+                await self._has_new_line.wait()
         return found[0]
 
 
@@ -238,7 +238,7 @@ def router(tmp_path, environment):
 
 @pytest.fixture
 def fleet():
-    return Fleet(
+    return FakeFleet(
         deployed(name="shop_add", names=("add",), wanted=2, running=2, image="add:1", routed=True)
     )
 
@@ -248,13 +248,13 @@ def no_rollouts(fleet):
 
 
 @pytest.fixture
-async def said(fleet, router):
+async def reconciler_log(fleet, router):
     """Run a reconciler between fleet and router, and collect its log."""
-    sayings = Sayings()
+    collector = LogCollector()
     link = Link(router.control, router.keys())
-    with sayings.attached():
+    with collector.attached():
         running = asyncio.create_task(Reconciler(fleet, link, no_rollouts(fleet)).run())
-        yield sayings
+        yield collector
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await running
@@ -262,12 +262,16 @@ async def said(fleet, router):
     link.close()
 
 
-async def test_the_router_hears_of_all_functions(said, router, fleet):
-    assert await router.until("shop_add", wanted=2, running=2, image="add:1", routed=True)
+async def test_the_router_hears_of_all_functions(reconciler_log, router, fleet):
+    assert await router.wait_for_status("shop_add", wanted=2, running=2, image="add:1", routed=True)
     fleet.put(name="mul", wanted=1, running=0, image="mul:7", problem="no suitable node")
-    await router.until("mul", wanted=1, running=0, image="mul:7", problem="no suitable node")
-    await said.hears("no suitable node")  # this comes after the router has answered
-    assert said.lines == [
+    await router.wait_for_status(
+        "mul", wanted=1, running=0, image="mul:7", problem="no suitable node"
+    )
+    await reconciler_log.wait_for_line(
+        "no suitable node"
+    )  # this comes after the router has answered
+    assert reconciler_log.lines == [
         "found 1 function: shop_add",
         "mul is new: 1 replica wanted",
         "mul: no suitable node",
@@ -277,7 +281,7 @@ async def test_the_router_hears_of_all_functions(said, router, fleet):
 
 @pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
 async def test_a_watcher_follows_changes_across_a_failover(
-    said, router, fleet, release, tmp_path_factory
+    reconciler_log, router, fleet, release, tmp_path_factory
 ):
     fleet.put(name="mul", wanted=0, running=0, image="mul:1")
     async with LoopTransport(router.address, keys=router.keys()) as watcher:
@@ -302,7 +306,7 @@ async def test_a_watcher_follows_changes_across_a_failover(
         del fleet.functions["mul"]
         fleet.wake()
         await sees(shop_add="add:1")
-    assert not [line for line in said.lines if "refuses" in line]
+    assert not [line for line in reconciler_log.lines if "refuses" in line]
 
 
 async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
@@ -313,9 +317,9 @@ async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
     running = asyncio.create_task(reconciler.run())
     try:
         call = Call(id=secrets.token_hex(16), function="funker.jobs", deadline_ms=60_000)
-        said = await caller.run_routed(call)
-        assert (said.code, said.message) == ("router_unavailable", problem.message)
-        assert said.hint == problem.hint
+        error = await caller.run_routed(call)
+        assert (error.code, error.message) == ("router_unavailable", problem.message)
+        assert error.hint == problem.hint
     finally:
         caller.close()
         running.cancel()
@@ -324,70 +328,76 @@ async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
         link.close()
 
 
-async def test_replicas_that_ended_for_good_are_started(said, router, fleet):
+async def test_replicas_that_ended_for_good_are_started(reconciler_log, router, fleet):
     fleet.dead["shop_add"] = 1
     fleet.put(fleet.functions["shop_add"], running=1)
-    assert "restart policy" in await said.hears("started replicas")
-    await router.until("shop_add", running=2)
+    assert "restart policy" in await reconciler_log.wait_for_line("started replicas")
+    await router.wait_for_status("shop_add", running=2)
     assert fleet.revivals == ["shop_add"]
 
 
-async def test_a_refused_start_holds_up_no_other_function(said, router, fleet):
+async def test_a_refused_start_holds_up_no_other_function(reconciler_log, router, fleet):
     fleet.dead["shop_add"] = BackendError("the service is broken")
     fleet.dead["zip"] = 1
     fleet.put(name="zip", wanted=1, running=0)
     fleet.put(fleet.functions["shop_add"], running=1)
-    assert "the service is broken" in await said.hears("shop_add: its replicas can't be started")
-    await said.hears("zip: started replicas")
+    assert "the service is broken" in await reconciler_log.wait_for_line(
+        "shop_add: its replicas can't be started"
+    )
+    await reconciler_log.wait_for_line("zip: started replicas")
 
 
-async def test_a_call_without_a_replica_starts_one_without_a_poll(said, router, fleet, monkeypatch):
+async def test_a_call_without_a_replica_starts_one_without_a_poll(
+    reconciler_log, router, fleet, monkeypatch
+):
     monkeypatch.setattr(loop, "POLL_INTERVAL_S", NEVER_S)
     monkeypatch.setattr(loop, "SNAPSHOT_INTERVAL_S", NEVER_S)
     fleet.put(name="mul", wanted=0, running=0, scale=ScalePolicy(min=0, max=9), cores=2)
-    await router.until("mul", wanted=0)
+    await router.wait_for_status("mul", wanted=0)
     async with router.caller() as call:
-        looks = fleet.looks
+        observation_count = fleet.observation_count
         await call("mul")
-        found = await router.until("mul", wanted=1)
+        found = await router.wait_for_status("mul", wanted=1)
         assert fleet.scaled[0] == ("mul", 1)
-        assert fleet.looks <= looks + 2
+        assert fleet.observation_count <= observation_count + 2
         assert found["scaling"]["reason"] == "1 call waits"
         assert found["scaling"]["wanted"] == 1
         # More calls come while it starts: more replicas start, with a single message.
         for _ in range(4):
             await call("mul")
-        await router.until("mul", wanted=5)
-    await said.hears("mul: 0 → ")
+        await router.wait_for_status("mul", wanted=5)
+    await reconciler_log.wait_for_line("mul: 0 → ")
 
 
 async def test_calls_that_start_no_replica_are_looked_at_again_without_a_poll(
-    said, router, fleet, monkeypatch
+    reconciler_log, router, fleet, monkeypatch
 ):
     monkeypatch.setattr(loop, "POLL_INTERVAL_S", NEVER_S)
     monkeypatch.setattr(loop, "SNAPSHOT_INTERVAL_S", NEVER_S)
     policy = ScalePolicy(min=1, max=9)
     fleet.put(name="mul", wanted=1, running=0, scale=policy, isolation="none", cores=2)
-    await router.until("mul", wanted=1)
+    await router.wait_for_status("mul", wanted=1)
     async with router.caller() as call, asyncio.timeout(SHORT_TIMEOUT_S):
         for _ in range(4):
             await call("mul")
         # A snapshot brings the router the reason, and only a queue makes one due.
-        while "how long" not in (await router.until("mul", queued=4))["scaling"]["reason"]:
+        while (
+            "how long" not in (await router.wait_for_status("mul", queued=4))["scaling"]["reason"]
+        ):
             await asyncio.sleep(0.05)
     assert fleet.scaled == []
 
 
-async def test_a_cold_start_wakes_no_function_that_was_called_before(said, router, fleet):
+async def test_a_cold_start_wakes_no_function_that_was_called_before(reconciler_log, router, fleet):
     for name in ("early", "late"):
         policy = ScalePolicy(min=0, max=9, idle=0.5)
         fleet.put(name=name, wanted=0, running=0, scale=policy, cores=2)
-        await router.until(name, wanted=0)
+        await router.wait_for_status(name, wanted=0)
     async with router.caller() as call:
         await call("early", deadline_ms=1000)
-        await said.hears("early: 1 → 0 replicas")
+        await reconciler_log.wait_for_line("early: 1 → 0 replicas")
         await call("late")
-        await said.hears("late: 0 → 1 replicas")
+        await reconciler_log.wait_for_line("late: 0 → 1 replicas")
     assert fleet.scaled == [
         ("early", 1),
         ("early", 0),
@@ -396,60 +406,66 @@ async def test_a_cold_start_wakes_no_function_that_was_called_before(said, route
 
 
 async def test_a_number_set_by_hand_is_reverted_and_a_refused_number_is_reported(
-    said, router, fleet
+    reconciler_log, router, fleet
 ):
     policy = {"scale": ScalePolicy(min=2, max=9), "cores": 2}
     fleet.put(name="mul", wanted=2, running=2, **policy)
-    await router.until("mul", wanted=2)
+    await router.wait_for_status("mul", wanted=2)
     fleet.put(name="mul", wanted=7, running=7, **policy)
-    assert "back to 2" in await said.hears("its number of replicas was set to 7")
-    await router.until("mul", wanted=2)
-    fleet.refusal = BackendError("the service is broken")
+    assert "back to 2" in await reconciler_log.wait_for_line("its number of replicas was set to 7")
+    await router.wait_for_status("mul", wanted=2)
+    fleet.scale_error = BackendError("the service is broken")
     fleet.put(name="mul", wanted=2, running=2, scale=ScalePolicy(min=4, max=9), cores=2)
-    await said.hears("mul: its number of replicas can't be set: the service is broken")
-    fleet.refusal = None
-    await router.until("mul", wanted=4)
+    await reconciler_log.wait_for_line(
+        "mul: its number of replicas can't be set: the service is broken"
+    )
+    fleet.scale_error = None
+    await router.wait_for_status("mul", wanted=4)
     assert [replicas for _, replicas in fleet.scaled] == [2, 4]
 
 
 @pytest.mark.release
-async def test_a_dead_router_is_reported_once_and_the_next_one_gets_everything(said, router, fleet):
-    await router.until("shop_add", wanted=2)
+async def test_a_dead_router_is_reported_once_and_the_next_one_gets_everything(
+    reconciler_log, router, fleet
+):
+    await router.wait_for_status("shop_add", wanted=2)
     router.kill()
-    assert "no router responds" in await said.hears("no router")
+    assert "no router responds" in await reconciler_log.wait_for_line("no router")
     fleet.put(name="mul", wanted=1, running=1)  # life goes on meanwhile
-    await said.hears("mul is new")
+    await reconciler_log.wait_for_line("mul is new")
     router.start()
-    await said.hears("the router is reachable again")
-    await said.hears("the router has restarted")
-    await router.until("shop_add", wanted=2)
-    await router.until("mul", wanted=1)
-    assert sum("no router responds" in line for line in said.lines) == 1
+    await reconciler_log.wait_for_line("the router is reachable again")
+    await reconciler_log.wait_for_line("the router has restarted")
+    await router.wait_for_status("shop_add", wanted=2)
+    await router.wait_for_status("mul", wanted=1)
+    assert sum("no router responds" in line for line in reconciler_log.lines) == 1
 
 
-async def test_an_engine_that_is_away_is_missed_once(said, router, fleet):
-    await router.until("shop_add", wanted=2)
+async def test_an_engine_that_is_away_is_missed_once(reconciler_log, router, fleet):
+    await router.wait_for_status("shop_add", wanted=2)
     fleet.fail(EngineUnavailable("can't reach the engine", hint="Start Docker."))
-    assert await said.hears("can't reach") == "can't reach the engine. Start Docker."
+    assert (
+        await reconciler_log.wait_for_line("can't reach") == "can't reach the engine. Start Docker."
+    )
     for _ in range(3):
         fleet.fail(fleet.failure)
         await asyncio.sleep(0.3)
     fleet.put(name="mul", wanted=1, running=1)
     fleet.fail(None)
-    await said.hears("the engine is reachable again")
-    await router.until("mul", wanted=1)
-    assert sum("can't reach" in line for line in said.lines) == 1
+    await reconciler_log.wait_for_line("the engine is reachable again")
+    await router.wait_for_status("mul", wanted=1)
+    assert sum("can't reach" in line for line in reconciler_log.lines) == 1
 
 
 async def test_a_link_with_another_key_is_not_heard(router):
     strangers = parse(make_keys()[0])
     public, secret = (strangers[f"ROUTER_{which}"].encode() for which in ("PUBLIC", "SECRET"))
-    sayings = Sayings()
+    collector = LogCollector()
     link = Link(router.control, Keys(router=router.keys().router, public=public, secret=secret))
-    fleet = Fleet()
+    fleet = FakeFleet()
     running = asyncio.create_task(Reconciler(fleet, link, no_rollouts(fleet)).run())
-    with sayings.attached():
-        assert "has another key" in await sayings.hears("no router responds")
+    with collector.attached():
+        assert "has another key" in await collector.wait_for_line("no router responds")
     running.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await running
@@ -460,7 +476,7 @@ async def test_a_link_with_another_key_is_not_heard(router):
 
 
 @pytest.fixture
-def start(router, environment):
+def start_reconciler(router, environment):
     """Start the reconciler's process beside the router: start(FUNKER_BACKEND=...)."""
     started = []
 
@@ -489,8 +505,8 @@ def start(router, environment):
 
 
 @pytest.mark.release
-def test_a_missing_engine_is_reported_and_the_loop_goes_on(start):
-    process = start()
+def test_a_missing_engine_is_reported_and_the_loop_goes_on(start_reconciler):
+    process = start_reconciler()
     assert process.stderr.readline() == "funker-reconciler: started\n"
     assert "can't reach unix:///nowhere/docker.sock" in process.stderr.readline()
     with pytest.raises(subprocess.TimeoutExpired):
@@ -500,14 +516,14 @@ def test_a_missing_engine_is_reported_and_the_loop_goes_on(start):
     assert (process.returncode, rest) == (0, "funker-reconciler: stopping because of a signal\n")
 
 
-def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
+def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start_reconciler):
     path = Path(f"/tmp/funker-{secrets.token_hex(4)}.sock")  # a short one
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         try:
             listener.listen()
             listener.settimeout(SHORT_TIMEOUT_S)
-            process = start(DOCKER_HOST=f"unix://{path}")
+            process = start_reconciler(DOCKER_HOST=f"unix://{path}")
             connection, _ = listener.accept()  # an engine that accepts, and never answers
             with connection:
                 process.terminate()
@@ -526,10 +542,10 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
         ({"FUNKER_CONTROL": "tcp://nowhere"}, "tcp://nowhere isn't the address of a router"),
     ],
 )
-def test_an_unusable_setting_is_reported_in_a_single_line(start, variables, words):
-    process = start(**variables)
-    said = process.communicate(timeout=SHORT_TIMEOUT_S)[1]
+def test_an_unusable_setting_is_reported_in_a_single_line(start_reconciler, variables, words):
+    process = start_reconciler(**variables)
+    stderr = process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert process.returncode == 1
-    assert said.startswith("funker-reconciler: ")
-    assert words in said
-    assert said.count("\n") == 1
+    assert stderr.startswith("funker-reconciler: ")
+    assert words in stderr
+    assert stderr.count("\n") == 1

@@ -6,25 +6,25 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.router.hub import WORK, Hub
+from tests.integration.router.router_process import WORK, RouterProcess
 
 
 @pytest.fixture
-def hub(tmp_path, environment, monkeypatch):
+def router(tmp_path, environment, monkeypatch):
     """A router for the calls of this process."""
-    hub = Hub(tmp_path, environment)
-    for name, value in hub.variables.items():
+    router = RouterProcess(tmp_path, environment)
+    for name, value in router.variables.items():
         monkeypatch.setenv(name, value)
-    yield hub
-    hub.close()
+    yield router
+    router.close()
 
 
 @pytest.fixture
-def pool(serve, hub):
+def start_replicas(start_replica, router):
     """Start replicas of a function: pool(2)."""
 
     def start(number=1, code=WORK, name="work"):
-        return [serve(code, name=name, **hub.variables) for _ in range(number)]
+        return [start_replica(code, name=name, **router.variables) for _ in range(number)]
 
     return start
 

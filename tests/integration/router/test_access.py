@@ -25,17 +25,17 @@ from funker.protocol.messages import (
     Result,
 )
 from funker.protocol.status import HealthReport, RouterStatus
-from tests.integration.router.hub import ROUNDING_S, key_file
+from tests.integration.router.router_process import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
 FUNCTIONS = {"add": {"names": []}, "mail": {"names": []}}
 
 
-class People:
+class KeyOwners:
     """Owners of keys known to the router, by name."""
 
-    def __init__(self, hub):
-        self.hub = hub
+    def __init__(self, router):
+        self.router = router
         self.keys = {}
         self.secrets = {}
 
@@ -43,86 +43,90 @@ class People:
         """Make a key, tell the router, and return a guest with the key."""
         public, secret = zmq.curve_keypair()
         self.keys[name] = Key(name, public.decode(), **grants)
-        self.secrets[name] = Keys(self.hub.keys.router, public, secret)
-        self.tell()
-        return self.again(name)
+        self.secrets[name] = Keys(self.router.keys.router, public, secret)
+        self.send_catalogue()
+        return self.reconnect(name)
 
-    def again(self, name, routing_id=None):
+    def reconnect(self, name, routing_id=None):
         """Open another connection with the same key."""
-        return self.hub.guest(self.secrets[name], routing_id)
+        return self.router.connect(self.secrets[name], routing_id)
 
-    def tell(self, **functions):
-        self.hub.learn(*self.keys.values(), **(FUNCTIONS | functions))
+    def send_catalogue(self, **functions):
+        self.router.send_catalogue(*self.keys.values(), **(FUNCTIONS | functions))
 
 
 @pytest.fixture
-def people(hub):
-    return People(hub)
+def key_owners(router):
+    return KeyOwners(router)
 
 
-def call(id=ID, function="add", **fields):
+def new_call(id=ID, function="add", **fields):
     return Call(id=id, function=function, body=b"{}", deadline_ms=20_000, **fields)
 
 
-def refused(hub):
-    return hub.ask("status")["refused"]
+def refusal_count(router):
+    return router.query("status")["refused"]
 
 
-def test_a_key_calls_its_grants_and_nothing_else(hub, people):
-    shop, add, mail = people("shop", call=["add"]), hub.guest(), hub.guest()
-    add.ready("add")
-    mail.ready("mail")
+def test_a_key_calls_its_grants_and_nothing_else(router, key_owners):
+    shop, add, mail = key_owners("shop", call=["add"]), router.connect(), router.connect()
+    add.send_ready("add")
+    mail.send_ready("mail")
     shop.attach()
-    shop.send(call())
-    assert add.serves().caller == "shop"
+    shop.send(new_call())
+    assert add.handle_call().caller == "shop"
     assert shop.receive(Result).body == b"1"
-    shop.send(call(OTHER_ID, "mail"))
+    shop.send(new_call(OTHER_ID, "mail"))
     error = shop.receive(Error)
     assert (error.code, error.retry_safe) == ("unauthorized", True)
     assert "shop may not call mail" in error.message
-    assert refused(hub) == 1
+    assert refusal_count(router) == 1
 
 
-def test_a_forged_ready_gets_no_call(hub, people):
-    thief, honest, caller = people("thief", serve=["thief"]), hub.guest(), hub.guest()
-    thief.ready("add")
+def test_a_forged_ready_gets_no_call(router, key_owners):
+    thief, honest, caller = key_owners("thief", serve=["thief"]), router.connect(), router.connect()
+    thief.send_ready("add")
     assert thief.receive(Error).code == "unauthorized"
-    honest.ready("add")
+    honest.send_ready("add")
     caller.attach()
-    caller.send(call())
-    honest.serves(b"honest")
+    caller.send(new_call())
+    honest.handle_call(b"honest")
     assert caller.receive(Result).body == b"honest"
     assert thief.gets_nothing(100)
-    assert refused(hub) == 1
+    assert refusal_count(router) == 1
 
 
-def test_a_stolen_routing_id_gets_neither_calls_nor_trust(hub, people):
-    replica, caller = hub.guest(name=b"replica"), hub.guest()
-    session = replica.ready("add")
+def test_a_stolen_routing_id_gets_neither_calls_nor_trust(router, key_owners):
+    replica, caller = router.connect(name=b"replica"), router.connect()
+    session = replica.send_ready("add")
     caller.attach()
-    caller.send(call())
+    caller.send(new_call())
     replica.send(Accept(id=replica.receive(Call).id))
     caller.receive(Accept)
-    thief = people("thief", serve=["thief"])
-    thief = people.again("thief", b"replica")
-    thief.ready("add", session, held=(ID,))
+    thief = key_owners("thief", serve=["thief"])
+    thief = key_owners.reconnect("thief", b"replica")
+    thief.send_ready("add", session, held=(ID,))
     assert thief.receive(Error).code == "unauthorized"
     thief.send(Result(id=ID, body=b"forged"))
     assert thief.receive(Ack, Pong, Error).kind != "RESULT"
     # Only the honest replica may report the outcome, over its own connection.
-    again = hub.guest(name=b"replica")
-    again.ready("add", session, held=(ID,), link=1)
+    again = router.connect(name=b"replica")
+    again.send_ready("add", session, held=(ID,), link=1)
     assert again.receive(Call).resend
     again.send(Result(id=ID, body=b"honest"))
     assert caller.receive(Result).body == b"honest"
 
 
-def test_a_result_for_a_call_of_another_function_is_nobodys(hub, people):
-    replica, caller, thief = hub.guest(), hub.guest(), people("thief", serve=["thief"])
-    replica.ready("add")
-    thief.ready("thief")
+def test_a_result_for_a_call_of_another_function_is_nobodys(router, key_owners):
+    replica, caller, thief = (
+        router.connect(),
+        router.connect(),
+        key_owners("thief", serve=["thief"]),
+    )
+    replica.send_ready("add")
+    thief.send_ready("thief")
     caller.attach()
-    caller.send(call())
+    caller.send(new_call())
     replica.receive(Call)
     thief.send(Accept(id=ID))
     thief.send(Result(id=ID, body=b"forged"))
@@ -130,197 +134,209 @@ def test_a_result_for_a_call_of_another_function_is_nobodys(hub, people):
     thief.send(Ping(number=1))
     while thief.receive().kind != "PONG":
         pass
-    assert refused(hub) == 2
+    assert refusal_count(router) == 2
     replica.send(Result(id=ID, body=b"honest"))
     assert caller.receive(Result).body == b"honest"
 
 
-def test_a_call_belongs_to_its_callers_key(hub, people):
-    replica, ann = hub.guest(), people("ann", call=["add"])
-    eve = people("eve", call=["add"])
-    replica.ready("add")
+def test_a_call_belongs_to_its_callers_key(router, key_owners):
+    replica, ann = router.connect(), key_owners("ann", call=["add"])
+    eve = key_owners("eve", call=["add"])
+    replica.send_ready("add")
     ann.attach()
-    ann.send(call())
+    ann.send(new_call())
     replica.receive(Call)
-    for said in (call(), call(resend=True), Cancel(id=ID), Ack(id=ID)):
+    for said in (new_call(), new_call(resend=True), Cancel(id=ID), Ack(id=ID)):
         eve.send(said)
     assert [eve.receive(Error).code for _ in range(2)] == ["unauthorized"] * 2
     eve.attach()
     assert replica.gets_nothing(100)  # neither a question nor a CANCEL, nor an ACK
-    assert refused(hub) == 3
+    assert refusal_count(router) == 3
     # The owner may use another connection as well.
-    again = people.again("ann")
+    again = key_owners.reconnect("ann")
     again.attach()
-    again.send(call(resend=True))
+    again.send(new_call(resend=True))
     assert replica.receive(Call).resend
     replica.send(Result(id=ID, body=b"3"))
     assert again.receive(Result).body == b"3"
     again.send(Ack(id=ID))
     replica.receive(Ack)
-    eve.send(call())
+    eve.send(new_call())
     assert eve.receive(Error).code == "unauthorized"
-    assert refused(hub) == 4
+    assert refusal_count(router) == 4
 
 
-def test_callers_see_only_functions_that_they_may_call(hub, people):
-    shop, add, mail, caller = people("shop", call=["add"]), hub.guest(), hub.guest(), hub.guest()
-    add.ready("add")
-    mail.ready("mail")
+def test_callers_see_only_functions_that_they_may_call(router, key_owners):
+    shop, add, mail, caller = (
+        key_owners("shop", call=["add"]),
+        router.connect(),
+        router.connect(),
+        router.connect(),
+    )
+    add.send_ready("add")
+    mail.send_ready("mail")
     caller.attach()
     for function, replica in (("add", add), ("mail", mail)):
-        id = caller.calls(function)
-        replica.serves()
+        id = caller.send_call(function)
+        replica.handle_call()
         caller.receive(Result)
         caller.send(Ack(id=id))
-    assert shop.ask("status")["functions"].keys() == {"add"}
-    assert [record["function"] for record in shop.ask("calls")] == ["add"]
-    assert shop.ask("call", id=id) is None
-    assert hub.ask("call", id=id)["function"] == "mail"
+    assert shop.query("status")["functions"].keys() == {"add"}
+    assert [record["function"] for record in shop.query("calls")] == ["add"]
+    assert shop.query("call", id=id) is None
+    assert router.query("call", id=id)["function"] == "mail"
 
 
-def test_a_gateway_has_the_rights_of_the_tokens_owner_or_of_the_public(hub, people):
+def test_a_gateway_has_the_rights_of_the_tokens_owner_or_of_the_public(router, key_owners):
     token = hashlib.sha256(b"token").hexdigest()
-    people("shop", call=["add"], token=token)
-    gateway, add, mail = people("gateway", for_others=True), hub.guest(), hub.guest()
-    add.ready("add")
-    mail.ready("mail")
-    people.tell(mail={"names": [], "http": {"public": True}})
+    key_owners("shop", call=["add"], token=token)
+    gateway, add, mail = key_owners("gateway", for_others=True), router.connect(), router.connect()
+    add.send_ready("add")
+    mail.send_ready("mail")
+    key_owners.send_catalogue(mail={"names": [], "http": {"public": True}})
     gateway.attach()
-    gateway.send(call(credential=token))
-    said = add.serves()
+    gateway.send(new_call(credential=token))
+    said = add.handle_call()
     assert (said.caller, said.credential) == ("shop", "")
-    gateway.send(call(OTHER_ID, "mail"))
-    assert mail.serves().caller == ""
-    gateway.calls("mail", credential="00" * 32)  # a token for the function itself
-    mail.serves()
-    people("other", call=["mail"], token="0f" * 32)
+    gateway.send(new_call(OTHER_ID, "mail"))
+    assert mail.handle_call().caller == ""
+    gateway.send_call("mail", credential="00" * 32)  # a token for the function itself
+    mail.handle_call()
+    key_owners("other", call=["mail"], token="0f" * 32)
     for credential, says in (
         ("", "isn't public"),
         ("0f" * 32, "other may not call add"),
         ("00" * 32, "no longer valid"),
     ):
-        gateway.calls("add", credential=credential)
+        gateway.send_call("add", credential=credential)
         assert says in gateway.receive(Error).message
 
 
-def test_the_jobs_process_calls_with_the_rights_of_the_submitter(hub, people):
-    people("shop", call=["add"])
-    jobs, eve = people("jobs", call=["*"], serve=["funker.jobs"]), people("eve", call=["mail"])
-    add, mail = hub.guest(), hub.guest()
-    add.ready("add")
-    mail.ready("mail")
+def test_the_jobs_process_calls_with_the_rights_of_the_submitter(router, key_owners):
+    key_owners("shop", call=["add"])
+    jobs, eve = (
+        key_owners("jobs", call=["*"], serve=["funker.jobs"]),
+        key_owners("eve", call=["mail"]),
+    )
+    add, mail = router.connect(), router.connect()
+    add.send_ready("add")
+    mail.send_ready("mail")
     jobs.attach()
-    jobs.send(call(caller="shop"))
-    assert add.serves().caller == "shop"
+    jobs.send(new_call(caller="shop"))
+    assert add.handle_call().caller == "shop"
     jobs.receive(Result)
-    jobs.send(call(OTHER_ID, "mail", caller="shop"))
+    jobs.send(new_call(OTHER_ID, "mail", caller="shop"))
     assert "shop may not call mail" in jobs.receive(Error).message
-    jobs.calls("mail", caller="nobody")
+    jobs.send_call("mail", caller="nobody")
     assert jobs.receive(Error).code == "unauthorized"
     eve.attach()
-    eve.calls("add", caller="shop")
+    eve.send_call("add", caller="shop")
     assert "eve may not call add" in eve.receive(Error).message
 
 
-def test_no_other_key_calls_for_others(hub, people):
+def test_no_other_key_calls_for_others(router, key_owners):
     token = hashlib.sha256(b"token").hexdigest()
-    people("shop", call=["add"], token=token)
-    eve, add = people("eve", call=["mail"]), hub.guest()
-    add.ready("add")
+    key_owners("shop", call=["add"], token=token)
+    eve, add = key_owners("eve", call=["mail"]), router.connect()
+    add.send_ready("add")
     eve.attach()
-    eve.calls("add", credential=token, caller="shop")
+    eve.send_call("add", credential=token, caller="shop")
     assert "eve may not call add" in eve.receive(Error).message
 
 
-def test_funkers_own_functions_need_a_grant_by_name(hub, people):
-    guest, admin = hub.guest(), people("admin", call=["funker.*"])
-    fleet = hub.stranger(hub.own_keys)
-    guest.ready("funker.fleet")
-    assert guest.receive(Error).code == "unauthorized"
-    fleet.ready("funker.fleet")
-    guest.attach()
-    guest.calls("funker.fleet")
-    assert guest.receive(Error).code == "unauthorized"
+def test_funkers_own_functions_need_a_grant_by_name(router, key_owners):
+    peer, admin = router.connect(), key_owners("admin", call=["funker.*"])
+    fleet = router.connect_with_keys(router.own_keys)
+    peer.send_ready("funker.fleet")
+    assert peer.receive(Error).code == "unauthorized"
+    fleet.send_ready("funker.fleet")
+    peer.attach()
+    peer.send_call("funker.fleet")
+    assert peer.receive(Error).code == "unauthorized"
     admin.attach()
-    admin.calls("funker.fleet")
-    assert fleet.serves().caller == "admin"
+    admin.send_call("funker.fleet")
+    assert fleet.handle_call().caller == "admin"
 
 
-def test_no_alias_takes_the_name_of_funkers_own_functions(hub, people):
-    fleet, mail, caller = hub.stranger(hub.own_keys), hub.guest(), people("ann", call=["*"])
-    people.tell(mail={"names": ["funker.fleet"]})
-    mail.ready("mail")
-    fleet.ready("funker.fleet")
+def test_no_alias_takes_the_name_of_funkers_own_functions(router, key_owners):
+    fleet, mail, caller = (
+        router.connect_with_keys(router.own_keys),
+        router.connect(),
+        key_owners("ann", call=["*"]),
+    )
+    key_owners.send_catalogue(mail={"names": ["funker.fleet"]})
+    mail.send_ready("mail")
+    fleet.send_ready("funker.fleet")
     caller.attach()
-    caller.calls("funker.fleet")
+    caller.send_call("funker.fleet")
     assert caller.receive(Error).code == "unauthorized"
-    admin = people("admin", call=["funker.*"])
-    people.tell(mail={"names": ["funker.fleet"]})
+    admin = key_owners("admin", call=["funker.*"])
+    key_owners.send_catalogue(mail={"names": ["funker.fleet"]})
     admin.attach()
-    admin.calls("funker.fleet")
-    fleet.serves(b"true")
+    admin.send_call("funker.fleet")
+    fleet.handle_call(b"true")
     assert admin.receive(Result).body == b"true"
     assert mail.gets_no_call(100)
-    assert refused(hub) == 1
+    assert refusal_count(router) == 1
 
 
-def test_a_removed_key_may_do_nothing_and_its_calls_end(hub, people):
-    shop, worker = people("shop", call=["add"]), people("worker", serve=["add"])
-    worker.ready("add", free=2, slots=2)
+def test_a_removed_key_may_do_nothing_and_its_calls_end(router, key_owners):
+    shop, worker = key_owners("shop", call=["add"]), key_owners("worker", serve=["add"])
+    worker.send_ready("add", free=2, slots=2)
     shop.attach()
-    shop.send(call())
+    shop.send(new_call())
     worker.receive(Call)
-    del people.keys["shop"], people.keys["worker"]
-    people.tell()
-    shop.send(call(OTHER_ID))
+    del key_owners.keys["shop"], key_owners.keys["worker"]
+    key_owners.send_catalogue()
+    shop.send(new_call(OTHER_ID))
     assert "no longer valid" in shop.receive(Error).message
     worker.send(Result(id=ID, body=b"3"))
     assert shop.receive(Result).body == b"3"
-    caller = hub.guest()
+    caller = router.connect()
     caller.attach()
-    caller.calls("add")
-    hub.until("add", queued=1)
-    before = refused(hub)
-    people.again("shop").happens(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
-    assert refused(hub) == before + 1
+    caller.send_call("add")
+    router.wait_for_status("add", queued=1)
+    before = refusal_count(router)
+    key_owners.reconnect("shop").wait_for_event(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
+    assert refusal_count(router) == before + 1
 
 
-def test_a_restarted_router_locks_no_client_out(hub, people):
-    shop, worker = people("shop", call=["add"]), people("worker", serve=["add"])
-    worker.ready("add")
+def test_a_restarted_router_locks_no_client_out(router, key_owners):
+    shop, worker = key_owners("shop", call=["add"]), key_owners("worker", serve=["add"])
+    worker.send_ready("add")
     shop.attach()
-    hub.stop()
-    hub.start()  # without a reconciler, the router knows only the last catalogue
-    shop, worker = people.again("shop"), people.again("worker")
-    worker.ready("add")
+    router.stop()
+    router.start()  # without a reconciler, the router knows only the last catalogue
+    shop, worker = key_owners.reconnect("shop"), key_owners.reconnect("worker")
+    worker.send_ready("add")
     shop.attach()
-    shop.send(call())
-    worker.serves()
+    shop.send(new_call())
+    worker.handle_call()
     assert shop.receive(Result).body == b"1"
 
 
-def test_calls_of_a_key_that_a_starting_router_hasnt_heard_of_wait_for_its_word(hub, people):
+def test_calls_of_a_key_that_a_starting_router_hasnt_heard_of_wait_for_its_word(router, key_owners):
     gateway, worker = (
-        people("gateway", call=["*"], for_others=True),
-        people("worker", serve=["add"]),
+        key_owners("gateway", call=["*"], for_others=True),
+        key_owners("worker", serve=["add"]),
     )
-    hub.stop()
-    hub.start()
-    gateway, worker = people.again("gateway"), people.again("worker")
-    worker.ready("add")
+    router.stop()
+    router.start()
+    gateway, worker = key_owners.reconnect("gateway"), key_owners.reconnect("worker")
+    worker.send_ready("add")
     gateway.attach()
-    gateway.send(call(credential="0f" * 32))
+    gateway.send(new_call(credential="0f" * 32))
     assert gateway.gets_nothing(500), "nothing is decided yet"
-    people("shop", call=["add"], token="0f" * 32)
-    assert worker.serves().caller == "shop"
+    key_owners("shop", call=["add"], token="0f" * 32)
+    assert worker.handle_call().caller == "shop"
     assert gateway.receive(Result).body == b"1"
 
 
 def test_a_replica_with_a_key_of_its_own_takes_calls_from_its_router_alone(
-    hub, people, serve, tmp_path
+    router, key_owners, start_replica, tmp_path
 ):
-    people("add", serve=["add"])
-    keys = people.secrets["add"]
+    key_owners("add", serve=["add"])
+    keys = key_owners.secrets["add"]
     file = key_file(
         tmp_path / "own",
         ROUTER_PUBLIC=keys.router,
@@ -329,30 +345,32 @@ def test_a_replica_with_a_key_of_its_own_takes_calls_from_its_router_alone(
         DIRECT_CALLS=b"no",
     )
     code = "def handle(x, y): return x + y"
-    served = serve(code, name="add", **hub.variables | {"FUNKER_KEY_FILE": str(file)})
+    replica = start_replica(code, name="add", **router.variables | {"FUNKER_KEY_FILE": str(file)})
     assert funker.call("add", x=1, y=2) == 3
     with pytest.raises(funker.Unauthorized, match="add accepts calls only through its router"):
-        served(x=1, y=2)
+        replica(x=1, y=2)
 
 
-def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functions(hub, people):
-    shop, all = people("shop", call=["add"]), people("all", call=["*"])
+def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functions(
+    router, key_owners
+):
+    shop, all = key_owners("shop", call=["add"]), key_owners("all", call=["*"])
     facts = [HealthReport("due", name, age_s=40.0) for name in ("add", "mail")]
     facts.append(HealthReport("store", why="the disk is full", age_s=40.0))
     told = json.dumps([each.to_json() for each in facts])
-    for liar in (all, hub.guest()):
+    for liar in (all, router.connect()):
         liar.send(Query(number=1, what="controller", facts=told))
         assert liar.receive(Error).code == "unauthorized"
-    assert hub.ask("controller")["jobs_age_s"] is None
+    assert router.query("controller")["jobs_age_s"] is None
 
-    jobs = hub.stranger(hub.own_keys)
+    jobs = router.connect_with_keys(router.own_keys)
     jobs.send(Query(number=1, what="controller", facts="no list"))
     assert jobs.receive(Error).code == "protocol_error"
     started = time.monotonic()
-    jobs.ask("controller", facts=told)
+    jobs.query("controller", facts=told)
 
-    def seen(guest):
-        status = RouterStatus.from_json(guest.ask("status"))
+    def seen(peer):
+        status = RouterStatus.from_json(peer.query("status"))
         assert status.jobs_age_s <= time.monotonic() - started + ROUNDING_S
         return [(each.kind, each.function) for each in status.facts if each.age_s >= 40]
 

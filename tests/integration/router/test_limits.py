@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import funker
-from tests.integration.router.hub import Hub
+from tests.integration.router.router_process import RouterProcess
 
 MIB = 1024 * 1024
 CODE = """
@@ -14,8 +14,10 @@ def handle(data: bytes = b"", answer: int = 0):
 """
 
 
-def test_a_body_above_the_functions_limit_leaves_the_function_in_service(hub, serve):
-    serve(CODE, name="small", FUNKER_MAX_BODY="1000", FUNKER_ISOLATION="process", **hub.variables)
+def test_a_body_above_the_functions_limit_leaves_the_function_in_service(router, start_replica):
+    start_replica(
+        CODE, name="small", FUNKER_MAX_BODY="1000", FUNKER_ISOLATION="process", **router.variables
+    )
     small = funker.function("small")
     for _ in range(2):
         with pytest.raises(funker.PayloadTooLarge, match="the limit of small is 1000") as caught:
@@ -25,9 +27,11 @@ def test_a_body_above_the_functions_limit_leaves_the_function_in_service(hub, se
 
 
 def test_an_answer_above_the_callers_limit_leaves_its_other_calls_alone(
-    hub, serve, threads, monkeypatch
+    router, start_replica, threads, monkeypatch
 ):
-    serve(CODE, name="large", FUNKER_ISOLATION="process", FUNKER_SLOTS="4", **hub.variables)
+    start_replica(
+        CODE, name="large", FUNKER_ISOLATION="process", FUNKER_SLOTS="4", **router.variables
+    )
     monkeypatch.setenv("FUNKER_MAX_BODY", str(MIB))
     large = funker.function("large")
     others = [threads.submit(large, answer=MIB) for _ in range(8)]
@@ -37,17 +41,17 @@ def test_an_answer_above_the_callers_limit_leaves_its_other_calls_alone(
 
 
 @pytest.fixture
-def narrow(tmp_path, environment, monkeypatch):
+def limited_router(tmp_path, environment, monkeypatch):
     """A router with a limit of 1 MiB."""
-    hub = Hub(tmp_path, environment, FUNKER_MAX_BODY=str(MIB))
-    for name, value in hub.variables.items():
+    router = RouterProcess(tmp_path, environment, FUNKER_MAX_BODY=str(MIB))
+    for name, value in router.variables.items():
         monkeypatch.setenv(name, value)
-    yield hub
-    hub.close()
+    yield router
+    router.close()
 
 
-def test_a_body_above_the_routers_limit_is_not_sent(narrow, serve):
-    serve(CODE, name="work", FUNKER_ISOLATION="process", **narrow.variables)
+def test_a_body_above_the_routers_limit_is_not_sent(limited_router, start_replica):
+    start_replica(CODE, name="work", FUNKER_ISOLATION="process", **limited_router.variables)
     work = funker.function("work")
     with pytest.raises(funker.PayloadTooLarge, match=f"{4 * MIB} bytes, and .* takes {MIB}"):
         work(bytes(4 * MIB))

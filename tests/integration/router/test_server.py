@@ -37,19 +37,19 @@ from funker.protocol.messages import (
     Snapshot,
 )
 from funker.router.server import MIN_DEMAND_INTERVAL_S
-from tests.integration.conftest import answers_while
-from tests.integration.router.hub import ROUNDING_S, WORK, Hub, key_file
+from tests.integration.conftest import call_while_signalling
+from tests.integration.router.router_process import ROUNDING_S, WORK, RouterProcess, key_file
 from tests.waiting import SHORT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
-QUIET = "def handle(**kwargs): return kwargs"
+ECHO = "def handle(**kwargs): return kwargs"
 #: The limits after which the router gives up a silent peer, and a disconnected caller.
-LOST = "funker.router.core.state.liveness:LOST_AFTER_S"
-RETURN = "funker.router.core.state.liveness:Peer.reconnect_grace_s"
+LOST_AFTER_LIMIT = "funker.router.core.state.liveness:LOST_AFTER_S"
+RECONNECT_GRACE_LIMIT = "funker.router.core.state.liveness:Peer.reconnect_grace_s"
 
 
 @pytest.fixture
-def caller(hub, environment):
+def caller(router, environment):
     """Start a process that makes a single call and prints the answer: caller(n=1)."""
     code = "import funker, json, sys; print(funker.call('work', **json.loads(sys.argv[1])))"
     started = []
@@ -58,7 +58,7 @@ def caller(hub, environment):
         started.append(
             Popen(
                 [sys.executable, "-W", "error", "-c", code, json.dumps(arguments)],
-                env={**environment, **hub.variables},
+                env={**environment, **router.variables},
                 stdout=subprocess.PIPE,
             )
         )
@@ -74,51 +74,53 @@ def work(**options):
     return funker.function("work", deadline=60, **options)
 
 
-def ledger(replicas):
+def run_counts(replicas):
     text = (replicas[0].directory.parent / "ledger").read_text()
     return collections.Counter(int(line) for line in text.split())
 
 
-def go(replicas, name="go"):
+def open_gate(replicas, name="go"):
     (replicas[0].directory.parent / name).touch()
 
 
-def once(numbers):
+def once_each(numbers):
     return collections.Counter(numbers)
 
 
 # Calls
 
 
-def test_calls_through_the_router_are_answered_and_run_once(pool, hub, threads):
-    replicas = pool(3)
+def test_calls_through_the_router_are_answered_and_run_once(start_replicas, router, threads):
+    replicas = start_replicas(3)
     assert list(threads.map(lambda n: work()(n=n), range(40))) == list(range(40))
-    assert ledger(replicas) == once(range(40))
+    assert run_counts(replicas) == once_each(range(40))
     assert {replica.next_exit().status for replica in replicas} == {0}
-    status = hub.until("work", queued=0)
+    status = router.wait_for_status("work", queued=0)
     assert (status["calls"], status["errors"]) == (40, 0)
 
 
-def test_a_replica_with_slots_runs_as_many_calls_at_once_and_stays(serve, hub, threads, tmp_path):
+def test_a_replica_with_slots_runs_as_many_calls_at_once_and_stays(
+    start_replica, router, threads, tmp_path
+):
     code = "import os, time\ndef handle(n): time.sleep(0.01); return [n, os.getpid(), time.time()]"
     slots = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "3", "FUNKER_WRITABLE": str(tmp_path)}
-    served = serve(code, name="work", **slots, **hub.variables)
+    replica = start_replica(code, name="work", **slots, **router.variables)
     answers = list(threads.map(lambda n: work()(n=n), range(100)))
     assert [n for n, _, _ in answers] == list(range(100))
     assert len({pid for _, pid, _ in answers}) == 100
-    status = hub.until("work", queued=0, busy=0, free=1)
+    status = router.wait_for_status("work", queued=0, busy=0, free=1)
     assert (status["calls"], status["errors"]) == (100, 0)
-    (replica,) = status["replicas"]
+    (replica_status,) = status["replicas"]
     assert status["slots"] == 3
-    assert replica["residue"].endswith(f"calls share {tmp_path}")
+    assert replica_status["residue"].endswith(f"calls share {tmp_path}")
     # A replica told to leave takes no more calls, and the next replica does.
-    os.kill(served.front, signal.SIGTERM)
+    os.kill(replica.main_pid, signal.SIGTERM)
     assert [work()(n=n)[0] for n in range(5)] == list(range(5))
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
-def test_an_error_comes_with_its_traceback_and_output(pool):
-    pool(code="def handle(x):\n        print('printed')\n        return 1 / x")
+def test_an_error_comes_with_its_traceback_and_output(start_replicas):
+    start_replicas(code="def handle(x):\n        print('printed')\n        return 1 / x")
     with pytest.raises(funker.FunctionError, match="ZeroDivisionError") as caught:
         work()(x=0)
     assert "return 1 / x" in caught.value.traceback
@@ -126,27 +128,29 @@ def test_an_error_comes_with_its_traceback_and_output(pool):
     assert caught.value.replica
 
 
-def test_a_call_waits_for_a_replica_and_ends_by_its_deadline(pool, hub, news, threads):
-    replicas = pool()
+def test_a_call_waits_for_a_replica_and_ends_by_its_deadline(
+    start_replicas, router, reports, threads
+):
+    replicas = start_replicas()
     first = threads.submit(work(), n=1, wait_for="go")
-    assert news.wait() == "started 1"
+    assert reports.wait() == "started 1"
     with pytest.raises(funker.DeadlineExceeded, match="in the queue; 1 replicas") as caught:
         funker.function("work", deadline=0.5)(n=2)
     assert caught.value.retry_safe
-    go(replicas)
+    open_gate(replicas)
     assert first.result() == 1
-    assert ledger(replicas) == {1: 1}
+    assert run_counts(replicas) == {1: 1}
 
 
-def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(serve, hub):
+def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(start_replica, router):
     """The deadline leaves a busy machine seconds to send most calls away after half of the time.
 
     A call that the router hasn't ended by its deadline raises `DeadlineExceeded` in the caller.
     """
     deadline, run_s = 15, 0.05
     code = f"import time\ndef handle(n):\n    time.sleep({run_s})\n    return n"
-    serve(code, name="work", FUNKER_ISOLATION="none", FUNKER_SLOTS="1", **hub.variables)
-    hub.until("work", free=1)
+    start_replica(code, name="work", FUNKER_ISOLATION="none", FUNKER_SLOTS="1", **router.variables)
+    router.wait_for_status("work", free=1)
     call, answered_at = funker.function("work", deadline=deadline), []
 
     async def one(n):
@@ -164,19 +168,19 @@ def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(serve, hub)
     assert call(n=1) == 1
 
 
-def test_a_function_that_cant_load_tells_its_callers_why(pool):
-    pool(code="import nothing_like_this")
+def test_a_function_that_cant_load_tells_its_callers_why(start_replicas):
+    start_replicas(code="import nothing_like_this")
     with pytest.raises(funker.InitFailed, match="nothing_like_this") as caught:
         work()(n=1)
     assert caught.value.retry_safe
 
 
-def test_a_cancelled_call_is_stopped(pool, hub, news, is_gone, threads):
-    (served,) = pool()
+def test_a_cancelled_call_is_stopped(start_replicas, router, reports, is_gone, threads):
+    (replica,) = start_replicas()
     cancel = threading.Event()
     calling = threads.submit(work()._call, {"n": 1, "wait_for": "never"}, {}, cancel)
-    assert news.wait() == "started 1"
-    worker = served.worker
+    assert reports.wait() == "started 1"
+    worker = replica.worker_pid
     cancel.set()
     with pytest.raises(funker.Cancelled):
         calling.result()
@@ -184,20 +188,20 @@ def test_a_cancelled_call_is_stopped(pool, hub, news, is_gone, threads):
     assert work()(n=2) == 2
 
 
-def test_large_bodies_pass_both_ways(pool):
-    pool(code="def handle(body): return body")
+def test_large_bodies_pass_both_ways(start_replicas):
+    start_replicas(code="def handle(body): return body")
     body = os.urandom(8 << 20)
     assert work()(body) == body
 
 
-def test_a_direct_and_a_routed_call_share_a_replica(pool, hub, news, threads):
-    (served,) = replicas = pool()
-    hub.until("work", free=1)
-    direct = threads.submit(served, n=1, wait_for="go")
-    assert news.wait() == "started 1"
+def test_a_direct_and_a_routed_call_share_a_replica(start_replicas, router, reports, threads):
+    (replica,) = replicas = start_replicas()
+    router.wait_for_status("work", free=1)
+    direct = threads.submit(replica, n=1, wait_for="go")
+    assert reports.wait() == "started 1"
     routed = threads.submit(work(), n=2)
-    hub.until("work", queued=1, free=0)
-    go(replicas)
+    router.wait_for_status("work", queued=1, free=0)
+    open_gate(replicas)
     assert (direct.result(), routed.result()) == (1, 2)
 
 
@@ -205,37 +209,37 @@ def test_a_direct_and_a_routed_call_share_a_replica(pool, hub, news, threads):
 
 
 @pytest.mark.parametrize("which", ["none", "unknown client", "another router"])
-def test_without_the_right_keys_there_is_no_answer(hub, which):
-    hub.learn()
-    stranger = Keys(hub.keys.router, *zmq.curve_keypair())
+def test_without_the_right_keys_there_is_no_answer(router, which):
+    router.send_catalogue()
+    stranger = Keys(router.keys.router, *zmq.curve_keypair())
     if which == "another router":
-        stranger = hub.keys._replace(router=zmq.curve_keypair()[0])
-    guest = hub.stranger(None if which == "none" else stranger)
-    guest.try_to_send(Ping(number=1), Query(number=2, what="status"))
-    guest.happens(
+        stranger = router.keys._replace(router=zmq.curve_keypair()[0])
+    peer = router.connect_with_keys(None if which == "none" else stranger)
+    peer.try_to_send(Ping(number=1), Query(number=2, what="status"))
+    peer.wait_for_event(
         zmq.EVENT_HANDSHAKE_FAILED_AUTH,
         zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL,
         zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL,
         zmq.EVENT_DISCONNECTED,
     )
-    assert not guest.socket.poll(300)
-    assert hub.ask("status")["functions"] == {}
+    assert not peer.socket.poll(300)
+    assert router.query("status")["functions"] == {}
 
 
-def test_a_call_with_the_wrong_key_ends_at_once(hub, pool, tmp_path, monkeypatch):
-    hub.learn(work={"names": []})
-    pool()
-    hub.until("work", free=1)
+def test_a_call_with_the_wrong_key_ends_at_once(router, start_replicas, tmp_path, monkeypatch):
+    router.send_catalogue(work={"names": []})
+    start_replicas()
+    router.wait_for_status("work", free=1)
     public, secret = zmq.curve_keypair()
     wrong = key_file(
-        tmp_path / "wrong", ROUTER_PUBLIC=hub.keys.router, CLIENT_PUBLIC=public,
+        tmp_path / "wrong", ROUTER_PUBLIC=router.keys.router, CLIENT_PUBLIC=public,
         CLIENT_SECRET=secret,
     )  # fmt: skip
     monkeypatch.setenv("FUNKER_KEY_FILE", str(wrong))
     with pytest.raises(funker.Unauthorized, match="it doesn't know the key") as caught:
         work()(n=1)
     assert caught.value.retry_safe
-    assert hub.until("work", free=1)["calls"] == 0
+    assert router.wait_for_status("work", free=1)["calls"] == 0
 
 
 # A router that dies
@@ -245,50 +249,50 @@ def test_a_call_with_the_wrong_key_ends_at_once(hub, pool, tmp_path, monkeypatch
     "number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.release)]
 )
 def test_a_router_that_dies_costs_its_callers_nothing_but_time(
-    pool, hub, news, threads, monkeypatch, number
+    start_replicas, router, reports, threads, monkeypatch, number
 ):
     monkeypatch.setenv(
         "FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S)
     )  # a busy machine takes seconds to start a router
-    replicas = pool(3)
-    hub.until("work", free=3)
+    replicas = start_replicas(3)
+    router.wait_for_status("work", free=3)
     running = [threads.submit(work(), n=n, wait_for="later") for n in (0, 1)]
     finishing = [threads.submit(work(), n=2, wait_for="soon")]
-    assert {news.wait() for _ in range(3)} == {"started 0", "started 1", "started 2"}
+    assert {reports.wait() for _ in range(3)} == {"started 0", "started 1", "started 2"}
     queued = [threads.submit(work(), n=n) for n in range(3, 10)]
-    hub.until("work", queued=7)
-    assert hub.stop(number) == (0 if number == signal.SIGTERM else -signal.SIGKILL)
-    go(replicas, "soon")
-    assert news.wait() == "ended 2"  # while no router runs
+    router.wait_for_status("work", queued=7)
+    assert router.stop(number) == (0 if number == signal.SIGTERM else -signal.SIGKILL)
+    open_gate(replicas, "soon")
+    assert reports.wait() == "ended 2"  # while no router runs
     late = [threads.submit(work(), n=n) for n in (10, 11)]
-    hub.start()
+    router.start()
     assert [call.result(SHORT_TIMEOUT_S) for call in finishing] == [2]
     assert [call.result(SHORT_TIMEOUT_S) for call in queued] == list(range(3, 10))
     assert [call.result(SHORT_TIMEOUT_S) for call in late] == [10, 11]
-    go(replicas, "later")
+    open_gate(replicas, "later")
     assert [call.result(SHORT_TIMEOUT_S) for call in running] == [0, 1]
-    assert ledger(replicas) == once(range(12))
+    assert run_counts(replicas) == once_each(range(12))
 
 
 @pytest.mark.release
-def test_a_router_that_dies_again_and_again_loses_no_call(pool, hub, threads):
-    replicas = pool(3)
+def test_a_router_that_dies_again_and_again_loses_no_call(start_replicas, router, threads):
+    replicas = start_replicas(3)
     calls = [threads.submit(work(), n=n) for n in range(30)]
     answered = as_completed(calls, SHORT_TIMEOUT_S)
     for _ in range(3):
         for _ in range(5):
             next(answered)
-        hub.stop(signal.SIGKILL)
-        hub.start()
+        router.stop(signal.SIGKILL)
+        router.start()
     assert [call.result(SHORT_TIMEOUT_S) for call in calls] == list(range(30))
-    assert ledger(replicas) == once(range(30))
+    assert run_counts(replicas) == once_each(range(30))
 
 
-def test_a_router_that_is_asked_to_stop_doesn_t_wait_for_its_peers(hub):
-    hub.stop()
-    hub.start(without=[LOST, RETURN])
-    hub.guest().attach()
-    assert hub.stop(signal.SIGTERM) == 0
+def test_a_router_that_is_asked_to_stop_doesn_t_wait_for_its_peers(router):
+    router.stop()
+    router.start(without=[LOST_AFTER_LIMIT, RECONNECT_GRACE_LIMIT])
+    router.connect().attach()
+    assert router.stop(signal.SIGTERM) == 0
 
 
 def test_a_router_without_keys_says_how_to_make_them(environment, tmp_path):
@@ -307,117 +311,119 @@ def test_a_router_without_keys_says_how_to_make_them(environment, tmp_path):
 # Replicas that die
 
 
-def test_a_replica_that_dies_before_its_call_costs_nothing(pool, hub):
-    (dead,) = pool()
-    hub.until("work", free=1)
+def test_a_replica_that_dies_before_its_call_costs_nothing(start_replicas, router):
+    (dead,) = start_replicas()
+    router.wait_for_status("work", free=1)
     dead.restarts = False
-    os.kill(dead.front, signal.SIGKILL)
+    os.kill(dead.main_pid, signal.SIGKILL)
     dead.next_exit()
-    pool()
+    start_replicas()
     assert work()(n=1) == 1
-    assert ledger([dead]) == {1: 1}
+    assert run_counts([dead]) == {1: 1}
 
 
-def test_many_replicas_that_are_gone_are_passed_over(pool, hub):
-    guests = [hub.guest() for _ in range(40)]
-    for guest in guests:
-        guest.ready("work")
-    hub.until("work", free=40)
-    for guest in guests:
-        guest.close()
-    calling = pool()
+def test_many_replicas_that_are_gone_are_passed_over(start_replicas, router):
+    peers = [router.connect() for _ in range(40)]
+    for peer in peers:
+        peer.send_ready("work")
+    router.wait_for_status("work", free=40)
+    for peer in peers:
+        peer.close()
+    calling = start_replicas()
     # Idempotent: the router may write to a broken connection before noticing, and then can't know
     # whether the call ran.
     assert work(idempotent=True)(n=1) == 1
-    assert ledger(calling) == {1: 1}
+    assert run_counts(calling) == {1: 1}
 
 
 @pytest.mark.parametrize("idempotent", [False, pytest.param(True, marks=pytest.mark.release)])
-def test_a_replica_that_is_killed_with_its_call_is_lost(pool, hub, news, threads, idempotent):
-    hub.stop()
-    hub.start(without=[LOST])
-    replicas = pool(2, code=WORK.replace('f"started {n}"', "os.getppid()"))
-    hub.until("work", free=2)
+def test_a_replica_that_is_killed_with_its_call_is_lost(
+    start_replicas, router, reports, threads, idempotent
+):
+    router.stop()
+    router.start(without=[LOST_AFTER_LIMIT])
+    replicas = start_replicas(2, code=WORK.replace('f"started {n}"', "os.getppid()"))
+    router.wait_for_status("work", free=2)
     calling = threads.submit(work(idempotent=idempotent), n=1, wait_for="go")
-    front = int(news.wait())
-    (served,) = [replica for replica in replicas if replica.front == front]
-    served.restarts = False
-    os.kill(served.front, signal.SIGKILL)
+    front = int(reports.wait())
+    (replica,) = [candidate for candidate in replicas if candidate.main_pid == front]
+    replica.restarts = False
+    os.kill(replica.main_pid, signal.SIGKILL)
     if idempotent:
-        assert int(news.wait()) != front
-        go(replicas)
+        assert int(reports.wait()) != front
+        open_gate(replicas)
         assert calling.result() == 1
-        assert ledger(replicas) == {1: 2}
+        assert run_counts(replicas) == {1: 2}
     else:
         with pytest.raises(funker.ReplicaLost, match="may have run") as caught:
             calling.result()
         assert not caught.value.retry_safe
-        assert ledger(replicas) == {1: 1}
+        assert run_counts(replicas) == {1: 1}
 
 
 @pytest.mark.release
-def test_replicas_told_to_leave_lose_no_call(pool):
-    replicas = pool(3)
-    assert answers_while(replicas, signal.SIGTERM, lambda n: work()(n=n)) == list(range(40))
-    assert ledger(replicas) == once(range(40))
+def test_replicas_told_to_leave_lose_no_call(start_replicas):
+    replicas = start_replicas(3)
+    assert call_while_signalling(replicas, signal.SIGTERM, lambda n: work()(n=n)) == list(range(40))
+    assert run_counts(replicas) == once_each(range(40))
 
 
-def test_a_repeated_ready_is_the_same_replica(hub, threads):
-    guest = hub.guest(name=b"R1")
-    session = guest.ready("work")
-    guest.ready("work", session)
-    hub.until("work", free=1)
+def test_a_repeated_ready_is_the_same_replica(router, threads):
+    peer = router.connect(name=b"R1")
+    session = peer.send_ready("work")
+    peer.send_ready("work", session)
+    router.wait_for_status("work", free=1)
     calls = [threads.submit(funker.function("work", deadline=20), n=n) for n in (1, 2)]
-    call = guest.receive(Call)
-    hub.until("work", queued=1, free=0)
-    assert guest.gets_nothing()
-    guest.send(Accept(id=call.id))
-    guest.send(Result(id=call.id, body=call.body))
-    call = guest.receive(Call)
-    guest.send(Accept(id=call.id))
-    guest.send(Result(id=call.id, body=call.body))
+    call = peer.receive(Call)
+    router.wait_for_status("work", queued=1, free=0)
+    assert peer.gets_nothing()
+    peer.send(Accept(id=call.id))
+    peer.send(Result(id=call.id, body=call.body))
+    call = peer.receive(Call)
+    peer.send(Accept(id=call.id))
+    peer.send(Result(id=call.id, body=call.body))
     assert [call.result() for call in calls] == [{"n": 1}, {"n": 2}]
 
 
-def test_a_call_that_crosses_a_bye_goes_to_the_next_replica(hub, pool, threads):
-    guest = hub.guest(name=b"R1")
-    session = guest.ready("work")
-    hub.until("work", free=1)
+def test_a_call_that_crosses_a_bye_goes_to_the_next_replica(router, start_replicas, threads):
+    peer = router.connect(name=b"R1")
+    session = peer.send_ready("work")
+    router.wait_for_status("work", free=1)
     calling = threads.submit(work(), n=1)
-    call = guest.receive(Call)
+    call = peer.receive(Call)
     assert call.session == session
-    guest.send(Bye(replica="work.guest", session=session))
-    assert guest.receive(Ack).id == session
-    replicas = pool()
+    peer.send(Bye(replica="work.guest", session=session))
+    assert peer.receive(Ack).id == session
+    replicas = start_replicas()
     assert calling.result() == 1
-    assert ledger(replicas) == {1: 1}
+    assert run_counts(replicas) == {1: 1}
 
 
-def test_two_callers_take_turns_at_a_replica(hub):
-    ann, bob, replica = hub.guest(), hub.guest(), hub.guest(name=b"R1")
+def test_two_callers_take_turns_at_a_replica(router):
+    ann, bob, replica = router.connect(), router.connect(), router.connect(name=b"R1")
     ann.attach()
     bob.attach()
-    replica.ready("work")
+    replica.send_ready("work")
     ids = []
     for n in range(10):
-        ids.append((ann, bob)[n % 2].calls("work"))
-        hub.until("work", queued=n, busy=1)
+        ids.append((ann, bob)[n % 2].send_call("work"))
+        router.wait_for_status("work", queued=n, busy=1)
     for n, id in enumerate(ids):
         caller = (ann, bob)[n % 2]
         caller.attach()
-        assert replica.serves(id.encode()).id == id
+        assert replica.handle_call(id.encode()).id == id
         answer = caller.receive(Result)
         assert (answer.id, answer.body.decode()) == (id, id)
 
 
-def test_a_call_that_is_sent_again_and_again_runs_once(hub):
-    caller, replica = hub.guest(), hub.guest(name=b"R1")
+def test_a_call_that_is_sent_again_and_again_runs_once(router):
+    caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
-    replica.ready("work")
-    id = caller.calls("work")
+    replica.send_ready("work")
+    id = caller.send_call("work")
     assert not replica.receive(Call).resend
     for _ in range(3):
-        caller.calls("work", id=id, resend=True)
+        caller.send_call("work", id=id, resend=True)
         question = replica.receive(Call)
         assert (question.id, question.resend, question.body) == (id, True, None)
     replica.send(Accept(id=id))
@@ -425,20 +431,20 @@ def test_a_call_that_is_sent_again_and_again_runs_once(hub):
     assert caller.receive(Result).id == id
     caller.send(Ack(id=id))
     assert replica.receive(Ack).id == id
-    caller.calls("work", id=id)
-    caller.ask("status")
+    caller.send_call("work", id=id)
+    caller.query("status")
     assert replica.gets_nothing()
 
 
-def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(hub):
-    caller, replica = hub.guest(), hub.guest(name=b"R1")
+def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(router):
+    caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
-    replica.ready("work")
-    id = caller.calls("work", deadline_ms=2000)
-    replica.serves()
+    replica.send_ready("work")
+    id = caller.send_call("work", deadline_ms=2000)
+    replica.handle_call()
     assert caller.receive(Result).id == id
     assert replica.receive(Ack).id == id
-    assert hub.until("work", calls=1)["errors"] == 0
+    assert router.wait_for_status("work", calls=1)["errors"] == 0
 
 
 @pytest.mark.parametrize(
@@ -454,11 +460,11 @@ def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(hub):
         [b"ACCEPT", b'{"id":"%s"}', b"body"],
     ],
 )
-def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(hub, nonsense):
-    caller, replica = hub.guest(), hub.guest(name=b"R1")
+def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(router, nonsense):
+    caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
-    replica.ready("work")
-    id = caller.calls("work")
+    replica.send_ready("work")
+    id = caller.send_call("work")
     assert replica.receive(Call).id == id
     replica.socket.send_multipart([frame.replace(b"%s", id.encode()) for frame in nonsense])
     assert replica.receive(Error).code == "protocol_error"
@@ -472,68 +478,74 @@ def test_waiting_calls_with_large_bodies_are_limited_and_hold_up_no_other_call(
 ):
     number, body = 1000, os.urandom(128 << 10)
     limit = (2 * number - 1) * (len(body) + 200)  # a queue may use as much as is left
-    hub = Hub(tmp_path, environment, FUNKER_QUEUE_BYTES=str(limit))
+    router = RouterProcess(tmp_path, environment, FUNKER_QUEUE_BYTES=str(limit))
     try:
-        caller, replica, other = hub.guest(), hub.guest(name=b"R1"), hub.guest(name=b"R2")
+        caller, replica, other = (
+            router.connect(),
+            router.connect(name=b"R1"),
+            router.connect(name=b"R2"),
+        )
         caller.attach()
-        ids = [caller.calls("work", body, deadline_ms=60_000) for _ in range(number)]
-        hub.until("work", queued=number)
-        refused = [caller.calls("work", body) for _ in range(3)]
+        ids = [caller.send_call("work", body, deadline_ms=60_000) for _ in range(number)]
+        router.wait_for_status("work", queued=number)
+        refused = [caller.send_call("work", body) for _ in range(3)]
         errors = {error.id: error for error in (caller.receive(Error) for _ in refused)}
         assert {(errors[id].code, errors[id].retry_safe) for id in refused} == {
             ("queue_full", True)
         }
-        other.ready("small")
+        other.send_ready("small")
         caller.attach()
-        small = caller.calls("small")
-        assert other.serves().id == small
+        small = caller.send_call("small")
+        assert other.handle_call().id == small
         assert caller.receive(Result).id == small
-        replica.ready("work")
+        replica.send_ready("work")
         for id in ids:
             caller.attach()
-            call = replica.serves(body)
+            call = replica.handle_call(body)
             assert (call.id, call.body) == (id, body)
             assert caller.receive(Result).id == id
             caller.send(Ack(id=id))
-        hub.until("work", queued=0, queued_bytes=0, busy=0)
+        router.wait_for_status("work", queued=0, queued_bytes=0, busy=0)
     finally:
-        hub.close()
+        router.close()
 
 
 # Callers that die
 
 
 def test_a_dead_callers_queued_calls_never_run_and_running_ones_stop(
-    pool, hub, news, caller, is_gone
+    start_replicas, router, reports, caller, is_gone
 ):
-    (served,) = replicas = pool()
+    (replica,) = replicas = start_replicas()
     running = caller(n=1, wait_for="never")
-    assert news.wait() == "started 1"
-    worker = served.worker
+    assert reports.wait() == "started 1"
+    worker = replica.worker_pid
     waiting = caller(n=2)
-    hub.until("work", queued=1)
+    router.wait_for_status("work", queued=1)
     running.kill()
     waiting.kill()
     assert is_gone(worker)
-    hub.until("work", queued=0, busy=0)
+    router.wait_for_status("work", queued=0, busy=0)
     assert work()(n=3) == 3
-    assert ledger(replicas) == {1: 1, 3: 1}
+    assert run_counts(replicas) == {1: 1, 3: 1}
 
 
-def test_a_caller_that_exits_after_its_answer_frees_the_replica(pool, hub, caller):
+def test_a_caller_that_exits_after_its_answer_frees_the_replica(start_replicas, router, caller):
     """The exit may overtake the ACK. The router then notices the closed connection."""
-    hub.stop()
-    hub.start(without=[LOST])
-    (served,) = pool()
+    router.stop()
+    router.start(without=[LOST_AFTER_LIMIT])
+    (replica,) = start_replicas()
     for n in range(5):
         assert caller(n=n).communicate(timeout=SHORT_TIMEOUT_S)[0] == f"{n}\n".encode()
-        assert served.next_exit().status == 0
+        assert replica.next_exit().status == 0
 
 
-def test_a_client_acknowledges_its_answer_before_closing(pool, hub):
-    hub.stop()
-    hub.start(without=[LOST, RETURN])  # else the router acknowledges for a caller that is gone
-    (served,) = pool()
+def test_a_client_acknowledges_its_answer_before_closing(start_replicas, router):
+    router.stop()
+    router.start(
+        without=[LOST_AFTER_LIMIT, RECONNECT_GRACE_LIMIT]
+    )  # else the router acknowledges for a caller that is gone
+    (replica,) = start_replicas()
 
     async def call_and_close(n):
         async with funker.aio.Client() as client:
@@ -541,112 +553,116 @@ def test_a_client_acknowledges_its_answer_before_closing(pool, hub):
 
     for n in range(5):
         assert asyncio.run(call_and_close(n)) == n
-        assert served.next_exit().status == 0
+        assert replica.next_exit().status == 0
 
 
 @pytest.mark.release
-def test_a_stalled_reader_holds_up_no_other_caller_and_gets_its_answer(pool, hub, news, caller):
-    replicas = pool(2)
+def test_a_stalled_reader_holds_up_no_other_caller_and_gets_its_answer(
+    start_replicas, router, reports, caller
+):
+    replicas = start_replicas(2)
     stalled = caller(n=1, wait_for="go", size=8 << 20)
-    assert news.wait() == "started 1"
+    assert reports.wait() == "started 1"
     stalled.send_signal(signal.SIGSTOP)
-    go(replicas)
-    assert news.wait() == "ended 1"
+    open_gate(replicas)
+    assert reports.wait() == "ended 1"
     end, n = time.monotonic() + 5, 2
     while time.monotonic() < end:
         assert work()(n=n) == n
         n += 1
     stalled.send_signal(signal.SIGCONT)
     assert len(stalled.communicate(timeout=SHORT_TIMEOUT_S)[0]) == (8 << 20) + 1
-    assert ledger(replicas) == once(range(1, n))
+    assert run_counts(replicas) == once_each(range(1, n))
 
 
 @pytest.mark.release
-def test_a_stalled_callers_queued_call_waits_for_the_caller(pool, hub, news, caller):
-    replicas = pool()
+def test_a_stalled_callers_queued_call_waits_for_the_caller(
+    start_replicas, router, reports, caller
+):
+    replicas = start_replicas()
     first = caller(n=1, wait_for="go")
-    assert news.wait() == "started 1"
+    assert reports.wait() == "started 1"
     stalled = caller(n=2)
-    hub.until("work", queued=1)
+    router.wait_for_status("work", queued=1)
     stalled.send_signal(signal.SIGSTOP)
     end = time.monotonic() + 2
     while time.monotonic() < end:
-        hub.ask("status")
-    go(replicas)
+        router.query("status")
+    open_gate(replicas)
     assert first.communicate(timeout=SHORT_TIMEOUT_S)[0] == b"1\n"
     assert work()(n=3) == 3
-    assert ledger(replicas) == once([1, 3])
+    assert run_counts(replicas) == once_each([1, 3])
     stalled.send_signal(signal.SIGCONT)
     assert stalled.communicate(timeout=SHORT_TIMEOUT_S)[0] == b"2\n"
-    assert ledger(replicas) == once([1, 2, 3])
+    assert run_counts(replicas) == once_each([1, 2, 3])
 
 
 # Questions
 
 
-def test_the_status_shows_replicas_and_their_calls(pool, hub, news, threads):
-    replicas = pool(2)
-    status = hub.until("work", free=2)
+def test_the_status_shows_replicas_and_their_calls(start_replicas, router, reports, threads):
+    replicas = start_replicas(2)
+    status = router.wait_for_status("work", free=2)
     assert {replica["state"] for replica in status["replicas"]} == {"free"}
     calling = threads.submit(work(), n=1, wait_for="go")
-    news.wait()
-    status = hub.until("work", free=1, busy=1)
+    reports.wait()
+    status = router.wait_for_status("work", free=1, busy=1)
     (busy,) = [replica for replica in status["replicas"] if replica["calls"]]
     (id,) = busy["calls"]
-    call = hub.ask("call", id=id)
+    call = router.query("call", id=id)
     # The replica reports the start a moment later.
     assert (call["id"], call["function"]) == (id, "work")
     assert call["outcome"] in ("sent", "running")
-    assert hub.ask("calls") == []
-    go(replicas)
+    assert router.query("calls") == []
+    open_gate(replicas)
     calling.result()
-    whole = hub.ask("status")
+    whole = router.query("status")
     assert len(whole["epoch"]) == 32
     assert whole["uptime_s"] >= 0
 
 
-def test_the_router_remembers_a_calls_outcome_and_output(pool, hub, threads):
-    (served,) = pool()
+def test_the_router_remembers_a_calls_outcome_and_output(start_replicas, router, threads):
+    (replica,) = start_replicas()
     before = time.time()
     assert work()(n=7) == 7
-    served.next_exit()
-    until(lambda: hub.ask("calls", function="work")[0]["output"], "the output")
-    (record,) = hub.ask("calls", function="work")
+    replica.next_exit()
+    until(lambda: router.query("calls", function="work")[0]["output"], "the output")
+    (record,) = router.query("calls", function="work")
     assert record["output"] == "working on 7\n"
     assert (record["outcome"], record["function"], record["attempt"]) == ("ok", "work", 1)
     assert before <= record["at"] <= time.time()
     assert record["run_ms"] >= 0
-    assert hub.ask("call", id=record["id"]) == record
-    assert hub.ask("call", id="0" * 32) is None
-    assert hub.ask("calls", function="other") == []
+    assert router.query("call", id=record["id"]) == record
+    assert router.query("call", id="0" * 32) is None
+    assert router.query("calls", function="other") == []
 
 
 @pytest.mark.parametrize("outcome", ["ok", "function_error"])
-def test_a_call_has_its_outcome_before_the_caller_acknowledges_it(hub, outcome):
-    replica, caller = hub.guest(), hub.guest()
-    replica.ready("work")
+def test_a_call_has_its_outcome_before_the_caller_acknowledges_it(router, outcome):
+    replica, caller = router.connect(), router.connect()
+    replica.send_ready("work")
     caller.attach()
-    id = caller.calls("work")
+    id = caller.send_call("work")
     replica.receive(Call)
     failed = Error(id=id, code="function_error", message="no luck")
     replica.send(Result(id=id, body=b"1") if outcome == "ok" else failed)
     caller.receive(Result, Error)
-    record = hub.ask("call", id=id)
+    record = router.query("call", id=id)
     assert (record["outcome"], record["replica"]) == (outcome, "work.guest")
 
 
-def test_a_snapshot_tells_names_and_is_answered_with_the_status(hub, threads):
-    guest = hub.guest(name=b"R1")
-    guest.ready("shop_work", version="abc")
-    hub.until("shop_work", free=1)
-    assert hub.ask("status")["snapshot_age_s"] is None
+def test_a_snapshot_tells_names_and_is_answered_with_the_status(router, threads):
+    peer = router.connect(name=b"R1")
+    peer.send_ready("shop_work", version="abc")
+    router.wait_for_status("shop_work", free=1)
+    assert router.query("status")["snapshot_age_s"] is None
     told = {"wanted": 3, "running": 2, "image": "shop/work:1", "routed": True, "problem": "slow"}
     other = {"names": ["works"], "from": "a newer reconciler"}
     started = time.monotonic()
-    answer = hub.learn(shop_work={"names": ["work"], **told}, shop_works=other)
+    answer = router.send_catalogue(shop_work={"names": ["work"], **told}, shop_works=other)
     assert answer["functions"]["shop_work"]["free"] == 1
     assert "image" not in answer["functions"]["shop_work"], "who has told it knows it"
-    status = hub.ask("status")
+    status = router.query("status")
     assert 0 <= status["snapshot_age_s"] <= time.monotonic() - started + ROUNDING_S
     work_status, other_status = (status["functions"][n] for n in ("shop_work", "shop_works"))
     assert {key: work_status[key] for key in told} == told
@@ -658,24 +674,28 @@ def test_a_snapshot_tells_names_and_is_answered_with_the_status(hub, threads):
         True,
     )
     calling = threads.submit(work(), n=1)
-    assert guest.serves().function == "shop_work"
+    assert peer.handle_call().function == "shop_work"
     assert calling.result() == 1
     with pytest.raises(funker.FunctionNotFound, match="no function 'wrk'") as caught:
         funker.function("wrk")(n=1)
     assert "did you mean 'shop_work'?" in caught.value.hint
 
 
-def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
+def test_the_reconciler_hears_at_once_of_calls_without_replicas(router):
     """The reconciler doesn't ask again, so the router must speak first."""
-    earlier, reconciler, caller = hub.reconciler(), hub.reconciler(), hub.guest()
+    earlier, reconciler, caller = (
+        router.connect_as_reconciler(),
+        router.connect_as_reconciler(),
+        router.connect(),
+    )
     body = json.dumps({"functions": {"work": {"names": [], "wanted": 0}}}).encode()
-    for number, guest in enumerate((earlier, reconciler)):
-        guest.send(Snapshot(number=number, body=body))
-        guest.receive(Reply)
+    for number, peer in enumerate((earlier, reconciler)):
+        peer.send(Snapshot(number=number, body=body))
+        peer.receive(Reply)
     caller.attach()
     called_at = time.monotonic()
     for _ in range(20):
-        caller.calls("work")
+        caller.send_call("work")
     told = []
     while not told or told[-1]["queued"] < 20:
         told.append(json.loads(reconciler.receive(Demand).body)["functions"]["work"])
@@ -685,105 +705,107 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
     assert earlier.gets_nothing(), "who has spoken last is told"
 
 
-def test_a_reconciler_that_is_gone_is_no_trouble(hub):
-    hub.learn(work={"names": [], "wanted": 0})
-    hub._guests[-1].close()
-    caller, replica = hub.guest(), hub.guest(name=b"R1")
+def test_a_reconciler_that_is_gone_is_no_trouble(router):
+    router.send_catalogue(work={"names": [], "wanted": 0})
+    router._peers[-1].close()
+    caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
-    id = caller.calls("work")
-    hub.until("work", queued=1)
-    replica.ready("work")
-    assert replica.serves().id == id
+    id = caller.send_call("work")
+    router.wait_for_status("work", queued=1)
+    replica.send_ready("work")
+    assert replica.handle_call().id == id
     assert caller.receive(Result).id == id
 
 
-def test_a_functions_policy_is_kept_and_shown(hub):
+def test_a_functions_policy_is_kept_and_shown(router):
     calls = {"idempotent": True, "retries": 1, "backoff": 0.01, "max_inflight": 1, "max_body": 9}
     scaling = {"min": 1, "max": 20, "wanted": 1, "reason": "one call a minute"}
-    hub.learn(work={"names": [], "wanted": 1, "calls": calls, "scaling": scaling})
-    work = hub.ask("status")["functions"]["work"]
+    router.send_catalogue(work={"names": [], "wanted": 1, "calls": calls, "scaling": scaling})
+    work = router.query("status")["functions"]["work"]
     assert (work["policy"], work["scaling"], work["calls"]) == (calls, scaling, 0)
-    caller, one, two = hub.guest(), hub.guest(name=b"R1"), hub.guest(name=b"R2")
+    caller, one, two = router.connect(), router.connect(name=b"R1"), router.connect(name=b"R2")
     caller.attach()
     for replica in (one, two):
-        replica.ready("work")
-    first, second = caller.calls("work"), caller.calls("work")
+        replica.send_ready("work")
+    first, second = caller.send_call("work"), caller.send_call("work")
     assert one.receive(Call).id == first
     one.send(Error(id=first, code="function_crashed", message="exit status 3"))
     assert one.receive(Ack).id == first
-    ended = [two.serves().id, one.serves().id]
+    ended = [two.handle_call().id, one.handle_call().id]
     assert sorted(ended) == sorted([first, second])
     assert {caller.receive(Result).id for _ in ended} == {first, second}
-    hub.until("work", inflight=0, queued=0)
+    router.wait_for_status("work", inflight=0, queued=0)
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"functions": {"a": 1}}', b"\xff"])
-def test_a_snapshot_that_is_none_is_refused(hub, body):
-    guest = hub.reconciler()
-    guest.send(Snapshot(number=1, body=body))
-    assert guest.receive(Error).code == "protocol_error"
-    status = hub.ask("status")
+def test_a_snapshot_that_is_none_is_refused(router, body):
+    peer = router.connect_as_reconciler()
+    peer.send(Snapshot(number=1, body=body))
+    assert peer.receive(Error).code == "protocol_error"
+    status = router.query("status")
     assert (status["functions"], status["snapshot_age_s"]) == ({}, None)
 
 
-def test_a_callers_key_cant_send_a_snapshot(hub):
+def test_a_callers_key_cant_send_a_snapshot(router):
     body = b'{"functions": {"work": {"names": []}}}'
-    guest = hub.guest()
-    guest.send(Snapshot(number=1, body=body))
-    assert guest.receive(Error).code == "unauthorized"
-    stranger = hub.stranger(hub.keys, endpoint=hub.control)
+    peer = router.connect()
+    peer.send(Snapshot(number=1, body=body))
+    assert peer.receive(Error).code == "unauthorized"
+    stranger = router.connect_with_keys(router.keys, endpoint=router.control)
     stranger.try_to_send(Snapshot(number=1, body=body))
-    stranger.happens(zmq.EVENT_HANDSHAKE_FAILED_AUTH, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
-    assert hub.ask("status")["functions"] == {}
+    stranger.wait_for_event(zmq.EVENT_HANDSHAKE_FAILED_AUTH, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
+    assert router.query("status")["functions"] == {}
 
 
-def test_the_control_socket_hears_questions_and_no_calls(hub):
-    guest = hub.reconciler()
-    assert guest.ask("status")["functions"] == {}
-    guest.calls("work")
-    error = guest.receive(Error)
+def test_the_control_socket_hears_questions_and_no_calls(router):
+    peer = router.connect_as_reconciler()
+    assert peer.query("status")["functions"] == {}
+    peer.send_call("work")
+    error = peer.receive(Error)
     assert (error.code, error.message) == (
         "protocol_error",
         "CALL isn't accepted on the control socket",
     )
 
 
-def test_calls_of_an_unrouted_function_get_an_error(hub):
-    caller = hub.guest()
+def test_calls_of_an_unrouted_function_get_an_error(router):
+    caller = router.connect()
     caller.attach()
-    waiting = caller.calls("shop_work")
-    hub.until("shop_work", queued=1)
-    hub.learn(shop_work={"names": ["work"], "wanted": 1, "routed": False, "problem": "no key"})
-    later = caller.calls("work")
+    waiting = caller.send_call("shop_work")
+    router.wait_for_status("shop_work", queued=1)
+    router.send_catalogue(
+        shop_work={"names": ["work"], "wanted": 1, "routed": False, "problem": "no key"}
+    )
+    later = caller.send_call("work")
     for id in (waiting, later):
         error = caller.receive(Error)
         assert (error.id, error.code, error.retry_safe) == (id, "router_unavailable", True)
         assert "lack the router's key" in error.message
         assert "--secret-add funker-client-key shop_work" in error.hint
     # A replica that joins anyway is proof enough.
-    replica = hub.guest(name=b"R1")
-    replica.ready("shop_work")
-    hub.until("shop_work", free=1)
+    replica = router.connect(name=b"R1")
+    replica.send_ready("shop_work")
+    router.wait_for_status("shop_work", free=1)
     caller.attach()
-    id = caller.calls("work")
-    assert replica.serves().id == id
+    id = caller.send_call("work")
+    assert replica.handle_call().id == id
     assert caller.receive(Result).id == id
 
 
-@pytest.mark.parametrize(("protocol", "served"), [(PROTOCOL, True), (9, False)])
-def test_replicas_of_this_protocol_alone_are_served(hub, protocol, served):
-    caller, replica = hub.guest(), hub.guest(name=b"R1")
+@pytest.mark.parametrize(("protocol", "is_served"), [(PROTOCOL, True), (9, False)])
+def test_replicas_of_this_protocol_alone_are_served(router, protocol, is_served):
+    caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
-    id = caller.calls("work")
-    replica.ready("work", protocol=protocol, version="v")
-    if served:
-        assert replica.serves().id == id
+    id = caller.send_call("work")
+    replica.send_ready("work", protocol=protocol, version="v")
+    if is_served:
+        assert replica.handle_call().id == id
         assert caller.receive(Result).id == id
     else:
         assert replica.receive(Error, Call).code == "protocol_error"
-    (shown,) = hub.until("work")["replicas"]
+    (shown,) = router.wait_for_status("work")["replicas"]
     assert (shown["version"], shown["protocol"]) == ("v", protocol)
-    assert (shown["state"] == "refused") != served
+    assert (shown["state"] == "refused") != is_served
 
 
 # What breaks the rules
@@ -799,55 +821,55 @@ def test_replicas_of_this_protocol_alone_are_served(hub, protocol, served):
         ([b"QUERY", b'{"number":1,"what":"everything"}'], "not one of"),
     ],
 )
-def test_broken_messages_get_an_error_and_do_no_harm(hub, frames, message):
-    guest = hub.guest()
-    guest.socket.send_multipart(frames)
-    error = guest.receive(Error)
+def test_broken_messages_get_an_error_and_do_no_harm(router, frames, message):
+    peer = router.connect()
+    peer.socket.send_multipart(frames)
+    error = peer.receive(Error)
     assert error.code == "protocol_error"
     assert message in error.message
     assert error.id is None
 
 
-def test_an_error_is_never_answered_with_an_error(hub):
-    guest = hub.guest()
-    guest.socket.send_multipart([b"ERROR", b"{"])
-    guest.ask("status")
-    assert guest.gets_nothing()
+def test_an_error_is_never_answered_with_an_error(router):
+    peer = router.connect()
+    peer.socket.send_multipart([b"ERROR", b"{"])
+    peer.query("status")
+    assert peer.gets_nothing()
 
 
 @pytest.mark.parametrize("field", ["function", "traceparent"])
-def test_a_call_with_a_huge_header_is_refused_and_does_no_harm(hub, field):
-    guest = hub.guest()
-    guest.attach()
+def test_a_call_with_a_huge_header_is_refused_and_does_no_harm(router, field):
+    peer = router.connect()
+    peer.attach()
     huge = "x" * (MAX_HEADER_BYTES - 1000)
     values = {"id": secrets.token_hex(16), "function": "work", "body": b"{}", field: huge}
-    guest.send(Call(**values))
-    error = guest.receive(Error)
+    peer.send(Call(**values))
+    error = peer.receive(Error)
     assert (error.id, error.code) == (values["id"], "payload_too_large")
-    assert hub.ask("status")["functions"] == {}
+    assert router.query("status")["functions"] == {}
 
 
-def test_a_replica_with_a_huge_name_does_no_harm(hub):
-    guest, caller = hub.guest(name=b"R1"), hub.guest()
+def test_a_replica_with_a_huge_name_does_no_harm(router):
+    peer, caller = router.connect(name=b"R1"), router.connect()
     name = "x" * (MAX_HEADER_BYTES // 2)
-    guest.send(Ready(function="work", replica=name, node=name[1000:], session="5e" * 16))
-    hub.until("work", free=1)
+    peer.send(Ready(function="work", replica=name, node=name[1000:], session="5e" * 16))
+    router.wait_for_status("work", free=1)
     caller.attach()
     call = Call(id=secrets.token_hex(16), function="work", body=b"{}", deadline_ms=60_000)
     caller.send(call)
-    assert guest.receive(Call).id == call.id
+    assert peer.receive(Call).id == call.id
 
 
-def test_a_client_process_sees_a_huge_header_at_once(hub):
+def test_a_client_process_sees_a_huge_header_at_once(router):
     with pytest.raises(funker.PayloadTooLarge):
         funker.function("x" * (MAX_HEADER_BYTES + 1))()
 
 
-def test_open_calls_end_when_the_client_is_closed(hub, threads):
+def test_open_calls_end_when_the_client_is_closed(router, threads):
     from funker.client.transport import pool as shared_transports
 
     calling = threads.submit(work(), n=1)
-    hub.until("work", queued=1)
+    router.wait_for_status("work", queued=1)
     for made in shared_transports._instances.values():
         made.close()
     shared_transports._instances.clear()
@@ -855,12 +877,12 @@ def test_open_calls_end_when_the_client_is_closed(hub, threads):
         calling.result()
 
 
-def test_two_stacks_with_the_same_names_don_t_meet(hub, serve, monkeypatch):
+def test_two_stacks_with_the_same_names_don_t_meet(router, start_replica, monkeypatch):
     code = "import os\ndef handle(): return os.environ['FUNKER_FUNCTION']"
     stacks = {"shop_name": {"names": ["name"]}, "blog_name": {"names": ["name"]}}
-    hub.learn(**stacks, blog_lone={"names": ["lone"]})
+    router.send_catalogue(**stacks, blog_lone={"names": ["lone"]})
     for name in (*stacks, "blog_lone"):
-        serve(code, name=name, FUNKER_FUNCTION=name, **hub.variables)
+        start_replica(code, name=name, FUNKER_FUNCTION=name, **router.variables)
     for service, meant in {"shop_front": "shop_name", "blog_name": "blog_name"}.items():
         monkeypatch.setenv("FUNKER_SERVICE", service)
         assert funker.call("name") == meant

@@ -17,7 +17,7 @@ import pytest
 import zmq
 
 from funker.router.core.takeover import UNREACHABLE_TIMEOUT_S
-from tests.integration.router.hub import key_file
+from tests.integration.router.router_process import key_file
 from tests.limits import NEVER_S
 from tests.ports import free_port
 from tests.waiting import SHORT_TIMEOUT_S
@@ -43,7 +43,7 @@ if "SILENCE_S" in os.environ:
     takeover.UNREACHABLE_TIMEOUT_S = takeover.HUNG_TIMEOUT_S = float(os.environ["SILENCE_S"])
 server.main()
 """
-WAITS, SERVES = "this one is on standby", "serving"
+ON_STANDBY, SERVING = "this one is on standby", "serving"
 
 
 class Routers:
@@ -87,19 +87,19 @@ class Routers:
 class Router:
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
-        self._said: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self._lines: queue.SimpleQueue[str] = queue.SimpleQueue()
         threading.Thread(target=self._read, daemon=True).start()
 
     def _read(self) -> None:
         assert self.process.stderr is not None
         with self.process.stderr as said:
             for line in said:
-                self._said.put(line)
+                self._lines.put(line)
 
-    def says(self, text: str, within: float = SHORT_TIMEOUT_S) -> bool:
+    def logs(self, text: str, within: float = SHORT_TIMEOUT_S) -> bool:
         """Return whether the next line has this text; False if no line comes in time."""
         with contextlib.suppress(queue.Empty):
-            line = self._said.get(timeout=within)
+            line = self._lines.get(timeout=within)
             assert text in line
             return True
         return False
@@ -128,44 +128,44 @@ def busy_cores() -> Iterator[None]:
 @pytest.mark.parametrize("seconds", [2, pytest.param(300, marks=pytest.mark.release)])
 def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, seconds: int) -> None:
     first = routers.start(2)
-    assert first.says(SERVES)
+    assert first.logs(SERVING)
     standby = routers.start(3)
-    assert standby.says(WAITS)
+    assert standby.logs(ON_STANDBY)
     with busy_cores():
         give_up = time.monotonic() + seconds
         while time.monotonic() < give_up:  # each deploy starts a fresh one
             fresh = routers.start(4)
-            assert fresh.says(WAITS)
-            assert not fresh.says("", within=1)
+            assert fresh.logs(ON_STANDBY)
+            assert not fresh.logs("", within=1)
             fresh.process.terminate()
             assert fresh.process.wait(SHORT_TIMEOUT_S) == 0
-        assert not standby.says("", within=0.1)
+        assert not standby.logs("", within=0.1)
         assert first.process.poll() is None
 
 
 def test_a_standby_replaces_a_dead_router(routers: Routers) -> None:
     first = routers.start(2)
-    assert first.says(SERVES)
+    assert first.logs(SERVING)
     # A closed port is enough: the standbys don't wait as they do for a silent node.
     standbys = [routers.start(number, SILENCE_S=str(NEVER_S)) for number in (3, 4)]
-    assert all(standby.says(WAITS) for standby in standbys)
+    assert all(standby.logs(ON_STANDBY) for standby in standbys)
     first.process.kill()
-    assert standbys[0].says(SERVES)
-    assert not standbys[1].says("", within=1), "one serves, the other goes on waiting"
+    assert standbys[0].logs(SERVING)
+    assert not standbys[1].logs("", within=1), "one serves, the other goes on waiting"
 
 
 def test_of_several_routers_starting_together_one_serves(routers: Routers) -> None:
     first, *others = [routers.start(number) for number in (2, 3, 4)]
-    assert first.says(SERVES)
-    assert all(other.says(WAITS) for other in others)
+    assert first.logs(SERVING)
+    assert all(other.logs(ON_STANDBY) for other in others)
 
 
 def test_a_router_suspended_for_seconds_keeps_serving(routers: Routers) -> None:
     first = routers.start(2)
-    assert first.says(SERVES)
+    assert first.logs(SERVING)
     standby = routers.start(3)
-    assert standby.says(WAITS)
+    assert standby.logs(ON_STANDBY)
     first.process.send_signal(signal.SIGSTOP)
-    assert routers.start(4).says(WAITS), "a fresh one has never heard of it"
-    assert not standby.says("", within=UNREACHABLE_TIMEOUT_S + 2)
+    assert routers.start(4).logs(ON_STANDBY), "a fresh one has never heard of it"
+    assert not standby.logs("", within=UNREACHABLE_TIMEOUT_S + 2)
     first.process.send_signal(signal.SIGCONT)

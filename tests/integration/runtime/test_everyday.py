@@ -29,8 +29,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def function(serve_all: Callable[..., Any], shared: Path):
-    return serve_all(
+def function(start_module_replica: Callable[..., Any], shared: Path):
+    return start_module_replica(
         HANDLER.read_text(),
         name="everyday",
         FUNKER_ISOLATION="process",
@@ -79,15 +79,17 @@ def test_calls_that_run_at_once_keep_one_ledger(function, shared: Path, journal:
             assert max(callers.map(book, range(6))) == 60
 
 
-def test_a_missing_writable_path_is_an_error(serve: Callable[..., Any], tmp_path: Path) -> None:
+def test_a_missing_writable_path_is_an_error(
+    start_replica: Callable[..., Any], tmp_path: Path
+) -> None:
     code = HANDLER.read_text()
-    function = serve(code, FUNKER_ISOLATION="process", FUNKER_WRITABLE=f"{tmp_path}/none")
+    function = start_replica(code, FUNKER_ISOLATION="process", FUNKER_WRITABLE=f"{tmp_path}/none")
     with pytest.raises(funker.InitFailed, match=f"FUNKER_WRITABLE: there is no {tmp_path}/none"):
         function(act="names")
 
 
-def test_a_server_ends_with_the_call_that_started_it(serve: Callable[..., Any]) -> None:
-    function = serve(HANDLER.read_text(), FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
+def test_a_server_ends_with_the_call_that_started_it(start_replica: Callable[..., Any]) -> None:
+    function = start_replica(HANDLER.read_text(), FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
     assert function(act="ask_socket") == "HELLO"
     port, page = function(act="ask_server")
     assert page == "hello"
@@ -95,9 +97,9 @@ def test_a_server_ends_with_the_call_that_started_it(serve: Callable[..., Any]) 
 
 
 def test_memory_with_a_name_lasts_as_long_as_its_call(
-    serve: Callable[..., Any], tmp_path: Path
+    start_replica: Callable[..., Any], tmp_path: Path
 ) -> None:
-    function = serve(
+    function = start_replica(
         HANDLER.read_text(),
         FUNKER_ISOLATION="process",
         FUNKER_SLOTS="2",

@@ -16,7 +16,7 @@ import funker
 
 HANDLER = """
     import os, signal, subprocess, sys, threading, time
-    from news import tell
+    from reporting import report
 
     class Custom(Exception):
         pass
@@ -66,8 +66,8 @@ HANDLER = """
     def sleep():
         time.sleep(3600)
 
-    def tell_and_sleep():
-        tell("sleeping")
+    def report_and_sleep():
+        report("sleeping")
         sleep()
 
     def ignore_everything():
@@ -83,8 +83,8 @@ HANDLER = """
         pid = os.fork()
         if not pid:
             time.sleep(3600)
-        tell(child.pid)
-        tell(pid)
+        report(child.pid)
+        report(pid)
         return "done"
 
     def leave_children_and_hang():
@@ -100,12 +100,12 @@ HANDLER = """
 
 
 @pytest.fixture(scope="module")
-def victim(serve_all):
-    return serve_all(HANDLER, name="victim")
+def victim(start_module_replica):
+    return start_module_replica(HANDLER, name="victim")
 
 
 @pytest.fixture
-def served(victim):
+def replica(victim):
     """A function that fails on request. The next call must succeed."""
     yield victim
     assert victim.next_exit().status == 0
@@ -113,9 +113,9 @@ def served(victim):
     assert victim.next_exit().status == 0
 
 
-def test_an_exception_comes_with_type_traceback_and_output(served):
+def test_an_exception_comes_with_type_traceback_and_output(replica):
     with pytest.raises(funker.FunctionError) as caught:
-        served(do="raise_custom")
+        replica(do="raise_custom")
     error = caught.value
     assert error.message == "Custom: no such luck: ä \ud800"
     assert error.exception_type == "Custom"
@@ -125,36 +125,36 @@ def test_an_exception_comes_with_type_traceback_and_output(served):
     assert error.output_tail == "about to raise_custom\n"
     assert (error.function, error.retry_safe) == ("victim", False)
     assert error.replica
-    assert "raise Custom(" in served.stderr()
-    assert "about to raise_custom\n" in served.stdout()
+    assert "raise Custom(" in replica.stderr()
+    assert "about to raise_custom\n" in replica.stdout()
 
 
 @pytest.mark.parametrize(
     ("do", "message"),
     [("raise_unprintable", "Unprintable"), ("raise_huge", "x" * 100)],
 )
-def test_exceptions_with_broken_texts_reach_the_caller(served, do, message):
+def test_exceptions_with_broken_texts_reach_the_caller(replica, do, message):
     with pytest.raises(funker.FunctionError) as caught:
-        served(do=do)
+        replica(do=do)
     assert message in caught.value.message
     assert len(caught.value.message) <= 4096
     assert f"in {do}" in caught.value.traceback
 
 
-def test_wrong_arguments_are_the_function_s_error(served):
+def test_wrong_arguments_are_the_function_s_error(replica):
     with pytest.raises(funker.FunctionError, match="TypeError: add\\(\\) missing 1") as caught:
-        served(do="add", x=1)
+        replica(do="add", x=1)
     assert caught.value.exception_type == "TypeError"
 
 
-def test_endless_recursion_is_an_exception_like_others(served):
+def test_endless_recursion_is_an_exception_like_others(replica):
     with pytest.raises(funker.FunctionError, match="RecursionError"):
-        served(do="recurse", n=0)
+        replica(do="recurse", n=0)
 
 
-def test_an_exception_in_a_thread_is_output_and_no_outcome(served):
-    assert served(do="raise_in_thread") == "went on"
-    assert "raise Custom(" in served.stderr()
+def test_an_exception_in_a_thread_is_output_and_no_outcome(replica):
+    assert replica(do="raise_in_thread") == "went on"
+    assert "raise Custom(" in replica.stderr()
 
 
 @pytest.mark.parametrize(
@@ -169,9 +169,9 @@ def test_an_exception_in_a_thread_is_output_and_no_outcome(served):
         ("raise_keyboard_interrupt", {}, "exited with status 1"),
     ],
 )
-def test_a_crash_reports_the_signal_and_the_last_output(served, do, keywords, how):
+def test_a_crash_reports_the_signal_and_the_last_output(replica, do, keywords, how):
     with pytest.raises(funker.FunctionCrashed, match=how) as caught:
-        served(do=do, **keywords)
+        replica(do=do, **keywords)
     assert not caught.value.retry_safe
     assert caught.value.output_tail.startswith(f"about to {do}\n")
     if isinstance(keywords.get("code"), str):
@@ -179,35 +179,35 @@ def test_a_crash_reports_the_signal_and_the_last_output(served, do, keywords, ho
 
 
 @pytest.mark.parametrize("do", ["ignore_everything", "stop"])
-def test_a_call_beyond_its_time_out_is_killed(served, do):
+def test_a_call_beyond_its_time_out_is_killed(replica, do):
     started = time.monotonic()
     with pytest.raises(funker.FunctionTimeout, match=r"timeout of 0\.4 s") as caught:
-        served.function(timeout=0.4)(do=do)
+        replica.function(timeout=0.4)(do=do)
     assert time.monotonic() - started >= 0.4
     assert caught.value.output_tail == f"about to {do}\n"
 
 
-def test_a_worker_killed_from_outside_is_a_crash(served, shared_news):
+def test_a_worker_killed_from_outside_is_a_crash(replica, shared_reports):
     with ThreadPoolExecutor() as pool:
-        calling = pool.submit(served, do="tell_and_sleep")
-        shared_news.wait()
-        os.kill(served.worker, signal.SIGKILL)
+        calling = pool.submit(replica, do="report_and_sleep")
+        shared_reports.wait()
+        os.kill(replica.worker_pid, signal.SIGKILL)
         with pytest.raises(funker.FunctionCrashed, match=r"killed by SIGKILL \(out of memory\?\)"):
             calling.result()
 
 
 @pytest.mark.parametrize("do", ["leave_children", "leave_children_and_hang"])
-def test_processes_left_by_a_handler_end_with_the_call(served, shared_news, is_gone, do):
+def test_processes_left_by_a_handler_end_with_the_call(replica, shared_reports, is_gone, do):
     if do == "leave_children":
-        assert served(do=do) == "done"
+        assert replica(do=do) == "done"
     else:
         with pytest.raises(funker.FunctionTimeout):
-            served.function(timeout=1)(do=do)
-    left = [int(shared_news.wait()) for _ in range(2)]
+            replica.function(timeout=1)(do=do)
+    left = [int(shared_reports.wait()) for _ in range(2)]
     assert all(is_gone(pid) for pid in left)
 
 
-def test_a_direct_caller_gets_the_status_of_a_caller_error(served):
+def test_a_direct_caller_gets_the_status_of_a_caller_error(replica):
     with pytest.raises(funker.CallerError) as caught:
-        served(do="refuse")
+        replica(do="refuse")
     assert (caught.value.status, caught.value.message) == (404, "no such order")

@@ -14,13 +14,15 @@ LIMIT = 16 * 1024 * 1024
 
 
 @pytest.fixture(scope="module")
-def repeats(serve_all):
+def repeats(start_module_replica):
     """Returns the arguments."""
-    return serve_all("def handle(*args, **kwargs): return f'{args} {kwargs}'", name="repeats")
+    return start_module_replica(
+        "def handle(*args, **kwargs): return f'{args} {kwargs}'", name="repeats"
+    )
 
 
 @pytest.fixture(scope="module")
-def returns(serve_all):
+def returns(start_module_replica):
     """Returns the value of an expression."""
     code = """
         self_containing = []
@@ -32,7 +34,7 @@ def returns(serve_all):
         def handle(expression):
             return eval(expression)
         """
-    return serve_all(code, name="returns")
+    return start_module_replica(code, name="returns")
 
 
 @pytest.mark.parametrize(
@@ -56,11 +58,11 @@ def test_null_is_an_argument_too(repeats):
     assert repeats.function()(None) == "(None,) {}"
 
 
-def test_keywords_that_the_client_itself_might_want_go_to_the_handler(serve):
-    served = serve("def handle(**kwargs): return kwargs")
+def test_keywords_that_the_client_itself_might_want_go_to_the_handler(start_replica):
+    replica = start_replica("def handle(**kwargs): return kwargs")
     keywords = {"name": 1, "value": 2, "self": 3, "timeout": 4, "address": 5}
-    assert served.function()(keywords) == keywords
-    assert funker.function(served.name, address=served.address)(name=1, timeout=4) == {
+    assert replica.function()(keywords) == keywords
+    assert funker.function(replica.name, address=replica.address)(name=1, timeout=4) == {
         "name": 1,
         "timeout": 4,
     }
@@ -76,16 +78,16 @@ def test_keywords_that_the_client_itself_might_want_go_to_the_handler(serve):
         (BYTES, None, "(b'',) {}"),
     ],
 )
-def test_the_content_type_decides(repeats, peer, content_type, body, seen):
-    caller = peer(repeats)
+def test_the_content_type_decides(repeats, connect_peer, content_type, body, seen):
+    caller = connect_peer(repeats)
     call = caller.call(body, content_type=content_type)
     answer = caller.receive(Result, Error)
     assert (answer.content_type, answer.body) == (TEXT, seen.encode())
     caller.send(Ack(id=call.id))
 
 
-def test_invalid_json_is_the_function_s_error(repeats, peer):
-    caller = peer(repeats)
+def test_invalid_json_is_the_function_s_error(repeats, connect_peer):
+    caller = connect_peer(repeats)
     call = caller.call(b'{"x": ')
     error = caller.receive(Error)
     assert (error.id, error.code, error.exception_type) == (call.id, "function_error", "ValueError")
@@ -144,7 +146,7 @@ def test_an_answer_that_can_t_be_sent_is_an_error_and_the_next_call_is_served(re
         ),
     ],
 )
-def test_any_callable_by_name_plain_or_async(serve, tmp_path, handler, code):
+def test_any_callable_by_name_plain_or_async(start_replica, tmp_path, handler, code):
     package = tmp_path / "path" / "package"
     package.mkdir(parents=True)
     (package / "__init__.py").touch()
@@ -152,20 +154,20 @@ def test_any_callable_by_name_plain_or_async(serve, tmp_path, handler, code):
     # The handler is in another directory than the replica, so the interpreter has to find the
     # module.
     path = f"import sys; sys.path.append({str(tmp_path / 'path')!r})"
-    served = serve(
+    replica = start_replica(
         f"import asyncio, sys\n{code}",
         FUNKER_HANDLER=handler,
         command=[sys.executable, "-c", f"{path}; import funker_runtime; funker_runtime.main()"],
     )
     if handler.endswith("()"):
         with pytest.raises(funker.InitFailed, match="has no 'Callable\\(\\)'"):
-            served(x=41)
+            replica(x=41)
     else:
-        assert served(x=41) == 42
+        assert replica(x=41) == 42
 
 
-def test_a_handler_may_start_threads_and_event_loops(serve):
-    served = serve(
+def test_a_handler_may_start_threads_and_event_loops(start_replica):
+    replica = start_replica(
         """
         import asyncio, concurrent.futures, threading
 
@@ -182,14 +184,14 @@ def test_a_handler_may_start_threads_and_event_loops(serve):
             return [asyncio.run(count(n)), sum(squares)]
         """
     )
-    assert served(n=10) == [10, 285]
-    assert served(n=3) == [3, 5]
-    assert served.next_exit().status == 0
+    assert replica(n=10) == [10, 285]
+    assert replica(n=3) == [3, 5]
+    assert replica.next_exit().status == 0
 
 
-def test_a_function_may_call_functions(serve):
-    add = serve("def handle(x, y): return x + y", name="add")
-    total = serve(
+def test_a_function_may_call_functions(start_replica):
+    add = start_replica("def handle(x, y): return x + y", name="add")
+    total = start_replica(
         """
         import funker, os
 
@@ -207,62 +209,64 @@ def test_a_function_may_call_functions(serve):
     assert total.next_exit().status == 0
 
 
-def test_a_body_at_the_limit_goes_both_ways(serve):
-    served = serve("def handle(body): return body[::-1]")
+def test_a_body_at_the_limit_goes_both_ways(start_replica):
+    replica = start_replica("def handle(body): return body[::-1]")
     body = b"a" + b"\0" * (LIMIT - 1)
-    assert served(body) == body[::-1]
+    assert replica(body) == body[::-1]
 
 
-def test_a_body_over_the_limit_is_refused_before_it_is_sent(serve):
-    served = serve("def handle(body): return len(body)")
+def test_a_body_over_the_limit_is_refused_before_it_is_sent(start_replica):
+    replica = start_replica("def handle(body): return len(body)")
     with pytest.raises(funker.PayloadTooLarge, match="16777217 bytes, the limit is 16777216") as e:
-        served(b"\0" * (LIMIT + 1))
+        replica(b"\0" * (LIMIT + 1))
     assert e.value.retry_safe
-    assert served(b"\0" * LIMIT) == LIMIT
+    assert replica(b"\0" * LIMIT) == LIMIT
 
 
-def test_a_replica_refuses_a_body_over_its_limit_and_stays_free(serve, peer):
-    served = serve("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
-    caller = peer(served)
-    session = caller.state("idle").session
+def test_a_replica_refuses_a_body_over_its_limit_and_stays_free(start_replica, connect_peer):
+    replica = start_replica("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
+    caller = connect_peer(replica)
+    session = caller.wait_for_state("idle").session
     call = caller.call(b"\0" * 1001, content_type=BYTES)
     error = caller.receive(Error)
     assert (error.id, error.code, error.retry_safe) == (call.id, "payload_too_large", True)
-    assert caller.state("idle").session == session
+    assert caller.wait_for_state("idle").session == session
     caller.call(b"\0" * 1000, content_type=BYTES)
     assert caller.receive(Result).body == b"1000"
 
 
-def test_a_message_far_over_the_limit_costs_its_sender_the_connection_only(serve, peer):
-    served = serve("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
-    caller, flooder = peer(served), peer(served)
-    session = caller.state("idle").session
+def test_a_message_far_over_the_limit_costs_its_sender_the_connection_only(
+    start_replica, connect_peer
+):
+    replica = start_replica("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
+    caller, flooder = connect_peer(replica), connect_peer(replica)
+    session = caller.wait_for_state("idle").session
     flooder.call(b"\0" * (3 * 1024 * 1024), content_type=BYTES)
-    assert flooder.quiet(0.2)
-    assert caller.state("idle").session == session
+    assert flooder.receives_nothing(0.2)
+    assert caller.wait_for_state("idle").session == session
     caller.call(b"\0" * 10, content_type=BYTES)
     caller.receive(Accept)
     assert caller.receive(Result).body == b"10"
 
 
-def test_a_caller_hears_at_once_that_its_body_is_far_over_the_replicas_limit(serve):
-    served = serve("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
+def test_a_caller_hears_at_once_that_its_body_is_far_over_the_replicas_limit(start_replica):
+    replica = start_replica("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
     with pytest.raises(funker.PayloadTooLarge, match="3145728 bytes, the limit is 1000"):
-        served(b"\0" * (3 * 1024 * 1024))
-    assert served(b"\0" * 1000) == 1000
+        replica(b"\0" * (3 * 1024 * 1024))
+    assert replica(b"\0" * 1000) == 1000
 
 
-def test_an_answer_far_over_the_callers_limit_is_not_sent(serve, monkeypatch):
-    served = serve("def handle(n): return b'0' * n")
+def test_an_answer_far_over_the_callers_limit_is_not_sent(start_replica, monkeypatch):
+    replica = start_replica("def handle(n): return b'0' * n")
     monkeypatch.setenv("FUNKER_MAX_BODY", "1000")
     with pytest.raises(funker.PayloadTooLarge, match="3145728 bytes, the limit is 1000"):
-        served(n=3 * 1024 * 1024)
+        replica(n=3 * 1024 * 1024)
 
 
-def test_an_answer_over_the_limit_is_an_error_of_its_own(serve):
-    served = serve("def handle(n): return b'0' * n", FUNKER_MAX_BODY="1000")
+def test_an_answer_over_the_limit_is_an_error_of_its_own(start_replica):
+    replica = start_replica("def handle(n): return b'0' * n", FUNKER_MAX_BODY="1000")
     with pytest.raises(funker.PayloadTooLarge, match="result has 1001 bytes, the limit is 1000"):
-        served(n=1001)
+        replica(n=1001)
     with contextlib.suppress(funker.CallError):
-        assert served(n=1000) == b"0" * 1000
-    assert [served.next_exit().status for _ in range(2)] == [0, 0]
+        assert replica(n=1000) == b"0" * 1000
+    assert [replica.next_exit().status for _ in range(2)] == [0, 0]

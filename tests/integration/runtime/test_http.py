@@ -60,7 +60,7 @@ def isolation(request):
 
 
 @pytest.fixture
-def javascript(serve, tmp_path):
+def javascript(start_replica, tmp_path):
     """A function in JavaScript: javascript(code, **variables)."""
     if NODE is None:
         pytest.skip("there is no node: scripts/test installs it")
@@ -68,17 +68,17 @@ def javascript(serve, tmp_path):
     def start(code, **variables):
         (tmp_path / "handler.mjs").write_text(code)
         handler = f"{tmp_path}/handler:handle"
-        return serve("", FUNKER_JAVASCRIPT=NODE, FUNKER_HANDLER=handler, **variables)
+        return start_replica("", FUNKER_JAVASCRIPT=NODE, FUNKER_HANDLER=handler, **variables)
 
     return start
 
 
 @pytest.fixture(params=["python", "node"])
-def served(request, isolation):
+def replica(request, isolation):
     """A function that answers with the request, a status and a header."""
     options = {"FUNKER_ISOLATION": isolation, "FUNKER_SLOTS": "1"}
     if request.param == "python":
-        return request.getfixturevalue("serve")(PYTHON, **options)
+        return request.getfixturevalue("start_replica")(PYTHON, **options)
     return request.getfixturevalue("javascript")(JAVASCRIPT, **options)
 
 
@@ -89,15 +89,15 @@ def outcome(caller, **fields):
     return answer
 
 
-def test_a_handler_sees_the_request_and_answers_with_status_and_headers(served, peer):
-    result = outcome(peer(served), http=HTTP, body=b"")
+def test_a_handler_sees_the_request_and_answers_with_status_and_headers(replica, connect_peer):
+    result = outcome(connect_peer(replica), http=HTTP, body=b"")
     assert json.loads(result.body) == ["GET", HTTP["path"], HTTP["query"], "José", "José"]
     assert result.content_type == "application/json"
     assert result.http == {"status": 201, "headers": [["x-made", "1"]]}
 
 
-def test_callers_without_http_get_the_body_of_a_response(served):
-    assert served(name="Ada", status=404) == ["POST", "/", "", None, "Ada"]
+def test_callers_without_http_get_the_body_of_a_response(replica):
+    assert replica(name="Ada", status=404) == ["POST", "/", "", None, "Ada"]
 
 
 @pytest.mark.parametrize(
@@ -108,21 +108,21 @@ def test_callers_without_http_get_the_body_of_a_response(served):
         ({"value": "a" * 40_000}, r"headers have 400\d\d bytes, the limit is 32768"),
     ],
 )
-def test_a_response_that_can_t_be_sent_is_the_function_s_error(served, given, why):
+def test_a_response_that_can_t_be_sent_is_the_function_s_error(replica, given, why):
     with pytest.raises(funker.FunctionError, match=why):
-        served(**given)
+        replica(**given)
 
 
-def test_a_response_fetched_by_javascript_is_sent_unpacked(javascript, peer):
-    result = outcome(peer(javascript(FETCHES)))
+def test_a_response_fetched_by_javascript_is_sent_unpacked(javascript, connect_peer):
+    result = outcome(connect_peer(javascript(FETCHES)))
     assert (result.body, result.http["status"]) == (b"text", 404)
     headers = dict(result.http["headers"])
     assert headers["x-from"] == "there"
     assert headers.keys().isdisjoint({"content-encoding", "content-length"})
 
 
-def test_a_program_has_the_request_in_its_environment(serve, peer, isolation):
-    served = serve(
+def test_a_program_has_the_request_in_its_environment(start_replica, connect_peer, isolation):
+    replica = start_replica(
         "",
         command=[
             sys.executable,
@@ -136,14 +136,14 @@ def test_a_program_has_the_request_in_its_environment(serve, peer, isolation):
         FUNKER_SLOTS="1",
         LC_ALL="C",
     )
-    assert outcome(peer(served), http=HTTP, body=b"").body.decode().splitlines() == [
+    assert outcome(connect_peer(replica), http=HTTP, body=b"").body.decode().splitlines() == [
         "Http_Accept=text/html",
         "Http_Method=GET",
         "Http_Path=/a bé",
         "Http_Query=name=Jos%C3%A9&n=1",
         "Http_X_Name=José",
     ]
-    assert served.function()(b"body").splitlines() == [
+    assert replica.function()(b"body").splitlines() == [
         "Http_Content_Type=application/octet-stream",
         "Http_Method=POST",
         "Http_Path=/",
@@ -169,9 +169,9 @@ export function handle(given, {request}) {
 """
 
 
-def test_a_form_is_an_object_in_javascript_and_its_files_are_buffers(javascript, peer):
-    served = javascript(SEES_FILES, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
-    caller = peer(served)
+def test_a_form_is_an_object_in_javascript_and_its_files_are_buffers(javascript, connect_peer):
+    replica = javascript(SEES_FILES, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
+    caller = connect_peer(replica)
 
     def answer(body, content_type):
         return json.loads(outcome(caller, body=body, content_type=content_type).body)
@@ -198,10 +198,10 @@ def test_a_form_is_an_object_in_javascript_and_its_files_are_buffers(javascript,
     ids=["request", "alone"],
 )
 def test_a_handler_that_takes_the_request_gets_a_form_as_it_was_sent(
-    javascript, peer, takes, is_as_sent
+    javascript, connect_peer, takes, is_as_sent
 ):
     code = f"export const handle = ({takes}) => [Buffer.isBuffer(given), given.length, given.n]"
     made = outcome(
-        peer(javascript(code)), body=FORM, content_type="multipart/form-data; boundary=b"
+        connect_peer(javascript(code)), body=FORM, content_type="multipart/form-data; boundary=b"
     )
     assert json.loads(made.body) == [is_as_sent, len(FORM) if is_as_sent else None, 5]

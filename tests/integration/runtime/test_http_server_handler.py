@@ -64,20 +64,20 @@ http.server.HTTPServer(address, Handler).serve_forever()
 
 
 @pytest.fixture
-def server(serve):
+def server(start_replica):
     """A function from an HTTP server: server(code, **variables)."""
 
     def start(code=SERVER, **variables):
         command = json.dumps([sys.executable, "-c", code])
         port = {"FUNKER_SERVER_PORT": str(free_port())}
-        return serve("", FUNKER_COMMAND=command, **port | variables)
+        return start_replica("", FUNKER_COMMAND=command, **port | variables)
 
     return start
 
 
-def test_a_request_goes_to_the_server_and_its_response_back(server, peer):
-    served = server()
-    result = outcome(peer(served), http={**HTTP, "method": "PATCH"}, body=b"body")
+def test_a_request_goes_to_the_server_and_its_response_back(server, connect_peer):
+    replica = server()
+    result = outcome(connect_peer(replica), http={**HTTP, "method": "PATCH"}, body=b"body")
     name = "José".encode().decode("latin-1")  # http.server decodes bytes like this
     url = f"{HTTP['path']}?{HTTP['query']}"
     assert json.loads(result.body) == ["PATCH", url, name, "body", 2]
@@ -89,21 +89,21 @@ def test_a_request_goes_to_the_server_and_its_response_back(server, peer):
     ]
 
 
-def test_an_answer_without_its_body_has_the_length_that_the_server_says(server, peer):
+def test_an_answer_without_its_body_has_the_length_that_the_server_says(server, connect_peer):
     code = SERVER.replace("do_GET =", "do_HEAD = do_GET =").replace(
         "self.wfile.write(body)", "self.command == 'HEAD' or self.wfile.write(body)"
     )
     result = outcome(
-        peer(server(code)), http={**HTTP, "method": "HEAD", "path": "/large"}, body=b""
+        connect_peer(server(code)), http={**HTTP, "method": "HEAD", "path": "/large"}, body=b""
     )
     assert (result.body, dict(result.http["headers"])["content-length"]) == (b"", "2000000")
 
 
 def test_a_server_that_wants_the_replica_s_own_port_gets_another(server):
     port = str(free_port())
-    served = server(FUNKER_SERVER_PORT=port, FUNKER_LISTEN=f"tcp://127.0.0.1:{port}")
-    served.address = f"127.0.0.1:{port}"
-    assert served(x=1)[0] == "POST"
+    replica = server(FUNKER_SERVER_PORT=port, FUNKER_LISTEN=f"tcp://127.0.0.1:{port}")
+    replica.address = f"127.0.0.1:{port}"
+    assert replica(x=1)[0] == "POST"
 
 
 def test_replicas_that_start_together_have_a_port_each(server):
@@ -111,33 +111,35 @@ def test_replicas_that_start_together_have_a_port_each(server):
     late = f"import time; time.sleep(0.5)\n{SERVER}"
     replicas = [server(late, FUNKER_SERVER_PORT=port) for _ in range(3)]
     with ThreadPoolExecutor(3) as threads:
-        answers = [answer[0] for answer in threads.map(lambda served: served(x=1), replicas)]
+        answers = [answer[0] for answer in threads.map(lambda replica: replica(x=1), replicas)]
     assert answers == ["POST"] * 3
-    assert not any("in use" in served.stderr() for served in replicas)
+    assert not any("in use" in replica.stderr() for replica in replicas)
 
 
-def test_a_server_whose_port_is_taken_hears_where_to_listen(server, peer):
+def test_a_server_whose_port_is_taken_hears_where_to_listen(server, connect_peer):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         fixed = SERVER.replace('int(os.environ["FUNKER_SERVER_PORT"])', str(port))
-        failed: Pong = peer(server(fixed, FUNKER_SERVER_PORT=str(port))).state("failed")
+        failed: Pong = connect_peer(server(fixed, FUNKER_SERVER_PORT=str(port))).wait_for_state(
+            "failed"
+        )
     lines = dict(describe(funker.InitFailed(failed.message, traceback=failed.traceback)))
     assert "has to listen on the port in the variable PORT" in lines["hint"]
 
 
 def test_any_call_is_a_post_and_each_has_a_server_of_its_own(server):
-    served = server()
-    assert served(x=1) == ["POST", "/", None, '{"x":1}', 2]
-    assert served.next_exit().status == 0
-    assert served(x=2) == ["POST", "/", None, '{"x":2}', 2]
+    replica = server()
+    assert replica(x=1) == ["POST", "/", None, '{"x":1}', 2]
+    assert replica.next_exit().status == 0
+    assert replica(x=2) == ["POST", "/", None, '{"x":2}', 2]
 
 
-def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, peer):
-    served = server()
-    result = outcome(peer(served), http={**HTTP, "path": "/fail"}, body=b"")
+def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, connect_peer):
+    replica = server()
+    result = outcome(connect_peer(replica), http={**HTTP, "path": "/fail"}, body=b"")
     assert (result.http["status"], result.body) == (500, b"no luck")
     with pytest.raises(funker.FunctionError, match="responded with status 500: no luck"):
-        served.function()("fail")
+        replica.function()("fail")
 
 
 @pytest.mark.parametrize(
@@ -148,19 +150,19 @@ def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, pee
         ("/large", "payload_too_large", "the limit is 1000000"),
     ],
 )
-def test_a_call_fails_if_the_server_gives_no_answer(server, peer, path, code, message):
-    served = server(FUNKER_MAX_BODY="1000000")
-    error = outcome(peer(served), http={**HTTP, "path": path}, body=b"")
+def test_a_call_fails_if_the_server_gives_no_answer(server, connect_peer, path, code, message):
+    replica = server(FUNKER_MAX_BODY="1000000")
+    error = outcome(connect_peer(replica), http={**HTTP, "path": path}, body=b"")
     assert error.code == code
     assert message in error.message
 
 
 def test_the_last_output_of_a_server_is_in_the_call_s_log(server):
-    served = server(FUNKER_LOG="json")
-    served()
-    served.next_exit()
-    served.restarts = False
-    lines = [json.loads(line) for line in served.stdout().splitlines()]
+    replica = server(FUNKER_LOG="json")
+    replica()
+    replica.next_exit()
+    replica.restarts = False
+    lines = [json.loads(line) for line in replica.stdout().splitlines()]
     assert [(line["text"], bool(line["call"])) for line in lines][:2] == [
         ("starting", False),
         ("answered", True),
@@ -181,8 +183,8 @@ listening = []
 threading.Thread(target=later, daemon=True).start()
 """
     code = behind + SERVER.replace("len(asked)]", "len(listening)]")
-    served = server(code, http_upstream_url=f"http://127.0.0.1:{port}")
-    assert served()[-1] == 1
+    replica = server(code, http_upstream_url=f"http://127.0.0.1:{port}")
+    assert replica()[-1] == 1
 
 
 @pytest.mark.parametrize(
@@ -193,6 +195,6 @@ threading.Thread(target=later, daemon=True).start()
         (SERVER, {"FUNKER_SERVER_PORT": "http"}, "expected a port such as 8080, got 'http'"),
     ],
 )
-def test_callers_learn_why_a_server_can_t_start(server, peer, code, variables, why):
-    failed: Pong = peer(server(code, **variables)).state("failed")
+def test_callers_learn_why_a_server_can_t_start(server, connect_peer, code, variables, why):
+    failed: Pong = connect_peer(server(code, **variables)).wait_for_state("failed")
     assert why in failed.message

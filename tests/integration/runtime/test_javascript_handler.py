@@ -25,12 +25,12 @@ pytestmark = pytest.mark.skipif(NODE is None, reason="there is no node: scripts/
 
 
 @pytest.fixture
-def javascript(serve, tmp_path):
+def javascript(start_replica, tmp_path):
     """A function in JavaScript: javascript(code, isolation)."""
 
     def start(code, isolation, **variables):
         (tmp_path / "handler.mjs").write_text(textwrap.dedent(code))
-        return serve(
+        return start_replica(
             "",
             FUNKER_JAVASCRIPT=NODE,
             FUNKER_HANDLER=f"{tmp_path}/handler:handle",
@@ -43,9 +43,9 @@ def javascript(serve, tmp_path):
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_a_module_that_ends_its_process_can_t_be_loaded(javascript, peer, isolation):
-    served = javascript("console.error('no luck'); process.exit(3)", isolation)
-    failed: Pong = peer(served).state("failed")
+def test_a_module_that_ends_its_process_can_t_be_loaded(javascript, connect_peer, isolation):
+    replica = javascript("console.error('no luck'); process.exit(3)", isolation)
+    failed: Pong = connect_peer(replica).wait_for_state("failed")
     assert failed.message == "the function's process exited with status 3 before any call"
     assert "no luck" in failed.traceback
 
@@ -63,13 +63,15 @@ def test_a_module_that_ends_its_process_can_t_be_loaded(javascript, peer, isolat
         ("export const handle = {fromLambda() {}, route: '/'}", ["unknown option route"]),
     ],
 )
-def test_the_error_for_an_unusable_export_says_what_to_write(javascript, peer, code, phrases):
-    failed: Pong = peer(javascript(code, "container")).state("failed")
+def test_the_error_for_an_unusable_export_says_what_to_write(
+    javascript, connect_peer, code, phrases
+):
+    failed: Pong = connect_peer(javascript(code, "container")).wait_for_state("failed")
     assert [phrase for phrase in phrases if phrase not in failed.message] == []
 
 
 def test_output_while_loading_belongs_to_no_call(javascript):
-    served = javascript(
+    replica = javascript(
         """
         console.log('loading')
         export const handle = () => console.log('running')
@@ -78,8 +80,8 @@ def test_output_while_loading_belongs_to_no_call(javascript):
         FUNKER_LOG="json",
     )
     for _ in range(3):
-        assert served() is None
-    lines = [json.loads(line) for line in served.stdout().splitlines()]
+        assert replica() is None
+    lines = [json.loads(line) for line in replica.stdout().splitlines()]
     assert {(line["text"], line["call"] is None) for line in lines} == {
         ("loading", True),
         ("running", False),
@@ -87,7 +89,7 @@ def test_output_while_loading_belongs_to_no_call(javascript):
 
 
 def test_a_module_that_can_t_be_loaded_any_more_ends_its_replica(javascript, tmp_path):
-    served = javascript(
+    replica = javascript(
         f"""
         import {{existsSync}} from 'node:fs'
         if (existsSync('{tmp_path}/broken')) throw new Error('it is broken')
@@ -95,24 +97,24 @@ def test_a_module_that_can_t_be_loaded_any_more_ends_its_replica(javascript, tmp
         """,
         "process",
     )
-    assert served() == 1
+    assert replica() == 1
     (tmp_path / "broken").touch()
     with contextlib.suppress(funker.FunkerError):
-        served()  # the worker may have loaded the old file
-    assert served.next_exit().status == 1
+        replica()  # the worker may have loaded the old file
+    assert replica.next_exit().status == 1
 
 
-def test_a_node_that_dies_before_its_call_costs_no_call(javascript, peer):
-    served = javascript("export const handle = () => 1", "container")
-    peer(served).state("idle")
-    (node,) = _children(served.worker)
+def test_a_node_that_dies_before_its_call_costs_no_call(javascript, connect_peer):
+    replica = javascript("export const handle = () => 1", "container")
+    connect_peer(replica).wait_for_state("idle")
+    (node,) = _children(replica.worker_pid)
     os.kill(node, signal.SIGKILL)
-    assert served.next_exit().status == 1
-    assert served() == 1
+    assert replica.next_exit().status == 1
+    assert replica() == 1
 
 
 def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
-    served = javascript(
+    replica = javascript(
         f"""
         import {{writeFileSync}} from 'node:fs'
         export function handle() {{
@@ -123,25 +125,25 @@ def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
         "process",
     )
     with pytest.raises(funker.FunctionError, match="EACCES"):
-        served.function(deadline=SHORT_TIMEOUT_S)()
+        replica.function(deadline=SHORT_TIMEOUT_S)()
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
 def test_all_that_a_call_prints_is_logged(javascript, isolation):
-    served = javascript("export const handle = () => console.log('x'.repeat(900_000))", isolation)
-    assert served() is None
-    until(lambda: served.stdout().count("x") >= 900_000, within=30)
+    replica = javascript("export const handle = () => console.log('x'.repeat(900_000))", isolation)
+    assert replica() is None
+    until(lambda: replica.stdout().count("x") >= 900_000, within=30)
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_an_outcome_reports_the_resources_of_node(javascript, peer, isolation):
+def test_an_outcome_reports_the_resources_of_node(javascript, connect_peer, isolation):
     code = """
         export function handle() {
             const begun = process.cpuUsage().user
             while (process.cpuUsage().user < begun + 50000);
         }
     """
-    caller = peer(javascript(code, isolation))
+    caller = connect_peer(javascript(code, isolation))
     call = caller.call()
     process = caller.receive(Result).process
     caller.send(Ack(id=call.id))

@@ -41,26 +41,26 @@ def descendants(pid: int) -> list[int]:
 class Function:
     """A replica that must survive, and have no more processes after a call than before."""
 
-    def __init__(self, served) -> None:
-        self.served = served
-        self._front = served.front
-        assert served() == []
-        self._settled()
+    def __init__(self, replica) -> None:
+        self.replica = replica
+        self._main_pid = replica.main_pid
+        assert replica() == []
+        self._wait_for_cleanup()
 
-    def _settled(self) -> None:
+    def _wait_for_cleanup(self) -> None:
         give_up = time.monotonic() + SHORT_TIMEOUT_S
-        while (processes := len(descendants(self._front))) != PROCESSES:
+        while (processes := len(descendants(self._main_pid))) != PROCESSES:
             assert time.monotonic() < give_up, f"{processes} processes"
             time.sleep(0.02)
 
     def call(self, act: str, *, timeout: float | None = None, **values):
-        return self.served.function(timeout=timeout)(act=act, **values)
+        return self.replica.function(timeout=timeout)(act=act, **values)
 
     def check(self) -> None:
-        assert self.served() == [], "the next call finds files"
-        assert self.served.front == self._front
-        assert self.served.exits.empty(), "the replica has ended"
-        self._settled()
+        assert self.replica() == [], "the next call finds files"
+        assert self.replica.main_pid == self._main_pid
+        assert self.replica.exits.empty(), "the replica has ended"
+        self._wait_for_cleanup()
 
 
 def _own_processes() -> int:
@@ -73,10 +73,10 @@ def _own_processes() -> int:
 
 
 @pytest.fixture(scope="module")
-def shared(serve_all: Callable[..., Any]) -> Function:
+def shared(start_module_replica: Callable[..., Any]) -> Function:
     nproc = 60 if os.geteuid() == 0 else _own_processes() + 60
     return Function(
-        serve_all(
+        start_module_replica(
             HOSTILE.read_text(),
             name="hostile",
             FUNKER_ISOLATION="process",
@@ -161,7 +161,7 @@ def test_an_answer_survives_the_process_closing_its_descriptors(
 
 
 def test_a_flood_of_lines_is_cut_off_and_holds_up_nobody(function: Function) -> None:
-    before = len(function.served.stdout())
+    before = len(function.replica.stdout())
     assert function.call("print_lines", bytes=1_000_000_000) == "printed"
     function.check()
-    assert len(function.served.stdout()) - before < 4_000_000
+    assert len(function.replica.stdout()) - before < 4_000_000

@@ -17,8 +17,8 @@ def lines(text):
     return [json.loads(line) for line in text.splitlines()]
 
 
-def test_each_line_tells_which_call_printed_it(serve, peer):
-    served = serve(
+def test_each_line_tells_which_call_printed_it(start_replica, connect_peer):
+    replica = start_replica(
         """
         import os, sys
         print("loading")
@@ -32,14 +32,14 @@ def test_each_line_tells_which_call_printed_it(serve, peer):
         """,
         FUNKER_LOG="json",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     before = datetime.now(UTC).replace(microsecond=0)
     call = caller.call()
     error = caller.receive(Error)
     caller.send(Ack(id=call.id))
-    served.next_exit()
-    served.restarts = False
-    out, err = lines(served.stdout()), lines(served.stderr())
+    replica.next_exit()
+    replica.restarts = False
+    out, err = lines(replica.stdout()), lines(replica.stderr())
     mine = [line for line in out if line["call"] == call.id]
     assert [line["text"] for line in mine] == [
         'a "quoted" \N{SNOWMAN}', "from a child", "\N{REPLACEMENT CHARACTER}", "", "no newline",
@@ -55,8 +55,8 @@ def test_each_line_tells_which_call_printed_it(serve, peer):
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_a_gigabyte_of_output_is_counted_and_cut_off(serve, isolation):
-    served = serve(
+def test_a_gigabyte_of_output_is_counted_and_cut_off(start_replica, isolation):
+    replica = start_replica(
         """
         import os, sys
 
@@ -72,26 +72,26 @@ def test_a_gigabyte_of_output_is_counted_and_cut_off(serve, isolation):
     )
     chunks, size = 1024**3 // 65536, 99 * 661 + 97
     with pytest.raises(funker.FunctionError) as caught:
-        served(chunks=chunks)
+        replica(chunks=chunks)
     assert caught.value.output_tail.endswith("the end\n")
     if isolation == "container":
-        served.next_exit()
-    until(lambda: "funker: " in served.stderr(), "the number of dropped bytes")
-    kept = lines(served.stdout())
+        replica.next_exit()
+    until(lambda: "funker: " in replica.stderr(), "the number of dropped bytes")
+    kept = lines(replica.stdout())
     newlines = sum(line["text"] == "" for line in kept)
     assert newlines < 200
     logged = sum(len(line["text"]) for line in kept)
     assert 90_000 < logged <= 100_000
     (told,) = [
         found
-        for line in lines(served.stderr())
+        for line in lines(replica.stderr())
         if (found := re.match(r"funker: (\d+) ", line["text"]))
     ]
     assert int(told[1]) == chunks * size + len("the end\n") - 100_000
 
 
-def test_no_line_is_longer_than_a_log_driver_takes(serve):
-    served = serve(
+def test_no_line_is_longer_than_a_log_driver_takes(start_replica):
+    replica = start_replica(
         """
         def handle():
             print("\\N{SNOWMAN}" * 100_000)
@@ -100,16 +100,16 @@ def test_no_line_is_longer_than_a_log_driver_takes(serve):
         """,
         FUNKER_LOG="json",
     )
-    served()
-    served.next_exit()
-    raw = served.stdout().splitlines()
+    replica()
+    replica.next_exit()
+    raw = replica.stdout().splitlines()
     assert all(len(line.encode()) < 16 * 1024 for line in raw)
     text = "".join(json.loads(line)["text"] for line in raw)
     assert text == "\N{SNOWMAN}" * 100_000 + "\x01" * 20_000 + "x" * 16_000
 
 
-def test_the_end_of_the_output_begins_with_a_whole_character(serve):
-    served = serve(
+def test_the_end_of_the_output_begins_with_a_whole_character(start_replica):
+    replica = start_replica(
         """
         def handle():
             print("\\N{SNOWMAN}" * 10_000)
@@ -117,13 +117,13 @@ def test_the_end_of_the_output_begins_with_a_whole_character(serve):
         """
     )
     with pytest.raises(funker.FunctionError) as caught:
-        served()
+        replica()
     assert set(caught.value.output_tail.partition("\n")[0]) == {"\N{SNOWMAN}"}
 
 
-def test_an_answer_waits_for_no_log(serve, peer):
+def test_an_answer_waits_for_no_log(start_replica, connect_peer):
     """The log gets the whole output of a call, although the answer is sent earlier."""
-    served = serve(
+    replica = start_replica(
         """
         def handle():
             for n in range(3000):
@@ -132,16 +132,16 @@ def test_an_answer_waits_for_no_log(serve, peer):
         """,
         FUNKER_LOG="json",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     call = caller.call()
     assert caller.receive(Result).body == b"answer"
     caller.send(Ack(id=call.id))
-    assert served.next_exit().status == 0
-    assert [int(line["text"]) for line in lines(served.stdout())] == list(range(3000))
+    assert replica.next_exit().status == 0
+    assert [int(line["text"]) for line in lines(replica.stdout())] == list(range(3000))
 
 
 @pytest.mark.parametrize("variables", [{"FUNKER_LOG": "xml"}, {"FUNKER_LOG_LIMIT": "lots"}])
-def test_callers_learn_about_a_wrong_setting(serve, variables):
-    served = serve("def handle():\n    pass", **variables)
+def test_callers_learn_about_a_wrong_setting(start_replica, variables):
+    replica = start_replica("def handle():\n    pass", **variables)
     with pytest.raises(funker.InitFailed, match=next(iter(variables))):
-        served()
+        replica()

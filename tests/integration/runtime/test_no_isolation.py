@@ -23,7 +23,7 @@ from tests.waiting import SHORT_TIMEOUT_S, until
 HANDLER = """
 import atexit, os, subprocess, sys, threading, time
 import funker
-from news import tell
+from reporting import report
 
 calls, opened = [], []
 here = threading.Barrier(int(os.environ.get("TOGETHER", 1)))
@@ -32,7 +32,7 @@ here = threading.Barrier(int(os.environ.get("TOGETHER", 1)))
 def open_database():
     opened.append(os.getpid())
 
-atexit.register(lambda: tell("closed"))
+atexit.register(lambda: report("closed"))
 
 def handle(do="count", **given):
     calls.append(do)
@@ -44,10 +44,10 @@ def handle(do="count", **given):
         here.wait(20)
         time.sleep(60)
     if do == "sleep":
-        tell("sleeping")
+        report("sleeping")
         time.sleep(given["seconds"])
     if do == "loop":
-        tell("looping")
+        report("looping")
         while True:
             pass
     if do == "print":
@@ -77,59 +77,59 @@ def handle(do="count", **given):
 """
 
 
-def at_once(served, *calls, **options):
+def call_concurrently(replica, *calls, **options):
     """Make calls together, and return their answers and errors."""
 
-    def make(given):
+    def call(given):
         try:
-            return served.function(**options)(**given)
+            return replica.function(**options)(**given)
         except funker.CallError as error:
             return error
 
     with ThreadPoolExecutor(len(calls)) as threads:
-        return list(threads.map(make, calls))
+        return list(threads.map(call, calls))
 
 
-def logged(served, number):
+def wait_for_log_lines(replica, number):
     """Wait for this number of lines in the log: the answer doesn't wait for the log."""
     give_up = time.monotonic() + SHORT_TIMEOUT_S
-    while (text := served.stdout()).count("\n") < number:
+    while (text := replica.stdout()).count("\n") < number:
         assert time.monotonic() < give_up, text
         time.sleep(0.01)
     return [json.loads(line) for line in text.splitlines()]
 
 
-def test_the_next_call_finds_the_changes_of_the_last_one(shared):
-    served = shared(HANDLER)
-    (first, pid, opened), (second, again, _) = served(), served()
+def test_the_next_call_finds_the_changes_of_the_last_one(start_unisolated):
+    replica = start_unisolated(HANDLER)
+    (first, pid, opened), (second, again, _) = replica(), replica()
     assert (first, second) == (1, 2)
     assert pid == again
     assert opened == [pid]  # once, in the process of the calls
 
 
-def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(shared):
+def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(start_unisolated):
     """When the front is killed, the starter gets a signal for each thread of the front."""
-    served = shared(HANDLER)
-    child, starter = served(do="leave")
-    os.kill(served.front, signal.SIGKILL)
+    replica = start_unisolated(HANDLER)
+    child, starter = replica(do="leave")
+    os.kill(replica.main_pid, signal.SIGKILL)
     keep_terminating(starter)
     assert is_gone(child)
 
 
-def test_plain_functions_run_one_at_a_time_unless_told_otherwise(shared, peer):
-    served = shared(HANDLER)
-    caller, other = peer(served), peer(served)
+def test_plain_functions_run_one_at_a_time_unless_told_otherwise(start_unisolated, connect_peer):
+    replica = start_unisolated(HANDLER)
+    caller, other = connect_peer(replica), connect_peer(replica)
     caller.call(b'{"do": "sleep", "seconds": 60}')
     caller.receive(Accept)
-    assert other.state("busy", "idle").state == "busy"
+    assert other.wait_for_state("busy", "idle").state == "busy"
 
 
-def test_each_slot_runs_a_call_at_once(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="4", TOGETHER="4")
-    assert sorted(at_once(served, *[{"do": "meet"}] * 4)) == [0, 1, 2, 3]
+def test_each_slot_runs_a_call_at_once(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="4", TOGETHER="4")
+    assert sorted(call_concurrently(replica, *[{"do": "meet"}] * 4)) == [0, 1, 2, 3]
 
 
-def test_async_functions_share_a_loop(shared):
+def test_async_functions_share_a_loop(start_unisolated):
     code = """
     import asyncio
     here = []
@@ -140,14 +140,14 @@ def test_async_functions_share_a_loop(shared):
         print("call", n)
         return n
     """
-    served = shared(code, FUNKER_LOG="json")
-    assert at_once(served, *[{"n": n} for n in range(20)]) == [*range(20)]
-    lines = logged(served, 20)
+    replica = start_unisolated(code, FUNKER_LOG="json")
+    assert call_concurrently(replica, *[{"n": n} for n in range(20)]) == [*range(20)]
+    lines = wait_for_log_lines(replica, 20)
     assert sorted(line["text"] for line in lines) == sorted(f"call {n}" for n in range(20))
     assert len({line["call"] for line in lines}) == 20
 
 
-def test_async_functions_share_a_loop_that_answer_in_parts(shared):
+def test_async_functions_share_a_loop_that_answer_in_parts(start_unisolated):
     code = """
     import asyncio
     here = []
@@ -157,13 +157,15 @@ def test_async_functions_share_a_loop_that_answer_in_parts(shared):
             await asyncio.sleep(0.001)
         yield n
     """
-    assert at_once(shared(code), *[{"n": n} for n in range(20)]) == [[n] for n in range(20)]
+    assert call_concurrently(start_unisolated(code), *[{"n": n} for n in range(20)]) == [
+        [n] for n in range(20)
+    ]
 
 
-def test_a_call_that_was_stopped_leaves_nothing_behind(shared, peer, news):
+def test_a_call_that_was_stopped_leaves_nothing_behind(start_unisolated, connect_peer, reports):
     code = """
     import asyncio, gc, weakref
-    from news import tell
+    from reporting import report
     gc.disable()
     used = weakref.WeakSet()
     class Memory:
@@ -173,21 +175,21 @@ def test_a_call_that_was_stopped_leaves_nothing_behind(shared, peer, news):
             return len(used)
         memory = Memory()
         used.add(memory)
-        tell("waits")
+        report("waits")
         await asyncio.sleep(60)
     """
-    served = shared(code)
-    caller = peer(served)
+    replica = start_unisolated(code)
+    caller = connect_peer(replica)
     call = caller.call(b'{"do": "wait"}')
-    assert news.wait() == "waits"
-    assert served(do="count") == 1
+    assert reports.wait() == "waits"
+    assert replica(do="count") == 1
     caller.send(Cancel(id=call.id))
     caller.receive(Error)
-    until(lambda: not served(do="count"), within=30)
+    until(lambda: not replica(do="count"), within=30)
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
-def test_async_hooks_and_calls_share_an_event_loop(serve, isolation):
+def test_async_hooks_and_calls_share_an_event_loop(start_replica, isolation):
     code = """
     import asyncio
     import funker
@@ -205,108 +207,108 @@ def test_async_hooks_and_calls_share_an_event_loop(serve, isolation):
     async def handle():
         return await pool
     """
-    served = serve(code, FUNKER_ISOLATION=isolation)
-    assert [served(), served()] == ["a connection"] * 2
+    replica = start_replica(code, FUNKER_ISOLATION=isolation)
+    assert [replica(), replica()] == ["a connection"] * 2
 
 
-def test_a_crash_ends_exactly_the_calls_that_it_had(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="4", TOGETHER="4")
-    pid = served()[1]
-    errors = at_once(served, {"do": "abort"}, *[{"do": "wait"}] * 3)
+def test_a_crash_ends_exactly_the_calls_that_it_had(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="4", TOGETHER="4")
+    pid = replica()[1]
+    errors = call_concurrently(replica, {"do": "abort"}, *[{"do": "wait"}] * 3)
     for error in errors:
         assert isinstance(error, funker.FunctionCrashed)
         assert "killed by SIGABRT" in error.message
-    count, another, _ = served()
+    count, another, _ = replica()
     assert (count, another != pid) == (1, True)
 
 
 #: After a timeout, the caller gets the error by these limits even if the handler hasn't stopped.
-DEATH = "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S"
-STOP = "funker_runtime.isolation.no_isolation:STOP_TIMEOUT_S"
-STUCK = "funker_runtime.isolation.recycling:STUCK_TIMEOUT_S"
+WORKER_EXIT_LIMIT = "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S"
+STOP_LIMIT = "funker_runtime.isolation.no_isolation:STOP_TIMEOUT_S"
+STUCK_LIMIT = "funker_runtime.isolation.recycling:STUCK_TIMEOUT_S"
 
 
 @pytest.mark.parametrize(("slots", "do"), [("1", "sleep"), ("1", "loop"), ("3", "loop")])
-def test_a_timeout_stops_the_call_and_keeps_the_process(shared, news, slots, do):
-    command = without_limits("funker_runtime", DEATH, STOP, STUCK)
-    served = shared(HANDLER, command=command, FUNKER_SLOTS=slots)
-    pid = served()[1]
+def test_a_timeout_stops_the_call_and_keeps_the_process(start_unisolated, reports, slots, do):
+    command = without_limits("funker_runtime", WORKER_EXIT_LIMIT, STOP_LIMIT, STUCK_LIMIT)
+    replica = start_unisolated(HANDLER, command=command, FUNKER_SLOTS=slots)
+    pid = replica()[1]
     with pytest.raises(funker.FunctionTimeout, match=r"its timeout of 0.5 s"):
-        served.function(timeout=0.5)(do=do, seconds=NEVER_S)
-    assert news.wait() == f"{do}ing"
-    assert served()[1] == pid
+        replica.function(timeout=0.5)(do=do, seconds=NEVER_S)
+    assert reports.wait() == f"{do}ing"
+    assert replica()[1] == pid
 
 
-def test_a_timeout_reaches_the_caller_while_the_call_can_t_be_stopped(shared):
-    command = without_limits("funker_runtime", DEATH, STUCK)
-    served = shared(HANDLER, command=command, FUNKER_SLOTS="3")
+def test_a_timeout_reaches_the_caller_while_the_call_can_t_be_stopped(start_unisolated):
+    command = without_limits("funker_runtime", WORKER_EXIT_LIMIT, STUCK_LIMIT)
+    replica = start_unisolated(HANDLER, command=command, FUNKER_SLOTS="3")
     with pytest.raises(funker.FunctionTimeout, match=r"its timeout of 0.5 s"):
-        served.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
+        replica.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
 
 
-def test_a_process_is_replaced_if_its_call_can_t_be_stopped(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="3")
-    pid = served()[1]
+def test_a_process_is_replaced_if_its_call_can_t_be_stopped(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="3")
+    pid = replica()[1]
     with pytest.raises(funker.FunctionTimeout):
-        served.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
-    until(lambda: served()[1] != pid, "another process")
+        replica.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
+    until(lambda: replica()[1] != pid, "another process")
 
 
-def test_each_call_s_output_is_kept_apart(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="3", TOGETHER="3", FUNKER_LOG="json")
+def test_each_call_s_output_is_kept_apart(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="3", TOGETHER="3", FUNKER_LOG="json")
     given = [{"do": "print", "name": name, "fail": True} for name in ("Ann", "Bob", "Eve")]
-    for error, each in zip(at_once(served, *given), given, strict=True):
+    for error, each in zip(call_concurrently(replica, *given), given, strict=True):
         assert isinstance(error, funker.FunctionError)
         assert error.output_tail == f"one of {each['name']}\ntwo of {each['name']}\n"
-        (line,) = [line for line in logged(served, 3) if line["call"] == error.id]
+        (line,) = [line for line in wait_for_log_lines(replica, 3) if line["call"] == error.id]
         assert line["text"] == f"one of {each['name']}"
 
 
-def test_with_one_slot_the_output_of_programs_belongs_to_the_call(shared):
-    served = shared(HANDLER, FUNKER_LOG="json")
-    served(do="run")
-    served(do="count")
-    (line,) = map(json.loads, served.stdout().splitlines())
+def test_with_one_slot_the_output_of_programs_belongs_to_the_call(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_LOG="json")
+    replica(do="run")
+    replica(do="count")
+    (line,) = map(json.loads, replica.stdout().splitlines())
     assert (line["text"], bool(line["call"])) == ("a program's words", True)
 
 
 @pytest.mark.parametrize("slots", [1, 2])
-def test_each_call_has_its_own_trace(shared, peer, slots):
-    served = shared(HANDLER, FUNKER_SLOTS=str(slots), TOGETHER=str(slots))
-    callers = [peer(served) for _ in range(slots)]
+def test_each_call_has_its_own_trace(start_unisolated, connect_peer, slots):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS=str(slots), TOGETHER=str(slots))
+    callers = [connect_peer(replica) for _ in range(slots)]
     traces = [f"00-{n:032x}-{n:016x}-01" for n in range(1, slots + 1)]
     for caller, trace in zip(callers, traces, strict=True):
         caller.call(b'{"do": "trace"}', traceparent=trace)
     assert [caller.receive(Result).body.decode() for caller in callers] == traces
 
 
-def test_sys_exit_ends_its_call_and_no_other(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="2", TOGETHER="2")
-    pid = served()[1]
-    error, name = at_once(served, {"do": "exit"}, {"do": "trace"})
+def test_sys_exit_ends_its_call_and_no_other(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="2", TOGETHER="2")
+    pid = replica()[1]
+    error, name = call_concurrently(replica, {"do": "exit"}, {"do": "trace"})
     assert isinstance(error, funker.FunctionError)
     assert "SystemExit: 3" in error.message
     assert name == ""
-    assert served()[1] == pid
+    assert replica()[1] == pid
 
 
-def test_a_process_is_renewed_without_a_gap(shared):
-    served = shared(HANDLER, FUNKER_SLOTS="2", FUNKER_MAX_CALLS="50")
-    function = served.function()
+def test_a_process_is_renewed_without_a_gap(start_unisolated):
+    replica = start_unisolated(HANDLER, FUNKER_SLOTS="2", FUNKER_MAX_CALLS="50")
+    function = replica.function()
     with ThreadPoolExecutor(4) as threads:
         pids = list(threads.map(lambda _: function(do="count")[1], range(400)))
     assert 5 <= len(set(pids)) <= 10
 
 
-def test_a_process_above_its_memory_limit_is_replaced(shared, news):
-    served = shared(HANDLER, FUNKER_MAX_MEMORY="100000000")
-    pid = served()[1]
-    served(do="grow")
-    assert news.wait() == "closed"  # in order
-    assert served()[1] != pid
+def test_a_process_above_its_memory_limit_is_replaced(start_unisolated, reports):
+    replica = start_unisolated(HANDLER, FUNKER_MAX_MEMORY="100000000")
+    pid = replica()[1]
+    replica(do="grow")
+    assert reports.wait() == "closed"  # in order
+    assert replica()[1] != pid
 
 
-def test_a_process_that_can_t_load_the_handler_replaces_nothing(shared):
+def test_a_process_that_can_t_load_the_handler_replaces_nothing(start_unisolated):
     code = """
     import os
     from pathlib import Path
@@ -316,69 +318,73 @@ def test_a_process_that_can_t_load_the_handler_replaces_nothing(shared):
     def handle():
         return os.getpid()
     """
-    served = shared(code, FUNKER_MAX_CALLS="3")
-    pids = {served() for _ in range(10)}
+    replica = start_unisolated(code, FUNKER_MAX_CALLS="3")
+    pids = {replica() for _ in range(10)}
     assert len(pids) == 1
-    until(lambda: "no luck" in served.stderr(), within=30)
-    assert served() in pids
+    until(lambda: "no luck" in replica.stderr(), within=30)
+    assert replica() in pids
 
 
-def test_a_shared_process_ends_in_order(shared, news):
-    served = shared(HANDLER)
-    served()
-    os.kill(served.front, signal.SIGTERM)
-    assert news.wait() == "closed"
-    assert served.next_exit().status == 0
+def test_a_shared_process_ends_in_order(start_unisolated, reports):
+    replica = start_unisolated(HANDLER)
+    replica()
+    os.kill(replica.main_pid, signal.SIGTERM)
+    assert reports.wait() == "closed"
+    assert replica.next_exit().status == 0
 
 
-def test_a_loop_that_hangs_after_a_stop_is_killed_with_all_its_calls(shared, peer, news):
+def test_a_loop_that_hangs_after_a_stop_is_killed_with_all_its_calls(
+    start_unisolated, connect_peer, reports
+):
     code = """
     import time
-    from news import tell
+    from reporting import report
     async def handle(hang=False):
         if hang:
-            tell("hanging")
+            report("hanging")
             time.sleep(3600)
         return "fine"
     """
-    served = shared(code)
-    first, second = peer(served), peer(served)
+    replica = start_unisolated(code)
+    first, second = connect_peer(replica), connect_peer(replica)
     hanging = first.call(b'{"hang": true}')
-    news.wait()
+    reports.wait()
     second.call()
     second.receive(Accept)
     first.send(Cancel(id=hanging.id))
     error = second.receive(Error)
     assert error.code == "function_crashed"
     assert "hung and was killed" in error.message
-    assert served() == "fine"
+    assert replica() == "fine"
 
 
-def test_a_process_that_takes_no_more_calls_holds_up_nobody(shared, peer, news):
+def test_a_process_that_takes_no_more_calls_holds_up_nobody(
+    start_unisolated, connect_peer, reports
+):
     """The calls have more bytes than the sockets between the processes."""
     code = """
     import os, time
-    from news import tell
+    from reporting import report
     async def handle(filling, hang=False):
         if hang:
-            tell("hanging")
+            report("hanging")
             while not os.path.exists("go"):
                 time.sleep(0.01)
         return "fine"
     """
-    served = shared(code)
-    caller = peer(served)
+    replica = start_unisolated(code)
+    caller = connect_peer(replica)
     caller.call(b'{"filling": "", "hang": true}')
-    news.wait()
+    reports.wait()
     for _ in range(90):
         call = caller.call(json.dumps({"filling": "x" * 15_000}).encode())
         assert caller.receive(Accept).id == call.id
-    caller.state("idle")
-    (served.directory / "go").touch()
+    caller.wait_for_state("idle")
+    (replica.directory / "go").touch()
     assert [caller.receive(Result, Error).body for _ in range(91)] == [b"fine"] * 91
 
 
-def test_javascript_runs_many_at_once(serve, tmp_path):
+def test_javascript_runs_many_at_once(start_replica, tmp_path):
     code = """
 import {setTimeout as sleep} from 'node:timers/promises'
 let here = 0
@@ -391,20 +397,20 @@ export async function handle({n, all, hang}, {signal}) {
 }
 """
     node = str(Path(sys.executable).with_name("node"))
-    served = serve("", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json")
-    (served.directory / "handler.mjs").write_text(code)
-    answers = at_once(served, *[{"n": n, "all": 20} for n in range(20)])
+    replica = start_replica("", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json")
+    (replica.directory / "handler.mjs").write_text(code)
+    answers = call_concurrently(replica, *[{"n": n, "all": 20} for n in range(20)])
     assert [n for n, _ in answers] == [*range(20)]
     assert len({pid for _, pid in answers}) == 1
-    assert len({line["call"] for line in logged(served, 20) if line["call"]}) == 20
+    assert len({line["call"] for line in wait_for_log_lines(replica, 20) if line["call"]}) == 20
     with pytest.raises(funker.FunctionTimeout):
-        served.function(timeout=0.3)(hang=True)
-    assert served(n=1, all=1)[1] == answers[0][1]
+        replica.function(timeout=0.3)(hang=True)
+    assert replica(n=1, all=1)[1] == answers[0][1]
 
 
-def test_a_program_that_ends_with_each_call_is_refused(serve, peer):
-    served = serve("", FUNKER_ISOLATION="none", FUNKER_COMMAND="cat")
-    assert "make it an HTTP server" in peer(served).state("failed").message
+def test_a_program_that_ends_with_each_call_is_refused(start_replica, connect_peer):
+    replica = start_replica("", FUNKER_ISOLATION="none", FUNKER_COMMAND="cat")
+    assert "make it an HTTP server" in connect_peer(replica).wait_for_state("failed").message
 
 
 SERVER = """
@@ -447,19 +453,19 @@ http.server.ThreadingHTTPServer(address, Handler).serve_forever()
 
 
 @pytest.fixture
-def server(shared, tmp_path):
+def server(start_unisolated, tmp_path):
     def start(**variables):
         (tmp_path / "server.py").write_text(SERVER)
         command = json.dumps([sys.executable, str(tmp_path / "server.py")])
         port = {"FUNKER_SERVER_PORT": str(free_port()), "TOGETHER": "8"}
-        return shared("", FUNKER_COMMAND=command, **port | variables)
+        return start_unisolated("", FUNKER_COMMAND=command, **port | variables)
 
     return start
 
 
 def test_a_server_stays_and_has_many_requests_at_once(server):
-    served = server()
-    function = served.function()
+    replica = server()
+    function = replica.function()
     with ThreadPoolExecutor(8) as threads:
         answers = [answer.split() for answer in threads.map(function, ["meet"] * 8)]
         again = [answer.split() for answer in threads.map(function, ["count"] * 40)]
@@ -468,29 +474,31 @@ def test_a_server_stays_and_has_many_requests_at_once(server):
 
 
 def test_a_server_continues_after_a_hanging_request(server):
-    served = server()
-    pid = served("count").split()[0]
+    replica = server()
+    pid = replica("count").split()[0]
     with pytest.raises(funker.FunctionTimeout):
-        served.function(timeout=0.3)("hang")
+        replica.function(timeout=0.3)("hang")
     time.sleep(1.5)  # longer than a stopped call may continue
-    assert served("count").split()[0] == pid
+    assert replica("count").split()[0] == pid
 
 
-def test_a_server_that_answers_nobody_any_more_is_replaced(shared, tmp_path):
+def test_a_server_that_answers_nobody_any_more_is_replaced(start_unisolated, tmp_path):
     one_by_one = SERVER.replace("ThreadingHTTPServer", "HTTPServer").replace("HTTP/1.1", "HTTP/1.0")
     (tmp_path / "server.py").write_text(one_by_one)
     command = json.dumps([sys.executable, str(tmp_path / "server.py")])
-    served = shared("", FUNKER_COMMAND=command, FUNKER_SERVER_PORT=str(free_port()), TOGETHER="1")
-    pid = served("count").split()[0]
+    replica = start_unisolated(
+        "", FUNKER_COMMAND=command, FUNKER_SERVER_PORT=str(free_port()), TOGETHER="1"
+    )
+    pid = replica("count").split()[0]
     with pytest.raises(funker.FunctionTimeout):
-        served.function(timeout=0.3)("hang")
+        replica.function(timeout=0.3)("hang")
     give_up = time.monotonic() + SHORT_TIMEOUT_S
     with ThreadPoolExecutor(8) as threads:  # so some calls wait during the replacement
 
         def call(_):
             while time.monotonic() < give_up:
                 with contextlib.suppress(funker.FunctionTimeout):
-                    return served.function(timeout=0.7)("count").split()[0]
+                    return replica.function(timeout=0.7)("count").split()[0]
             return None
 
         answered = set(threads.map(call, range(8)))
@@ -499,27 +507,27 @@ def test_a_server_that_answers_nobody_any_more_is_replaced(shared, tmp_path):
 
 
 def test_a_server_that_dies_is_started_again(server):
-    served = server()
-    pid = served("count").split()[0]
+    replica = server()
+    pid = replica("count").split()[0]
     with pytest.raises(funker.FunctionCrashed, match="exited with status 3"):
-        served("die")
-    assert served("count").split()[0] != pid
+        replica("die")
+    assert replica("count").split()[0] != pid
 
 
 def test_a_server_that_is_killed_with_several_requests_open_is_started_again(server):
-    served = server()
-    pid = served("count").split()[0]
+    replica = server()
+    pid = replica("count").split()[0]
     with ThreadPoolExecutor(8) as threads:
-        ends = [threads.submit(served, "kill") for _ in range(8)]
+        ends = [threads.submit(replica, "kill") for _ in range(8)]
         for end in ends:
             with pytest.raises(funker.FunctionCrashed, match="killed by SIGKILL"):
                 end.result()
-    assert served("count").split()[0] != pid
+    assert replica("count").split()[0] != pid
 
 
 def test_a_server_is_renewed_though_it_has_a_port(server):
-    served = server(FUNKER_MAX_CALLS="20")
-    function = served.function()
+    replica = server(FUNKER_MAX_CALLS="20")
+    function = replica.function()
     with ThreadPoolExecutor(4) as threads:
         pids = {answer.split()[0] for answer in threads.map(function, ["count"] * 100)}
     assert 3 <= len(pids) <= 8

@@ -17,17 +17,17 @@ from funker.protocol.messages import Busy, Call, Cancel, Error, Result
 from tests.waiting import until
 
 
-def told(served, given=None, **options):
+def result_or_error(replica, given=None, **options):
     """Return the answer, or the error in words."""
     try:
-        return served.function(**options)(**(given or {}))
+        return replica.function(**options)(**(given or {}))
     except funker.CallError as error:
         return f"{type(error).__name__}: {error.message}"
 
 
 def sender(caller):
     """Return a function that sends a call without waiting, and returns the id."""
-    session = caller.state("idle").session
+    session = caller.wait_for_state("idle").session
 
     def send(timeout_ms=None, **given):
         body = json.dumps(given).encode()
@@ -38,8 +38,8 @@ def sender(caller):
     return send
 
 
-def test_each_caller_gets_the_answer_of_its_own_call(shared, peer):
-    served = shared(
+def test_each_caller_gets_the_answer_of_its_own_call(start_unisolated, connect_peer):
+    replica = start_unisolated(
         """
     import asyncio, time
     async def handle(n, s=0.0, block=False):
@@ -51,7 +51,7 @@ def test_each_caller_gets_the_answer_of_its_own_call(shared, peer):
         FUNKER_SLOTS="4",
         FUNKER_MAX_CALLS="5",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     send, sent, begun = sender(caller), {}, time.monotonic()
 
     def at(when, n, **more):
@@ -65,9 +65,9 @@ def test_each_caller_gets_the_answer_of_its_own_call(shared, peer):
     at(0.43, 4)
     at(0.43, 5, s=2)
     time.sleep(0.02)
-    os.kill(served.front, signal.SIGSTOP)  # a busy machine
+    os.kill(replica.main_pid, signal.SIGSTOP)  # a busy machine
     time.sleep(0.1)
-    os.kill(served.front, signal.SIGCONT)
+    os.kill(replica.main_pid, signal.SIGCONT)
     for n in range(10, 14):
         at(1.8, n, s=1.5)
     while sent:
@@ -76,8 +76,8 @@ def test_each_caller_gets_the_answer_of_its_own_call(shared, peer):
         assert number is None or not isinstance(outcome, Result) or int(outcome.body) == number
 
 
-def test_a_call_that_answers_after_it_was_stopped_leaves_its_slot(shared):
-    served = shared(
+def test_a_call_that_answers_after_it_was_stopped_leaves_its_slot(start_unisolated):
+    replica = start_unisolated(
         """
     import asyncio
     async def handle(slow=False):
@@ -89,51 +89,51 @@ def test_a_call_that_answers_after_it_was_stopped_leaves_its_slot(shared):
     """,
         FUNKER_SLOTS="1",
     )
-    assert "FunctionTimeout" in told(served, {"slow": True}, timeout=0.3)
-    assert told(served) == "fine"
+    assert "FunctionTimeout" in result_or_error(replica, {"slow": True}, timeout=0.3)
+    assert result_or_error(replica) == "fine"
 
 
-def test_output_of_a_forked_process_affects_no_call(shared, news):
-    served = shared(
+def test_output_of_a_forked_process_affects_no_call(start_unisolated, reports):
+    replica = start_unisolated(
         """
     import multiprocessing, os, time
-    from news import tell
+    from reporting import report
     def work():
-        time.sleep(0.1); print("done"); tell("done")
+        time.sleep(0.1); print("done"); report("done")
     def handle():
         multiprocessing.get_context("fork").Process(target=work).start()
         return os.getpid()
     """,
         FUNKER_SLOTS="2",
     )
-    pid = served()
-    assert news.wait() == "done"
-    assert served() == pid
+    pid = replica()
+    assert reports.wait() == "done"
+    assert replica() == pid
 
 
-def test_output_of_a_thread_after_its_call_affects_no_other_call(shared, news):
-    served = shared("""
+def test_output_of_a_thread_after_its_call_affects_no_other_call(start_unisolated, reports):
+    replica = start_unisolated("""
     import asyncio, os, time
-    from news import tell
+    from reporting import report
     def work():
         until = time.monotonic() + 0.05
         while time.monotonic() < until:
             print("working")
-        tell("done")
+        report("done")
     async def handle():
         await asyncio.wait([asyncio.create_task(asyncio.to_thread(work))], timeout=0.02)
         return os.getpid()
     """)
     pids = set()
     for _ in range(20):
-        pids.add(told(served))
-        assert news.wait() == "done"
+        pids.add(result_or_error(replica))
+        assert reports.wait() == "done"
     assert len(pids) == 1
 
 
 @pytest.mark.parametrize("slots", ["1", "3"])
-def test_a_call_fails_if_no_descriptor_is_left_for_its_body(shared, slots):
-    served = shared(
+def test_a_call_fails_if_no_descriptor_is_left_for_its_body(start_unisolated, slots):
+    replica = start_unisolated(
         """
     import os
     kept = []
@@ -148,12 +148,12 @@ def test_a_call_fails_if_no_descriptor_is_left_for_its_body(shared, slots):
         FUNKER_ULIMITS="nofile=64",
         FUNKER_SLOTS=slots,
     )
-    served(leak=True)
-    assert "Too many open files" in told(served, {"text": "x" * 20_000})
+    replica(leak=True)
+    assert "Too many open files" in result_or_error(replica, {"text": "x" * 20_000})
 
 
-def test_a_process_that_hangs_while_loading_is_killed(shared):
-    served = shared(
+def test_a_process_that_hangs_while_loading_is_killed(start_unisolated):
+    replica = start_unisolated(
         """
     import os, time
     from pathlib import Path
@@ -168,28 +168,28 @@ def test_a_process_that_hangs_while_loading_is_killed(shared):
     """,
         FUNKER_LOAD_TIMEOUT="1s",
     )
-    told(served, {"die": True})
-    assert told(served) == "fine"
+    result_or_error(replica, {"die": True})
+    assert result_or_error(replica) == "fine"
 
 
-def test_a_dead_process_is_given_no_calls(shared, peer, news):
-    served = shared(
+def test_a_dead_process_is_given_no_calls(start_unisolated, connect_peer, reports):
+    replica = start_unisolated(
         """
     import os, subprocess
-    from news import tell
+    from reporting import report
     def handle(die=False):
         if die:
             for _ in range(20):
                 subprocess.Popen(["sleep", "60"], start_new_session=True)
-            tell(os.getpid())
+            report(os.getpid())
             os._exit(3)
     """,
         FUNKER_SLOTS="50",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     send = sender(caller)
     send(die=True)
-    pid = int(news.wait())
+    pid = int(reports.wait())
     while Path(f"/proc/{pid}").exists():
         pass
     later = {send() for _ in range(40)}  # while the replica kills the call's processes
@@ -200,8 +200,8 @@ def test_a_dead_process_is_given_no_calls(shared, peer, news):
             assert isinstance(outcome, Result)
 
 
-def test_a_call_fails_if_no_descriptor_is_left_for_its_answer(shared):
-    served = shared(
+def test_a_call_fails_if_no_descriptor_is_left_for_its_answer(start_unisolated):
+    replica = start_unisolated(
         """
     import os
     kept = []
@@ -215,62 +215,62 @@ def test_a_call_fails_if_no_descriptor_is_left_for_its_answer(shared):
         FUNKER_SLOTS="2",
         FUNKER_ULIMITS="nofile=64",
     )
-    assert "Too many open files" in told(served)
+    assert "Too many open files" in result_or_error(replica)
 
 
-def test_a_call_that_is_cancelled_at_once_stops(shared, peer):
-    served = shared(
+def test_a_call_that_is_cancelled_at_once_stops(start_unisolated, connect_peer):
+    replica = start_unisolated(
         """
     def handle():
         while True: pass
     """,
         FUNKER_SLOTS="2",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     caller.send(Cancel(id=caller.call().id))
     time.sleep(1.5)  # longer than a stopped call may continue
-    assert "told to stop" not in served.stderr()
+    assert "told to stop" not in replica.stderr()
 
 
-def test_a_module_may_wrap_stdout(shared):
-    served = shared("""
+def test_a_module_may_wrap_stdout(start_unisolated):
+    replica = start_unisolated("""
     import io, sys
     sys.stdout = io.TextIOWrapper(sys.stdout.buffer, encoding="utf-8")
     async def handle():
         print("hello")
     """)
-    assert told(served) is None
+    assert result_or_error(replica) is None
 
 
-def test_calls_end_with_what_starts_their_process(shared, news):
-    served = shared(
+def test_calls_end_with_what_starts_their_process(start_unisolated, reports):
+    replica = start_unisolated(
         """
     import time
-    from news import tell
+    from reporting import report
     def handle():
-        tell("here"); time.sleep(60)
+        report("here"); time.sleep(60)
     """,
     )
     with ThreadPoolExecutor(1) as thread:
-        outcome = thread.submit(told, served)
-        news.wait()
-        os.kill(served.worker, signal.SIGKILL)
+        outcome = thread.submit(result_or_error, replica)
+        reports.wait()
+        os.kill(replica.worker_pid, signal.SIGKILL)
         assert "FunctionCrashed" in outcome.result()
 
 
-def test_a_task_that_a_handler_has_cancelled_is_an_error(shared):
-    served = shared("""
+def test_a_task_that_a_handler_has_cancelled_is_an_error(start_unisolated):
+    replica = start_unisolated("""
     import asyncio
     async def handle():
         task = asyncio.create_task(asyncio.sleep(9))
         task.cancel()
         await task
     """)
-    assert "FunctionError" in told(served)
+    assert "FunctionError" in result_or_error(replica)
 
 
-def test_the_error_of_an_unstoppable_call_has_its_output(shared):
-    served = shared("""
+def test_the_error_of_an_unstoppable_call_has_its_output(start_unisolated):
+    replica = start_unisolated("""
     import time
     def handle():
         print("so far")
@@ -280,12 +280,12 @@ def test_the_error_of_an_unstoppable_call_has_its_output(shared):
             time.sleep(0.5)
     """)
     with pytest.raises(funker.FunctionTimeout) as caught:
-        served.function(timeout=0.3)()
+        replica.function(timeout=0.3)()
     assert caught.value.output_tail == "so far\n"
 
 
 @pytest.mark.parametrize(("prefix", "slots"), [("async ", "100"), ("", "8"), ("", "1")])
-def test_a_crash_shows_no_output_of_an_earlier_calls_subprocess(shared, prefix, slots):
+def test_a_crash_shows_no_output_of_an_earlier_calls_subprocess(start_unisolated, prefix, slots):
     code = f"""
         import os, subprocess
 
@@ -294,11 +294,11 @@ def test_a_crash_shows_no_output_of_an_earlier_calls_subprocess(shared, prefix, 
             if crash:
                 os._exit(3)
     """
-    served = shared(code, FUNKER_SLOTS=slots)
-    served(text="another caller's secret")
-    until(lambda: "secret" in served.stdout())
+    replica = start_unisolated(code, FUNKER_SLOTS=slots)
+    replica(text="another caller's secret")
+    until(lambda: "secret" in replica.stdout())
 
     with pytest.raises(funker.FunctionCrashed) as caught:
-        served(text="own output", crash=True)
+        replica(text="own output", crash=True)
 
     assert caught.value.output_tail == "own output\n"

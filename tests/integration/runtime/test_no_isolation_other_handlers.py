@@ -51,68 +51,68 @@ while True:
 """
 
 
-def told(served, given, **options):
+def result_or_error(replica, given, **options):
     try:
-        return served.function(**options)(given)
+        return replica.function(**options)(given)
     except funker.CallError as error:
         return f"{type(error).__name__}: {error.message}"
 
 
 @pytest.fixture
-def server(shared, tmp_path):
+def server(start_unisolated, tmp_path):
     def start(**variables):
         (tmp_path / "server.py").write_text(SERVER)
         command = json.dumps([sys.executable, str(tmp_path / "server.py")])
         port = str(free_port())
-        return shared("", FUNKER_COMMAND=command, FUNKER_SERVER_PORT=port, **variables)
+        return start_unisolated("", FUNKER_COMMAND=command, FUNKER_SERVER_PORT=port, **variables)
 
     return start
 
 
 @pytest.fixture
-def javascript(shared):
+def javascript(start_unisolated):
     def start(code, **variables):
         node = str(Path(sys.executable).with_name("node"))
-        served = shared("", FUNKER_JAVASCRIPT=node, **variables)
-        (served.directory / "handler.mjs").write_text(code)
-        return served
+        replica = start_unisolated("", FUNKER_JAVASCRIPT=node, **variables)
+        (replica.directory / "handler.mjs").write_text(code)
+        return replica
 
     return start
 
 
 def test_early_hints_are_no_answer(server):
-    served = server()
+    replica = server()
     given = ["early" if n % 3 == 0 else f"call {n}" for n in range(40)]
     with ThreadPoolExecutor(3) as threads:
-        assert list(threads.map(lambda one: told(served, one), given)) == given
+        assert list(threads.map(lambda one: result_or_error(replica, one), given)) == given
 
 
 def test_an_answer_that_is_cut_off_is_an_error(server):
-    assert "IncompleteRead" in told(server(), "cut")
+    assert "IncompleteRead" in result_or_error(server(), "cut")
 
 
 @pytest.mark.parametrize("slots", ["1", "100"])
 def test_a_server_with_one_thread_keeps_connections(server, slots):
-    served = server(ONE="1", FUNKER_SLOTS=slots)
-    assert [told(served, "a") for _ in range(5)] == ["a"] * 5
+    replica = server(ONE="1", FUNKER_SLOTS=slots)
+    assert [result_or_error(replica, "a") for _ in range(5)] == ["a"] * 5
 
 
 def test_a_long_request_holds_up_a_renewal_and_nobody_else(server):
-    served = server(FUNKER_MAX_CALLS="3")
-    told(served, "a")
+    replica = server(FUNKER_MAX_CALLS="3")
+    result_or_error(replica, "a")
     with ThreadPoolExecutor(1) as thread:
-        long = thread.submit(told, served, "long")
-        until((served.directory / "began").exists, "the long request")
-        assert [told(served, "a") for _ in range(4)] == ["a"] * 4
-        (served.directory / "go").touch()
+        long = thread.submit(result_or_error, replica, "long")
+        until((replica.directory / "began").exists, "the long request")
+        assert [result_or_error(replica, "a") for _ in range(4)] == ["a"] * 4
+        (replica.directory / "go").touch()
         assert long.result() == "long"
 
 
 def test_a_process_too_large_from_the_start_isn_t_replaced_all_the_time(server):
-    served = server(FUNKER_MAX_MEMORY="10000000")
-    told(served, "a")
+    replica = server(FUNKER_MAX_MEMORY="10000000")
+    result_or_error(replica, "a")
     time.sleep(5)
-    assert served.stderr().count("recycling the process") <= 1
+    assert replica.stderr().count("recycling the process") <= 1
 
 
 @pytest.mark.parametrize(
@@ -124,32 +124,32 @@ def test_a_process_too_large_from_the_start_isn_t_replaced_all_the_time(server):
     ],
 )
 def test_an_unusual_end_affects_only_one_call(javascript, odd):
-    served = javascript(f"""
+    replica = javascript(f"""
 export async function handle(odd) {{
   if (odd) {{ {odd} }}
   await new Promise((done) => setTimeout(done, 1000))
   return 'fine'
 }}""")
     with ThreadPoolExecutor(1) as thread:
-        other = thread.submit(told, served, 0)
+        other = thread.submit(result_or_error, replica, 0)
         time.sleep(0.7)
-        assert "FunctionError" in told(served, 1)
+        assert "FunctionError" in result_or_error(replica, 1)
         assert other.result() == "fine"
 
 
 def test_the_error_after_an_exit_has_the_last_output(javascript):
-    served = javascript("""
+    replica = javascript("""
 export function handle() {
   for (let n = 0; n < 5000; n++) console.error('line', n)
   process.exit(3)
 }""")
     with pytest.raises(funker.FunctionCrashed) as caught:
-        served()
+        replica()
     assert caught.value.output_tail.endswith("line 4999\n")
 
 
 def test_an_answer_before_an_exit_counts(javascript):
-    served = javascript("""
+    replica = javascript("""
 import {spawn} from 'node:child_process'
 let answer
 export async function handle(exit) {
@@ -162,14 +162,14 @@ export async function handle(exit) {
   await new Promise(() => {})
 }""")
     with ThreadPoolExecutor(1) as thread:
-        other = thread.submit(told, served, 0)
-        assert "FunctionCrashed" in told(served, 1)
+        other = thread.submit(result_or_error, replica, 0)
+        assert "FunctionCrashed" in result_or_error(replica, 1)
         assert other.result() == "fine"
 
 
 @pytest.mark.parametrize("event", ["SIGTERM", "beforeExit"])
 def test_javascript_that_stays_can_finish_a_promise_before_its_end(javascript, tmp_path, event):
-    served = javascript(
+    replica = javascript(
         """
         import {writeFile} from 'node:fs/promises'
         import {createServer} from 'node:net'
@@ -185,40 +185,40 @@ def test_javascript_that_stays_can_finish_a_promise_before_its_end(javascript, t
         EVENT=event,
         SAID=str(tmp_path / "said"),
     )
-    assert served() == "ok"
-    os.kill(served.front, signal.SIGTERM)
-    assert served.next_exit().status == 0
+    assert replica() == "ok"
+    os.kill(replica.main_pid, signal.SIGTERM)
+    assert replica.next_exit().status == 0
     assert (tmp_path / "said").read_text() == "closed"
 
 
 def test_a_server_that_stays_can_finish_its_work_before_its_end(server, tmp_path):
-    served = server(SAID=str(tmp_path / "said"))
-    assert told(served, "a") == "a"
-    os.kill(served.front, signal.SIGTERM)
-    assert served.next_exit().status == 0
+    replica = server(SAID=str(tmp_path / "said"))
+    assert result_or_error(replica, "a") == "a"
+    os.kill(replica.main_pid, signal.SIGTERM)
+    assert replica.next_exit().status == 0
     assert (tmp_path / "said").read_text() == "closed"
 
 
 @pytest.mark.parametrize("is_ready", [True, False], ids=["ready", "starting"])
 def test_a_server_that_outlasts_its_stop_timeout_is_killed_and_that_is_logged(
-    shared, peer, is_ready
+    start_unisolated, connect_peer, is_ready
 ):
     code = "import signal; signal.signal(signal.SIGTERM, lambda *_: print('saving', flush=True))\n"
     code += "print('started', flush=True)\n"
     code += SERVER if is_ready else "while True: signal.pause()"
-    served = shared(
+    replica = start_unisolated(
         "",
         FUNKER_COMMAND=json.dumps([sys.executable, "-c", code]),
         FUNKER_SERVER_PORT=str(free_port()),
         FUNKER_STOP_TIMEOUT="500ms",
     )
-    served.restarts = False
-    until(lambda: "started" in served.stdout())
+    replica.restarts = False
+    until(lambda: "started" in replica.stdout())
     if is_ready:
-        assert told(served, "a") == "a"
+        assert result_or_error(replica, "a") == "a"
     else:
-        peer(served).state("boot")  # the replica handles signals by now
-    os.kill(served.front, signal.SIGTERM)
-    assert served.next_exit().status == 0
-    assert "saving" in served.stdout()
-    assert "was killed, because it didn't exit within 0.5 s of SIGTERM" in served.stderr()
+        connect_peer(replica).wait_for_state("boot")  # the replica handles signals by now
+    os.kill(replica.main_pid, signal.SIGTERM)
+    assert replica.next_exit().status == 0
+    assert "saving" in replica.stdout()
+    assert "was killed, because it didn't exit within 0.5 s of SIGTERM" in replica.stderr()

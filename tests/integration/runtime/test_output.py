@@ -12,37 +12,37 @@ import funker
 from funker.protocol.messages import Accept, Ack, Error, Pong, Result
 
 
-def test_output_is_passed_on_while_the_call_runs(serve, peer, news):
-    served = serve(
+def test_output_is_passed_on_while_the_call_runs(start_replica, connect_peer, reports):
+    replica = start_replica(
         """
         import os, sys, time
-        from news import tell
+        from reporting import report
 
         def handle():
             print("to stdout")
             print("to stderr", file=sys.stderr)
             os.system("echo from a child")
-            tell("printed")
+            report("printed")
             while not os.path.exists("go"):
                 time.sleep(0.01)
             sys.stdout.write("no newline at the end")
         """
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     call = caller.call()
-    news.wait()
+    reports.wait()
     caller.receive(Pong)  # half a second later
-    assert served.stdout() == "to stdout\nfrom a child\n"
-    assert served.stderr() == "to stderr\n"
-    (served.directory / "go").touch()
+    assert replica.stdout() == "to stdout\nfrom a child\n"
+    assert replica.stderr() == "to stderr\n"
+    (replica.directory / "go").touch()
     caller.receive(Result)
     caller.send(Ack(id=call.id))
-    served.next_exit()
-    assert served.stdout() == "to stdout\nfrom a child\nno newline at the end"
+    replica.next_exit()
+    assert replica.stdout() == "to stdout\nfrom a child\nno newline at the end"
 
 
-def test_output_at_the_end_of_the_process_is_logged_too(serve):
-    served = serve(
+def test_output_at_the_end_of_the_process_is_logged_too(start_replica):
+    replica = start_replica(
         """
         import atexit
 
@@ -51,13 +51,13 @@ def test_output_at_the_end_of_the_process_is_logged_too(serve):
             return "answer"
         """
     )
-    assert served() == "answer"
-    served.next_exit()
-    assert served.stdout() == "so long\n"
+    assert replica() == "answer"
+    replica.next_exit()
+    assert replica.stdout() == "so long\n"
 
 
-def test_the_error_has_the_tail_of_the_output_even_with_invalid_bytes(serve):
-    served = serve(
+def test_the_error_has_the_tail_of_the_output_even_with_invalid_bytes(start_replica):
+    replica = start_replica(
         """
         import os
 
@@ -68,18 +68,18 @@ def test_the_error_has_the_tail_of_the_output_even_with_invalid_bytes(serve):
         """
     )
     with pytest.raises(funker.FunctionError) as caught:
-        served()
+        replica()
     tail = caught.value.output_tail
     assert tail.endswith("\ufffd\ufffd\x00 \ufffd end\n")
     assert "early" not in tail
     assert 8000 < len(tail) <= 8192
-    served.next_exit()
-    assert b"\xff\xfe\x00" in (served.directory / "stderr").read_bytes()
+    replica.next_exit()
+    assert b"\xff\xfe\x00" in (replica.directory / "stderr").read_bytes()
 
 
 @pytest.mark.release
-def test_fifty_megabytes_of_output_come_through_whole(serve):
-    served = serve(
+def test_fifty_megabytes_of_output_come_through_whole(start_replica):
+    replica = start_replica(
         """
         def handle(lines):
             for n in range(lines):
@@ -89,10 +89,10 @@ def test_fifty_megabytes_of_output_come_through_whole(serve):
         FUNKER_LOG_LIMIT="60000000",
     )
     with pytest.raises(funker.FunctionError) as caught:
-        served(lines=500_000)
+        replica(lines=500_000)
     assert caught.value.output_tail.endswith(f"{499_999:099}\n")
-    served.next_exit()
-    assert (served.directory / "stdout").stat().st_size == 50_000_000
+    replica.next_exit()
+    assert (replica.directory / "stdout").stat().st_size == 50_000_000
 
 
 @pytest.mark.parametrize(
@@ -106,8 +106,8 @@ def test_fifty_megabytes_of_output_come_through_whole(serve):
         "sys.stdout = open('/dev/full', 'w')",
     ],
 )
-def test_a_handler_may_close_its_output_and_work_on(serve, close):
-    served = serve(
+def test_a_handler_may_close_its_output_and_work_on(start_replica, close):
+    replica = start_replica(
         f"""
         import os, sys, time
 
@@ -117,43 +117,43 @@ def test_a_handler_may_close_its_output_and_work_on(serve, close):
             return n + 1
         """
     )
-    assert served(n=1) == 2
-    assert served(n=2) == 3
-    assert [served.next_exit().status for _ in range(2)] == [0, 0]
+    assert replica(n=1) == 2
+    assert replica(n=2) == 3
+    assert [replica.next_exit().status for _ in range(2)] == [0, 0]
 
 
-def test_a_child_that_keeps_the_output_open_holds_nothing_up(serve, news):
-    served = serve(
+def test_a_child_that_keeps_the_output_open_holds_nothing_up(start_replica, reports):
+    replica = start_replica(
         """
         import subprocess
-        from news import tell
+        from reporting import report
 
         def handle():
-            tell(subprocess.Popen(["sleep", "3600"], start_new_session=True).pid)
+            report(subprocess.Popen(["sleep", "3600"], start_new_session=True).pid)
             print("done")
             return "done"
         """
     )
-    assert served() == "done"
+    assert replica() == "done"
     # The process has left the worker's group, so only the end of a container would end it.
-    assert served.next_exit().status == 0
-    os.kill(int(news.wait()), signal.SIGKILL)
-    assert served.stdout() == "done\n"
+    assert replica.next_exit().status == 0
+    os.kill(int(reports.wait()), signal.SIGKILL)
+    assert replica.stdout() == "done\n"
 
 
 @pytest.mark.parametrize(
     ("ends", "form"), [("answers", "plain"), ("raises", "json"), ("hangs", "json")]
 )
 def test_a_blocked_log_stops_neither_signs_of_life_nor_the_outcome(
-    serve, peer, tmp_path, ends, form
+    start_replica, connect_peer, tmp_path, ends, form
 ):
     fifo = tmp_path / "log"
     os.mkfifo(fifo)
     reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
-    served = serve(
+    replica = start_replica(
         """
         import os, sys, threading
-        from news import tell
+        from reporting import report
 
         def flood():
             while True:
@@ -172,7 +172,7 @@ def test_a_blocked_log_stops_neither_signs_of_life_nor_the_outcome(
         command=["sh", "-c", f"exec {sys.executable} -m funker_runtime >{fifo} 2>&1"],
         FUNKER_LOG=form,
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     limit = {"timeout_ms": 2000} if ends == "hangs" else {}
     call = caller.call(b'{"ends": "%s"}' % ends.encode(), **limit)
     caller.receive(Accept)
@@ -185,23 +185,23 @@ def test_a_blocked_log_stops_neither_signs_of_life_nor_the_outcome(
     else:
         assert outcome.code == "function_timeout"
     caller.send(Ack(id=call.id))
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
     os.close(reader)
 
 
-def test_a_log_whose_reader_has_gone_fails_no_call(serve):
-    served = serve(
+def test_a_log_whose_reader_has_gone_fails_no_call(start_replica):
+    replica = start_replica(
         "def handle(n):\n    print(n)\n    return n",
         command=["sh", "-c", f"{sys.executable} -m funker_runtime | true"],
     )
-    assert served(n=1) == 1
-    assert served(n=2) == 2
+    assert replica(n=1) == 1
+    assert replica(n=2) == 2
 
 
-def test_a_program_that_starts_without_output_serves(serve):
-    served = serve(
+def test_a_program_that_starts_without_output_serves(start_replica):
+    replica = start_replica(
         "def handle(n):\n    print(n)\n    return n",
         command=["sh", "-c", f"exec {sys.executable} -m funker_runtime <&- >&- 2>&-"],
     )
-    assert served(n=1) == 1
-    assert served.next_exit().status == 0
+    assert replica(n=1) == 1
+    assert replica.next_exit().status == 0

@@ -16,13 +16,13 @@ from funker.protocol.messages import Accept, Ack, Cancel, Error, Result
 from tests.limits import without_limits
 from tests.waiting import SHORT_TIMEOUT_S
 
-FINE = "def handle(**kwargs): return kwargs"
+ECHO = "def handle(**kwargs): return kwargs"
 SLOW = """
     import os, subprocess, time
-    from news import tell
+    from reporting import report
 
     def handle():
-        tell(os.getpid())
+        report(os.getpid())
         while not os.path.exists("go"):
             time.sleep(0.01)
         return "done"
@@ -34,9 +34,9 @@ print(funker.function("echo", address=os.environ["ADDRESS"])())
 
 
 @pytest.fixture(scope="module")
-def steady(serve_all):
+def idle_replica(start_module_replica):
     """A replica that must stay idle until the end of the test."""
-    return serve_all(FINE, name="steady")
+    return start_module_replica(ECHO, name="steady")
 
 
 def call_header(**changes):
@@ -70,15 +70,15 @@ def call_header(**changes):
     ],
     ids=lambda frames: b" ".join(frames)[:24].decode(errors="replace"),
 )
-def test_malformed_messages_are_answered_with_a_typed_error(steady, peer, frames):
-    caller = peer(steady)
-    session = caller.state("idle").session
+def test_malformed_messages_are_answered_with_a_typed_error(idle_replica, connect_peer, frames):
+    caller = connect_peer(idle_replica)
+    session = caller.wait_for_state("idle").session
     caller.socket.send_multipart(frames)
     error = caller.receive()
     assert isinstance(error, Error)
     assert (error.code, error.id) == ("protocol_error", None)
     assert error.message
-    assert caller.state("idle").session == session
+    assert caller.wait_for_state("idle").session == session
 
 
 @pytest.mark.parametrize(
@@ -94,13 +94,13 @@ def test_malformed_messages_are_answered_with_a_typed_error(steady, peer, frames
     ],
     ids=lambda frames: frames[0].decode(),
 )
-def test_messages_without_a_meaning_here_change_nothing(steady, peer, frames):
-    caller = peer(steady)
-    session = caller.state("idle").session
+def test_messages_without_a_meaning_here_change_nothing(idle_replica, connect_peer, frames):
+    caller = connect_peer(idle_replica)
+    session = caller.wait_for_state("idle").session
     caller.socket.send_multipart(frames)
     # The answer to this follows all consequences of the earlier message.
-    assert caller.state("idle").session == session
-    assert caller.quiet(0)
+    assert caller.wait_for_state("idle").session == session
+    assert caller.receives_nothing(0)
 
 
 @pytest.mark.parametrize(
@@ -114,10 +114,12 @@ def test_messages_without_a_meaning_here_change_nothing(steady, peer, frames):
     ],
     ids=["http", "other mechanism", "noise", "one byte", "nothing"],
 )
-def test_clients_without_zeromq_are_disconnected(steady, peer, data):
-    caller = peer(steady)
-    session = caller.state("idle").session
-    with socket.create_connection(("127.0.0.1", steady.port), timeout=SHORT_TIMEOUT_S) as sock:
+def test_clients_without_zeromq_are_disconnected(idle_replica, connect_peer, data):
+    caller = connect_peer(idle_replica)
+    session = caller.wait_for_state("idle").session
+    with socket.create_connection(
+        ("127.0.0.1", idle_replica.port), timeout=SHORT_TIMEOUT_S
+    ) as sock:
         try:
             sock.sendall(data)
             sock.shutdown(socket.SHUT_WR)
@@ -126,109 +128,113 @@ def test_clients_without_zeromq_are_disconnected(steady, peer, data):
         except OSError as error:  # disconnected while sending; a time-out would raise another error
             if error.errno not in (errno.ECONNRESET, errno.EPIPE, errno.ENOTCONN):
                 raise
-    assert caller.state("idle").session == session
+    assert caller.wait_for_state("idle").session == session
 
 
-def test_a_peer_that_reads_nothing_holds_nobody_up(serve, peer):
-    served = serve("def handle(n): return b'0' * n")
-    silent = peer(served)
+def test_a_peer_that_reads_nothing_holds_nobody_up(start_replica, connect_peer):
+    replica = start_replica("def handle(n): return b'0' * n")
+    silent = connect_peer(replica)
     silent.call(b'{"n": 16000000}')
     silent.receive(Accept)
     # The caller neither reads nor acknowledges the answer, and vanishes.
     silent.close()
-    assert served.next_exit().status == 0
-    assert served(n=3) == b"000"
+    assert replica.next_exit().status == 0
+    assert replica(n=3) == b"000"
 
 
-def signal_caller(served, environment, news, number):
+def signal_caller(replica, environment, reports, number):
     """Send a caller a signal during its call, and return the worker that has the call."""
     with subprocess.Popen(
         [sys.executable, "-c", CALLER],
-        env={**environment, "ADDRESS": served.address},
+        env={**environment, "ADDRESS": replica.address},
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
     ) as caller:
-        worker = int(news.wait())
+        worker = int(reports.wait())
         caller.send_signal(number)
     return worker
 
 
-def test_the_call_of_a_killed_caller_is_cancelled(serve, environment, news, is_gone):
-    served = serve(SLOW)
-    assert is_gone(signal_caller(served, environment, news, signal.SIGKILL))
-    assert served.next_exit().status == 0
-    (served.directory / "go").touch()
-    assert served() == "done"
+def test_the_call_of_a_killed_caller_is_cancelled(start_replica, environment, reports, is_gone):
+    replica = start_replica(SLOW)
+    assert is_gone(signal_caller(replica, environment, reports, signal.SIGKILL))
+    assert replica.next_exit().status == 0
+    (replica.directory / "go").touch()
+    assert replica() == "done"
 
 
-def test_an_interrupted_caller_cancels_its_call_itself(serve, environment, news, is_gone):
-    served = serve(
+def test_an_interrupted_caller_cancels_its_call_itself(
+    start_replica, environment, reports, is_gone
+):
+    replica = start_replica(
         SLOW, command=without_limits("funker_runtime", "funker_runtime.slot:RECONNECT_GRACE_S")
     )
-    assert is_gone(signal_caller(served, environment, news, signal.SIGINT))
+    assert is_gone(signal_caller(replica, environment, reports, signal.SIGINT))
 
 
-def test_a_caller_that_comes_back_in_time_gets_its_answer(serve, peer, news):
-    served = serve(SLOW)
-    caller = peer(served)
+def test_a_caller_that_comes_back_in_time_gets_its_answer(start_replica, connect_peer, reports):
+    replica = start_replica(SLOW)
+    caller = connect_peer(replica)
     call = caller.call()
     caller.receive(Accept)
     caller.close()
-    again = peer(served)
+    again = connect_peer(replica)
     again.send(call.replace(resend=True, body=None))
     assert again.receive(Accept).id == call.id
-    (served.directory / "go").touch()
+    (replica.directory / "go").touch()
     assert again.receive(Result).body == b"done"
     again.send(Ack(id=call.id))
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
-def test_cancel_of_another_call_is_nothing_to_this_one(serve, peer):
-    served = serve(SLOW)
-    caller = peer(served)
+def test_cancel_of_another_call_is_nothing_to_this_one(start_replica, connect_peer):
+    replica = start_replica(SLOW)
+    caller = connect_peer(replica)
     call = caller.call()
     caller.receive(Accept)
     caller.send(Cancel(id=secrets.token_hex(16)))
-    (served.directory / "go").touch()
+    (replica.directory / "go").touch()
     assert caller.receive(Result).body == b"done"
     caller.send(Cancel(id=call.id))  # too late: the call has an outcome
     caller.send(call.replace(resend=True))
     assert caller.receive(Result).body == b"done"
     caller.send(Ack(id=call.id))
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
-def test_cancel_kills_the_worker_and_says_so(serve, peer, news, is_gone):
-    served = serve(SLOW)
-    caller = peer(served)
+def test_cancel_kills_the_worker_and_says_so(start_replica, connect_peer, reports, is_gone):
+    replica = start_replica(SLOW)
+    caller = connect_peer(replica)
     call = caller.call()
-    worker = int(news.wait())
+    worker = int(reports.wait())
     caller.send(Cancel(id=call.id))
     error = caller.receive(Error)
     assert (error.id, error.code) == (call.id, "cancelled")
     assert is_gone(worker)
     caller.send(Ack(id=call.id))
-    assert served.next_exit().status == 0
+    assert replica.next_exit().status == 0
 
 
-def test_the_time_out_and_the_deadline_in_a_call_are_the_replica_s_to_watch(serve, peer):
-    served = serve(SLOW)
+def test_the_time_out_and_the_deadline_in_a_call_are_the_replica_s_to_watch(
+    start_replica, connect_peer
+):
+    replica = start_replica(SLOW)
     for fields, code in [
         ({"timeout_ms": 200, "deadline_ms": 20_000}, "function_timeout"),
         ({"timeout_ms": 20_000, "deadline_ms": 200}, "deadline_exceeded"),
         ({"timeout_ms": 0}, "function_timeout"),
     ]:
-        caller = peer(served)
+        caller = connect_peer(replica)
         call = caller.call(**fields)
         assert caller.receive(Error).code == code
         caller.send(Ack(id=call.id))
-        assert served.next_exit().status == 0
+        assert replica.next_exit().status == 0
 
 
-def test_a_call_that_arrives_after_its_deadline_isn_t_run(steady, peer):
-    caller = peer(steady)
-    session = caller.state("idle").session
+def test_a_call_that_arrives_after_its_deadline_isn_t_run(idle_replica, connect_peer):
+    caller = connect_peer(idle_replica)
+    session = caller.wait_for_state("idle").session
     call = caller.call(deadline_ms=0)
     error = caller.receive(Error)
     assert (error.id, error.code, error.retry_safe) == (call.id, "deadline_exceeded", True)
-    assert caller.state("idle").session == session
+    assert caller.wait_for_state("idle").session == session

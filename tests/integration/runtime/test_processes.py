@@ -21,9 +21,9 @@ from tests.waiting import SHORT_TIMEOUT_S, until
 
 HANDLER = """
     import os, random, time
-    from news import tell
+    from reporting import report
 
-    tell("loaded")
+    report("loaded")
     calls = 0
 
     def handle(do="count", **kwargs):
@@ -38,7 +38,7 @@ HANDLER = """
         return {"n": n, "calls": calls, "pid": os.getpid(), "random": random.random(), "ran": ran}
 
     def wait(path):
-        tell(os.getpid())
+        report(os.getpid())
         while not os.path.exists(path):
             time.sleep(0.005)
         return "waited"
@@ -47,7 +47,7 @@ HANDLER = """
         if os.fork() == 0:
             os.setsid()
             if os.fork() == 0:
-                tell(os.getpid())
+                report(os.getpid())
                 while True:
                     time.sleep(60)
             os._exit(0)
@@ -59,16 +59,16 @@ HANDLER = """
 class Tree:
     """The processes of a replica, found by their parents."""
 
-    def __init__(self, served):
-        self.front = served.front
-        (self.zygote,) = _children(self.front)
+    def __init__(self, replica):
+        self.main_pid = replica.main_pid
+        (self.zygote,) = _children(self.main_pid)
 
     @property
     def supervisors(self):
         return _children(self.zygote)
 
     def all(self):
-        found, parents = [], [self.front]
+        found, parents = [], [self.main_pid]
         while parents:
             parent = parents.pop()
             found.append(parent)
@@ -85,7 +85,7 @@ class Tree:
         while True:
             supervisors = self.supervisors
             workers = [worker for supervisor in supervisors for worker in _children(supervisor)]
-            everyone = [self.front, self.zygote, *supervisors]
+            everyone = [self.main_pid, self.zygote, *supervisors]
             states = [_stat(pid)[0] for pid in (*everyone, *workers)]
             if len(workers) == 2 * len(supervisors) == 4 and set(states) == {"S"}:
                 return [len([*Path(f"/proc/{pid}/fd").iterdir()]) for pid in everyone]
@@ -107,14 +107,16 @@ def _stat(pid):
 
 
 @pytest.fixture
-def replica(serve, news):
+def start_ready_replica(start_replica, reports):
     """Start a replica, and wait for the answer to a first call: replica(**variables)."""
 
     def start(**variables):
-        served = serve(HANDLER, **{"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "2"} | variables)
-        assert news.wait() == "loaded"
-        assert served()["n"] == 0
-        return served
+        replica = start_replica(
+            HANDLER, **{"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "2"} | variables
+        )
+        assert reports.wait() == "loaded"
+        assert replica()["n"] == 0
+        return replica
 
     return start
 
@@ -125,9 +127,11 @@ def threads():
         yield threads
 
 
-def test_many_calls_at_once_run_in_a_process_each_as_many_as_there_are_slots(replica, threads):
-    served = replica()
-    answers = list(threads.map(lambda n: served(n=n, sleep=0.01), range(120)))
+def test_many_calls_at_once_run_in_a_process_each_as_many_as_there_are_slots(
+    start_ready_replica, threads
+):
+    replica = start_ready_replica()
+    answers = list(threads.map(lambda n: replica(n=n, sleep=0.01), range(120)))
     assert [answer["n"] for answer in answers] == list(range(120))
     assert {answer["calls"] for answer in answers} == {1}
     assert len({answer["pid"] for answer in answers}) == 120
@@ -135,11 +139,11 @@ def test_many_calls_at_once_run_in_a_process_each_as_many_as_there_are_slots(rep
     spans = [answer["ran"] for answer in answers]
     at_once = [sum(start <= at < end for start, end in spans) for at, _ in spans]
     assert max(at_once) == 2
-    assert served.exits.empty()
+    assert replica.exits.empty()
 
 
-def test_a_program_with_handle_may_have_slots(serve):
-    served = serve(
+def test_a_program_with_handle_may_have_slots(start_replica):
+    replica = start_replica(
         """
         import os
         import funker
@@ -157,41 +161,41 @@ def test_a_program_with_handle_may_have_slots(serve):
         command=[sys.executable, "handler.py"],
         FUNKER_ISOLATION="process",
     )
-    first, second = served(), served()
+    first, second = replica(), replica()
     assert first[0] == first[1] != second[0] == second[1]
-    served.restarts = False
-    os.kill(served.front, signal.SIGTERM)
-    served.next_exit()  # and the log has the whole output
-    assert served.stdout().count("loaded by") == 1
+    replica.restarts = False
+    os.kill(replica.main_pid, signal.SIGTERM)
+    replica.next_exit()  # and the log has the whole output
+    assert replica.stdout().count("loaded by") == 1
     # Once for each call, after the call's arrival.
-    assert served.stdout().count("connected by") == 2
+    assert replica.stdout().count("connected by") == 2
 
 
-def test_the_output_of_concurrent_calls_is_kept_apart(serve, peer):
-    served = serve(
+def test_the_output_of_concurrent_calls_is_kept_apart(start_replica, connect_peer):
+    replica = start_replica(
         "import os\ndef handle(n): os.write(1, b'%d and no more' % n); return n",
         FUNKER_ISOLATION="process",
         FUNKER_SLOTS="1",
         FUNKER_LOG="json",
     )
-    caller = peer(served)
+    caller = connect_peer(replica)
     ids = []
     for n in range(5):
         call = caller.call(json.dumps({"n": n}).encode())
         assert caller.receive(Result).body == b"%d" % n
         caller.send(Ack(id=call.id))
         ids.append(call.id)
-    os.kill(served.front, signal.SIGTERM)
-    served.next_exit()
-    served.restarts = False
-    lines = [json.loads(line) for line in served.stdout().splitlines()]
+    os.kill(replica.main_pid, signal.SIGTERM)
+    replica.next_exit()
+    replica.restarts = False
+    lines = [json.loads(line) for line in replica.stdout().splitlines()]
     assert [(line["call"], line["text"]) for line in lines] == [
         (id, f"{n} and no more") for n, id in enumerate(ids)
     ]
 
 
-def test_a_thread_from_loading_the_handler_causes_a_warning_and_no_failure(serve):
-    served = serve(
+def test_a_thread_from_loading_the_handler_causes_a_warning_and_no_failure(start_replica):
+    replica = start_replica(
         """
         import threading, time
         threading.Thread(target=time.sleep, args=[600], daemon=True).start()
@@ -201,8 +205,8 @@ def test_a_thread_from_loading_the_handler_causes_a_warning_and_no_failure(serve
         """,
         FUNKER_ISOLATION="process",
     )
-    assert served() == 1
-    assert "has started 1 threads" in served.stderr()
+    assert replica() == 1
+    assert "has started 1 threads" in replica.stderr()
 
 
 @pytest.mark.parametrize(
@@ -213,18 +217,18 @@ def test_a_thread_from_loading_the_handler_causes_a_warning_and_no_failure(serve
         ("import os; os.abort()", "was killed by SIGABRT before any call"),
     ],
 )
-def test_callers_learn_why_a_handler_cant_be_loaded(serve, code, message):
-    served = serve(code, FUNKER_ISOLATION="process")
+def test_callers_learn_why_a_handler_cant_be_loaded(start_replica, code, message):
+    replica = start_replica(code, FUNKER_ISOLATION="process")
     with pytest.raises(funker.InitFailed, match=message):
-        served()
+        replica()
 
 
-def test_a_replica_holds_an_outcome_beside_other_calls(replica, peer):
-    served = replica(FUNKER_SLOTS="1")
-    caller, other = peer(served), peer(served)
+def test_a_replica_holds_an_outcome_beside_other_calls(start_ready_replica, connect_peer):
+    replica = start_ready_replica(FUNKER_SLOTS="1")
+    caller, other = connect_peer(replica), connect_peer(replica)
     call = caller.call()
     answer = caller.receive(Result)
-    assert served()["n"] == 0
+    assert replica()["n"] == 0
     other.send(call.replace(resend=True, body=None))
     assert other.receive(Result) == answer
     other.send(Ack(id=call.id))
@@ -232,32 +236,34 @@ def test_a_replica_holds_an_outcome_beside_other_calls(replica, peer):
     assert other.receive(Error).code == "replica_lost"
 
 
-def test_a_replica_with_a_free_slot_is_idle(replica, peer, news, tmp_path):
-    served = replica()
-    caller = peer(served)
+def test_a_replica_with_a_free_slot_is_idle(start_ready_replica, connect_peer, reports, tmp_path):
+    replica = start_ready_replica()
+    caller = connect_peer(replica)
     body = json.dumps({"do": "wait", "path": str(tmp_path / "go")}).encode()
     calls = [caller.call(body), caller.call(body)]
     for _ in calls:
-        news.wait()
-    pong = peer(served).state("idle", "busy")
+        reports.wait()
+    pong = connect_peer(replica).wait_for_state("idle", "busy")
     assert pong.state == "busy"
     third = Call(id=secrets.token_hex(16), function="echo", session=pong.session, body=b"{}")
     caller.send(third)
     assert caller.receive(Busy).id == third.id
     (tmp_path / "go").touch()
     assert {caller.receive(Result).id for _ in calls} == {call.id for call in calls}
-    assert peer(served).state("idle").session == pong.session
+    assert connect_peer(replica).wait_for_state("idle").session == pong.session
 
 
-def test_sigterm_lets_calls_end_and_takes_no_more(replica, peer, news, tmp_path, is_gone):
-    served = replica()
-    tree = Tree(served)
-    caller, prober = peer(served), peer(served)
+def test_sigterm_lets_calls_end_and_takes_no_more(
+    start_ready_replica, connect_peer, reports, tmp_path, is_gone
+):
+    replica = start_ready_replica()
+    tree = Tree(replica)
+    caller, prober = connect_peer(replica), connect_peer(replica)
     call = caller.call(json.dumps({"do": "wait", "path": str(tmp_path / "go")}).encode())
     caller.receive(Accept)
-    news.wait()
-    session = prober.state("idle").session
-    os.kill(served.front, signal.SIGTERM)
+    reports.wait()
+    session = prober.wait_for_state("idle").session
+    os.kill(replica.main_pid, signal.SIGTERM)
     bye = prober.receive(Bye)
     assert (bye.session, tuple(bye.held)) == (session, (call.id,))
     crossing = call.replace(id=secrets.token_hex(16))
@@ -266,72 +272,76 @@ def test_sigterm_lets_calls_end_and_takes_no_more(replica, peer, news, tmp_path,
     (tmp_path / "go").touch()
     assert caller.receive(Result).body == b"waited"
     caller.send(Ack(id=call.id))
-    life = served.next_exit()
-    assert (life.pid, life.status) == (tree.front, 0)
+    life = replica.next_exit()
+    assert (life.pid, life.status) == (tree.main_pid, 0)
     assert is_gone(tree.zygote)
-    assert served()["n"] == 0  # by the next call
+    assert replica()["n"] == 0  # by the next call
 
 
-def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(replica, is_gone):
+def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(
+    start_ready_replica, is_gone
+):
     command = without_limits(
         "funker_runtime",
         "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S",
         "funker_runtime.replica:ROUTER_WAIT_S",
         "funker_runtime.isolation.process_isolation:_SHUTDOWN_TIMEOUT_S",
     )
-    served = replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
-    processes = Tree(served).all()
+    replica = start_ready_replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
+    processes = Tree(replica).all()
     places = {str(Path(f"/proc/{pid}/cwd").readlink()) for pid in processes}
     assert len(processes) == 2 + 4 + 8
-    os.kill(served.front, signal.SIGTERM)
-    assert served.next_exit().status == 0
+    os.kill(replica.main_pid, signal.SIGTERM)
+    assert replica.next_exit().status == 0
     assert all(is_gone(pid) for pid in processes)
     assert [place for place in places if "/funker-" in place and Path(place).exists()] == []
 
 
 @pytest.mark.parametrize("whom", ["worker", "supervisor", "zygote", "front"])
 def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
-    replica, peer, news, is_gone, whom
+    start_ready_replica, connect_peer, reports, is_gone, whom
 ):
-    served = replica(FUNKER_SLOTS="1")
-    tree = Tree(served)
+    replica = start_ready_replica(FUNKER_SLOTS="1")
+    tree = Tree(replica)
     (supervisor,) = tree.supervisors
-    caller = peer(served)
+    caller = connect_peer(replica)
     call = caller.call(b'{"do": "daemon"}')
     caller.receive(Accept)
-    daemon = int(news.wait())
+    daemon = int(reports.wait())
     processes = [*tree.all(), daemon]
     (worker,) = {pid for pid in _children(supervisor) if _children(pid)} or {0}
     victim = {
         "worker": worker,
         "supervisor": supervisor,
         "zygote": tree.zygote,
-        "front": tree.front,
+        "front": tree.main_pid,
     }[whom]
     os.kill(victim, signal.SIGKILL)
     assert is_gone(daemon)
     assert is_gone(worker)
     if whom == "front":
-        assert served.next_exit().status == -signal.SIGKILL
+        assert replica.next_exit().status == -signal.SIGKILL
     else:
         error = caller.receive(Error)
         assert (error.id, error.code) == (call.id, "function_crashed")
         caller.send(Ack(id=call.id))
     if whom == "zygote":
-        assert served.next_exit().status == 1
+        assert replica.next_exit().status == 1
     if whom in ("zygote", "front"):
         assert all(is_gone(pid) for pid in processes)
-    assert served()["n"] == 0
+    assert replica()["n"] == 0
     if whom in ("worker", "supervisor"):
-        assert served.front == tree.front
+        assert replica.main_pid == tree.main_pid
 
 
-def test_no_signal_keeps_a_supervisor_from_cleaning_up(replica, peer, news, is_gone):
-    served = replica(FUNKER_SLOTS="1")
-    tree = Tree(served)
+def test_no_signal_keeps_a_supervisor_from_cleaning_up(
+    start_ready_replica, connect_peer, reports, is_gone
+):
+    replica = start_ready_replica(FUNKER_SLOTS="1")
+    tree = Tree(replica)
     (supervisor,) = tree.supervisors
-    peer(served).call(b'{"do": "daemon"}')
-    daemon = int(news.wait())
+    connect_peer(replica).call(b'{"do": "daemon"}')
+    daemon = int(reports.wait())
     os.kill(tree.zygote, signal.SIGSTOP)  # otherwise the zygote would clean up
     keep_terminating(supervisor)
     try:
@@ -340,32 +350,34 @@ def test_no_signal_keeps_a_supervisor_from_cleaning_up(replica, peer, news, is_g
         os.kill(tree.zygote, signal.SIGCONT)
 
 
-def test_an_idle_supervisor_that_is_killed_is_replaced(replica, threads):
-    served = replica()
-    tree = Tree(served)
+def test_an_idle_supervisor_that_is_killed_is_replaced(start_ready_replica, threads):
+    replica = start_ready_replica()
+    tree = Tree(replica)
     supervisors = tree.supervisors
     os.kill(supervisors[0], signal.SIGKILL)
     # A call right now might get the dying worker, and fail.
     until(lambda: len(set(tree.supervisors) - {supervisors[0]}) >= 2, within=30)
-    assert [a["n"] for a in threads.map(lambda n: served(n=n), range(20))] == list(range(20))
-    assert served.front == tree.front
+    assert [a["n"] for a in threads.map(lambda n: replica(n=n), range(20))] == list(range(20))
+    assert replica.main_pid == tree.main_pid
     assert len(tree.supervisors) == 2
     assert supervisors[0] not in tree.supervisors
 
 
-def test_many_calls_leave_no_descriptors_and_processes(replica, threads):
-    tree = Tree(served := replica())
+def test_many_calls_leave_no_descriptors_and_processes(start_ready_replica, threads):
+    tree = Tree(replica := start_ready_replica())
     before = tree.descriptors_at_rest()
-    assert len(list(threads.map(lambda n: served(n=n), range(100)))) == 100
+    assert len(list(threads.map(lambda n: replica(n=n), range(100)))) == 100
     give_up = time.monotonic() + SHORT_TIMEOUT_S
     # The front notices a disconnected caller a moment later.
     while any(now > then for now, then in zip(tree.descriptors_at_rest(), before, strict=True)):
         assert time.monotonic() < give_up, f"{tree.descriptors_at_rest()} instead of {before}"
 
 
-def test_the_caller_hears_signs_of_life_of_a_call_in_a_slot(replica, peer, news, tmp_path):
-    served = replica()
-    caller = peer(served)
+def test_the_caller_hears_signs_of_life_of_a_call_in_a_slot(
+    start_ready_replica, connect_peer, reports, tmp_path
+):
+    replica = start_ready_replica()
+    caller = connect_peer(replica)
     call = caller.call(json.dumps({"do": "wait", "path": str(tmp_path / "go")}).encode())
     caller.receive(Accept)
     assert caller.receive(Pong) == caller.receive(Pong)

@@ -10,7 +10,7 @@ import pytest
 
 import funker
 from funker.protocol.messages import Accept, Ack, Error, Result
-from tests.integration.conftest import NEWS
+from tests.integration.conftest import REPORTING_MODULE
 
 RUN = [sys.executable, "-m", "funker_runtime"]
 
@@ -21,32 +21,32 @@ def isolation(request):
 
 
 @pytest.fixture
-def program(serve, isolation):
+def program(start_replica, isolation):
     """A function from a shell script: program("wc -c")."""
 
     def start(script, **variables):
         own = {"FUNKER_ISOLATION": isolation, "FUNKER_SLOTS": "1"}
-        return serve("", command=[*RUN, "sh", "-c", script], **own, **variables)
+        return start_replica("", command=[*RUN, "sh", "-c", script], **own, **variables)
 
     return start
 
 
 @pytest.fixture
-def ended(isolation):
+def wait_for_exit(isolation):
     """Wait for the end of a replica with `isolation: container`, after its call."""
 
-    def wait(served):
+    def wait(replica):
         if isolation == "container":
-            assert served.next_exit().status == 0
+            assert replica.next_exit().status == 0
 
     return wait
 
 
-def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, ended):
-    served = program("wc -c")
-    assert served.function()(b"four") == 4
-    ended(served)
-    assert served.function()(b"") == 0
+def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, wait_for_exit):
+    replica = program("wc -c")
+    assert replica.function()(b"four") == 4
+    wait_for_exit(replica)
+    assert replica.function()(b"") == 0
 
 
 @pytest.mark.parametrize(
@@ -65,9 +65,9 @@ def test_an_answer_is_json_or_text_or_bytes(program, script, variables, answer):
     assert program(script, **variables)(x=1) == answer
 
 
-def test_a_program_has_the_call_s_header_in_its_environment(program, peer):
-    served = program("env | grep ^FUNKER_CALL_ | sort", FUNKER_CONTENT_TYPE="text/plain")
-    caller = peer(served)
+def test_a_program_has_the_call_s_header_in_its_environment(program, connect_peer):
+    replica = program("env | grep ^FUNKER_CALL_ | sort", FUNKER_CONTENT_TYPE="text/plain")
+    caller = connect_peer(replica)
     call = caller.call(
         content_type="text/csv",
         timeout_ms=50_000,
@@ -89,34 +89,36 @@ def test_a_program_has_the_call_s_header_in_its_environment(program, peer):
     ]
 
 
-def test_an_exit_status_other_than_0_is_the_function_s_error_with_the_output(program, ended):
-    served = program("echo out; echo 'no such thing' >&2; exit 3")
+def test_an_exit_status_other_than_0_is_the_function_s_error_with_the_output(
+    program, wait_for_exit
+):
+    replica = program("echo out; echo 'no such thing' >&2; exit 3")
     with pytest.raises(funker.FunctionError, match=r"^sh exited with status 3") as caught:
-        served()
+        replica()
     assert caught.value.exception_type == "ExitStatus"
     assert caught.value.output_tail == "no such thing\nout\n"
-    ended(served)
+    wait_for_exit(replica)
 
 
 @pytest.mark.parametrize("name", ["SEGV", "KILL", "PIPE", "TERM"])
-def test_an_end_by_a_signal_is_a_crash(program, name, ended):
-    served = program(f"echo oh >&2; kill -{name} $$")
+def test_an_end_by_a_signal_is_a_crash(program, name, wait_for_exit):
+    replica = program(f"echo oh >&2; kill -{name} $$")
     with pytest.raises(funker.FunctionCrashed, match=f"was killed by SIG{name}") as caught:
-        served()
+        replica()
     assert caught.value.output_tail == "oh\n"
-    ended(served)
+    wait_for_exit(replica)
 
 
-def test_relative_paths_in_a_command_mean_files_of_the_source(serve, isolation):
+def test_relative_paths_in_a_command_mean_files_of_the_source(start_replica, isolation):
     command = [*RUN, "sh", "handler.py", "hello", "greet.txt"]
     script = 'echo "$1 $2 in $FUNKER_SOURCE"'
-    served = serve(script, command=command, FUNKER_ISOLATION=isolation)
-    assert served() == f"hello greet.txt in {served.directory}\n"
+    replica = start_replica(script, command=command, FUNKER_ISOLATION=isolation)
+    assert replica() == f"hello greet.txt in {replica.directory}\n"
 
 
 def test_a_program_runs_in_the_directory_of_its_source_if_configured(program):
-    served = program("pwd", FUNKER_WORKDIR=".")
-    assert served() == f"{served.directory}\n"
+    replica = program("pwd", FUNKER_WORKDIR=".")
+    assert replica() == f"{replica.directory}\n"
     with pytest.raises(funker.InitFailed, match="FUNKER_WORKDIR='no': there is no directory"):
         program("pwd", FUNKER_WORKDIR="no")()
 
@@ -142,9 +144,11 @@ def http(method="GET", query="", headers=()):
         ),
     ],
 )
-def test_forms_and_queries_come_as_json_if_asked_for(program, peer, kind, body, query, told):
-    served = program("cat", FUNKER_STDIN="json")
-    caller = peer(served)
+def test_forms_and_queries_come_as_json_if_asked_for(
+    program, connect_peer, kind, body, query, told
+):
+    replica = program("cat", FUNKER_STDIN="json")
+    caller = connect_peer(replica)
     call = caller.call(body, content_type=kind, http=http(query=query))
     result = caller.receive(Result)
     caller.send(Ack(id=call.id))
@@ -155,9 +159,9 @@ CGI = r"""printf 'Status: 404 No such page\r\nContent-Type: text/html\r\nX-A: 1\
 printf '<p>\n\n'"""
 
 
-def test_an_answer_may_begin_with_status_and_headers(program, peer):
-    served = program(CGI, FUNKER_STDOUT="cgi")
-    caller = peer(served)
+def test_an_answer_may_begin_with_status_and_headers(program, connect_peer):
+    replica = program(CGI, FUNKER_STDOUT="cgi")
+    caller = connect_peer(replica)
     call = caller.call(b"", http=http())
     result = caller.receive(Result)
     caller.send(Ack(id=call.id))
@@ -171,11 +175,13 @@ def test_output_without_cgi_headers_is_the_function_s_error(program, script):
         program(script, FUNKER_STDOUT="cgi")()
 
 
-def test_a_program_that_is_started_ahead_knows_nothing_of_its_call_but_the_body(program, ended):
+def test_a_program_that_is_started_ahead_knows_nothing_of_its_call_but_the_body(
+    program, wait_for_exit
+):
     script = 'read -r line; echo "$line $(cat | wc -c)$FUNKER_CALL_ID"'
-    served = program(script, FUNKER_START="ahead")
-    assert served.function()(b"hello\n" + bytes(300_000)) == "hello 300000\n"
-    ended(served)
+    replica = program(script, FUNKER_START="ahead")
+    assert replica.function()(b"hello\n" + bytes(300_000)) == "hello 300000\n"
+    wait_for_exit(replica)
 
 
 def test_a_misspelled_setting_is_an_error(program):
@@ -187,41 +193,44 @@ def test_a_misspelled_setting_is_an_error(program):
 def sleeper(tmp_path):
     """A command that writes its pid, makes the file `told`, and sleeps."""
     (tmp_path / "sleeper.py").write_text(
-        f"{NEWS}\nimport time\n\ntell(os.getpid())\nopen('told', 'w').close()\ntime.sleep(3600)\n"
+        f"{REPORTING_MODULE}\nimport time\n\n"
+        "report(os.getpid())\nopen('told', 'w').close()\ntime.sleep(3600)\n"
     )
     return f"{sys.executable} {tmp_path / 'sleeper.py'}"
 
 
-def test_a_time_out_ends_all_that_it_started(program, peer, news, is_gone, sleeper, ended):
-    served = program(f"{sleeper} & sleep 60; wait")
-    caller = peer(served)
+def test_a_time_out_ends_all_that_it_started(
+    program, connect_peer, reports, is_gone, sleeper, wait_for_exit
+):
+    replica = program(f"{sleeper} & sleep 60; wait")
+    caller = connect_peer(replica)
     call = caller.call(timeout_ms=1000)
     caller.receive(Accept)
-    pid = int(news.wait())
+    pid = int(reports.wait())
     assert caller.receive(Error).code == "function_timeout"
     caller.send(Ack(id=call.id))
     assert is_gone(pid)
-    ended(served)
+    wait_for_exit(replica)
 
 
-def test_children_that_keep_stdout_open_hold_no_answer_up(program, is_gone, news, sleeper):
-    served = program(f"{sleeper} & echo answer; until [ -e told ]; do sleep 0.01; done")
-    assert served() == "answer\n"
-    assert is_gone(int(news.wait()))
+def test_children_that_keep_stdout_open_hold_no_answer_up(program, is_gone, reports, sleeper):
+    replica = program(f"{sleeper} & echo answer; until [ -e told ]; do sleep 0.01; done")
+    assert replica() == "answer\n"
+    assert is_gone(int(reports.wait()))
 
 
-def test_an_answer_that_is_too_large_is_not_read_to_its_end(program, is_gone, ended):
-    served = program("yes", FUNKER_MAX_BODY="100000")
+def test_an_answer_that_is_too_large_is_not_read_to_its_end(program, is_gone, wait_for_exit):
+    replica = program("yes", FUNKER_MAX_BODY="100000")
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 100000"):
-        served()
-    ended(served)
-    served = program("cat", FUNKER_MAX_BODY="100000")
-    assert served.function()(b"x" * 100_000) == "x" * 100_000
+        replica()
+    wait_for_exit(replica)
+    replica = program("cat", FUNKER_MAX_BODY="100000")
+    assert replica.function()(b"x" * 100_000) == "x" * 100_000
 
 
 def test_a_large_body_need_not_be_read(program):
-    served = program("head -c 3")
-    assert served.function()(b"abc" * 4_000_000) == "abc"
+    replica = program("head -c 3")
+    assert replica.function()(b"abc" * 4_000_000) == "abc"
 
 
 @pytest.mark.parametrize(
@@ -235,32 +244,32 @@ def test_a_large_body_need_not_be_read(program):
         (["./"], "is not executable"),
     ],
 )
-def test_callers_learn_why_a_program_can_t_run(serve, command, told):
-    served = serve("", command=[*RUN, *command])
+def test_callers_learn_why_a_program_can_t_run(start_replica, command, told):
+    replica = start_replica("", command=[*RUN, *command])
     with pytest.raises(funker.InitFailed) as caught:
-        served()
+        replica()
     assert told in caught.value.message
 
 
-def test_the_command_may_be_a_variable(serve):
-    served = serve("", FUNKER_COMMAND='["sh", "-c", "echo $0", "a b"]')
-    assert served() == "a b\n"
-    served = serve("", FUNKER_COMMAND="sh -c 'echo $0' 'a b'")
-    assert served() == "a b\n"
-    served = serve("", FUNKER_COMMAND='["sh"')
+def test_the_command_may_be_a_variable(start_replica):
+    replica = start_replica("", FUNKER_COMMAND='["sh", "-c", "echo $0", "a b"]')
+    assert replica() == "a b\n"
+    replica = start_replica("", FUNKER_COMMAND="sh -c 'echo $0' 'a b'")
+    assert replica() == "a b\n"
+    replica = start_replica("", FUNKER_COMMAND='["sh"')
     with pytest.raises(funker.InitFailed, match="FUNKER_COMMAND"):
-        served()
+        replica()
 
 
 @pytest.fixture
-def script(serve, tmp_path):
+def script(start_replica, tmp_path):
     """A function from an executable file with this text."""
 
     def start(text):
         path = tmp_path / "run"
         path.write_text(text)
         path.chmod(0o755)
-        return serve("", command=[*RUN, str(path)])
+        return start_replica("", command=[*RUN, str(path)])
 
     return start
 
@@ -287,10 +296,10 @@ def test_a_script_finds_itself_and_its_directory(script, tmp_path):
     ]
 
 
-def test_a_program_s_stderr_is_its_log(serve):
-    served = serve("", command=[*RUN, "sh", "-c", "echo hi >&2"], FUNKER_LOG="json")
-    served()
-    served.next_exit()
-    served.restarts = False
-    (line,) = (json.loads(line) for line in served.stderr().splitlines())
+def test_a_program_s_stderr_is_its_log(start_replica):
+    replica = start_replica("", command=[*RUN, "sh", "-c", "echo hi >&2"], FUNKER_LOG="json")
+    replica()
+    replica.next_exit()
+    replica.restarts = False
+    (line,) = (json.loads(line) for line in replica.stderr().splitlines())
     assert (line["text"], line["stream"], len(line["call"])) == ("hi", "stderr", 32)

@@ -26,11 +26,13 @@ def documented() -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def function(serve_all: Callable[..., Any]):
+def function(start_module_replica: Callable[..., Any]):
     code = HANDLER.read_text()
-    served = serve_all(code, name="residue", FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
-    (served.directory / "owned").write_text("mine")
-    return served
+    replica = start_module_replica(
+        code, name="residue", FUNKER_ISOLATION="process", FUNKER_SLOTS="1"
+    )
+    (replica.directory / "owned").write_text("mine")
+    return replica
 
 
 def test_the_table_of_the_tests_is_the_functions(function) -> None:

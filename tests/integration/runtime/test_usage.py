@@ -41,8 +41,8 @@ def isolation(request):
     return request.param
 
 
-def outcome(peer, served, body):
-    caller = peer(served)
+def outcome(connect_peer, replica, body):
+    caller = connect_peer(replica)
     call = caller.call(body)
     found = caller.receive(Result, Error)
     caller.send(Ack(id=call.id))
@@ -52,9 +52,9 @@ def outcome(peer, served, body):
 @pytest.mark.parametrize(
     ("do", "status"), [("compute", None), ("raise", 0), ("crash", 134), ("elsewhere", None)]
 )
-def test_an_outcome_reports_cpu_time_and_memory(serve, peer, isolation, do, status):
-    served = serve(HANDLER, FUNKER_ISOLATION=isolation, FUNKER_SLOTS="1")
-    process = outcome(peer, served, b'{"do":"%s"}' % do.encode()).process
+def test_an_outcome_reports_cpu_time_and_memory(start_replica, connect_peer, isolation, do, status):
+    replica = start_replica(HANDLER, FUNKER_ISOLATION=isolation, FUNKER_SLOTS="1")
+    process = outcome(connect_peer, replica, b'{"do":"%s"}' % do.encode()).process
     assert 50_000 <= process["cpu_us"] < 400_000
     assert process.get("exit") == status
     if do == "crash" and isolation == "process":
@@ -63,11 +63,11 @@ def test_an_outcome_reports_cpu_time_and_memory(serve, peer, isolation, do, stat
         assert (64 * MIB if do != "elsewhere" else MIB) < process["memory"] < 1024 * MIB
 
 
-def test_a_program_is_counted_as_well(serve, peer, isolation):
+def test_a_program_is_counted_as_well(start_replica, connect_peer, isolation):
     code = "import time\nwhile time.process_time() < 0.05: pass\nprint(1)"
     command = [sys.executable, "-m", "funker_runtime", sys.executable, "-S", "-c", code]
-    served = serve("", command=command, FUNKER_ISOLATION=isolation, FUNKER_SLOTS="1")
-    assert outcome(peer, served, b"").process["cpu_us"] >= 50_000
+    replica = start_replica("", command=command, FUNKER_ISOLATION=isolation, FUNKER_SLOTS="1")
+    assert outcome(connect_peer, replica, b"").process["cpu_us"] >= 50_000
 
 
 #: Shares its core with three busy processes, so a call waits for three quarters of the time.
@@ -90,9 +90,11 @@ CONTENDED = """
 
 @pytest.mark.skipif(not Path(linux.SCHEDSTAT_PATH).exists(), reason="needs scheduler statistics")
 @pytest.mark.parametrize("mode", ["process", "none"])
-def test_the_uncontended_time_includes_sleep_but_no_waits_for_a_core(serve, peer, mode):
-    served = serve(CONTENDED, FUNKER_ISOLATION=mode, FUNKER_SLOTS="1")
-    result = outcome(peer, served, b"{}")
+def test_the_uncontended_time_includes_sleep_but_no_waits_for_a_core(
+    start_replica, connect_peer, mode
+):
+    replica = start_replica(CONTENDED, FUNKER_ISOLATION=mode, FUNKER_SLOTS="1")
+    result = outcome(connect_peer, replica, b"{}")
     assert 50_000 <= result.process["uncontended_us"] < 1000 * (result.times["run"] - 100)
 
 
@@ -105,25 +107,27 @@ def test_the_uncontended_time_includes_sleep_but_no_waits_for_a_core(serve, peer
     ],
 )
 def test_containers_threads_and_coroutines_report_no_uncontended_time(
-    serve, peer, code, mode, slots
+    start_replica, connect_peer, code, mode, slots
 ):
-    served = serve(code, FUNKER_ISOLATION=mode, FUNKER_SLOTS=slots)
-    assert "uncontended_us" not in outcome(peer, served, b"{}").process
+    replica = start_replica(code, FUNKER_ISOLATION=mode, FUNKER_SLOTS=slots)
+    assert "uncontended_us" not in outcome(connect_peer, replica, b"{}").process
 
 
-def test_a_sandboxed_call_finds_no_descriptor_of_the_clock(serve, peer):
+def test_a_sandboxed_call_finds_no_descriptor_of_the_clock(start_replica, connect_peer):
     code = """
         import os
 
         def handle():
             return [os.path.realpath(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")]
     """
-    result = outcome(peer, serve(code, FUNKER_ISOLATION="process", FUNKER_SLOTS="1"), b"{}")
+    result = outcome(
+        connect_peer, start_replica(code, FUNKER_ISOLATION="process", FUNKER_SLOTS="1"), b"{}"
+    )
     assert b"socket:" in result.body
     assert b"schedstat" not in result.body
 
 
-def test_a_program_reports_no_uncontended_time(serve, peer):
+def test_a_program_reports_no_uncontended_time(start_replica, connect_peer):
     command = [sys.executable, "-m", "funker_runtime", "echo", "1"]
-    served = serve("", command=command, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
-    assert "uncontended_us" not in outcome(peer, served, b"").process
+    replica = start_replica("", command=command, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
+    assert "uncontended_us" not in outcome(connect_peer, replica, b"").process

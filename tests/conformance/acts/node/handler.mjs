@@ -11,10 +11,10 @@ class LookupError extends Error {}
 let seen = 0
 
 /** To the test. (Not by a file: there may be none that a call can write.) */
-function tell(text) {
+function report(text) {
   const socket = createSocket('udp4')
   return new Promise((resolve) => {
-    socket.send(text, Number(process.env.TELL), '127.0.0.1', () => socket.close(resolve))
+    socket.send(text, Number(process.env.REPORT_PORT), '127.0.0.1', () => socket.close(resolve))
   })
 }
 
@@ -32,7 +32,7 @@ export async function handle(given) {
     return given
   }
   const {do: act = 'echo', ...rest} = given
-  await tell(`ran ${act}`)
+  await report(`ran ${act}`)
   switch (act) {
     case 'text':
       return rest.text
@@ -62,12 +62,12 @@ export async function handle(given) {
       return sleep(rest.seconds * 1000)
     case 'wait': // until the test says so
       while (!existsSync(rest.file)) await sleep(10)
-      await tell('waited')
+      await report('waited')
       return 'waited'
     case 'child': {
       const child = spawn('sleep', ['60'], {stdio: 'inherit'})
       if (rest.hang) {
-        await tell(`child ${child.pid}`)
+        await report(`child ${child.pid}`)
         await sleep(60_000)
       }
       return child.pid

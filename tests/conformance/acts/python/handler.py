@@ -16,10 +16,10 @@ from typing import Any
 seen = 0
 
 
-def tell(text: str) -> None:
+def report(text: str) -> None:
     """Report to the test, over a socket because a call may have no writable file."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.sendto(text.encode(), ("127.0.0.1", int(os.environ["TELL"])))
+        sock.sendto(text.encode(), ("127.0.0.1", int(os.environ["REPORT_PORT"])))
 
 
 def parts(count: int, file: str = "", *, fail: bool = False) -> Iterator[str]:
@@ -36,7 +36,7 @@ def handle(do: Any = "echo", **given: Any) -> Any:
     global seen
     if not isinstance(do, str):
         return do
-    tell(f"ran {do}")
+    report(f"ran {do}")
     match do:
         case "text":
             return given["text"]
@@ -69,12 +69,12 @@ def handle(do: Any = "echo", **given: Any) -> Any:
         case "wait":  # until the test continues
             while not Path(given["file"]).exists():
                 time.sleep(0.01)
-            tell("waited")
+            report("waited")
             return "waited"
         case "child":
             child = subprocess.Popen(["sleep", "60"])
             if given.get("hang"):
-                tell(f"child {child.pid}")
+                report(f"child {child.pid}")
                 time.sleep(60)
             return child.pid
         case "daemon":  # leaves its group and its parent

@@ -35,21 +35,21 @@ from tests.warm_python import Popen
 ROUNDING_S = 0.1
 WORK = """
     import os, time
-    from news import tell
+    from reporting import report
 
     def handle(n, wait_for="", size=0):
         with open("../ledger", "a") as ledger:
             ledger.write(f"{n}\\n")
         print("working on", n)
-        tell(f"started {n}")
+        report(f"started {n}")
         while wait_for and not os.path.exists("../" + wait_for):
             time.sleep(0.005)
-        tell(f"ended {n}")
+        report(f"ended {n}")
         return n if not size else "x" * size
 """
 
 
-class Hub:
+class RouterProcess:
     """A router's process with its keys, and everything that a client needs."""
 
     def __init__(self, place, environment, **variables):
@@ -81,9 +81,9 @@ class Hub:
             "FUNKER_HANDOUTS": str(place / "handouts"),
             **variables,
         }
-        self._guests = []
+        self._peers = []
         self.start()
-        self._guest = self.guest()
+        self._query_peer = self.connect()
 
     def start(self, *, without=()):
         """`without` names time limits, as for `without_limits`."""
@@ -101,47 +101,47 @@ class Hub:
         assert not rest, rest
         return self.process.returncode
 
-    def guest(self, keys=None, name=None):
-        return self.stranger(keys or self.keys, name)
+    def connect(self, keys=None, name=None):
+        return self.connect_with_keys(keys or self.keys, name)
 
-    def stranger(self, keys, name=None, endpoint=None):
+    def connect_with_keys(self, keys, name=None, endpoint=None):
         where = endpoint or f"tcp://{self.address}"
-        self._guests.append(Guest(self.context, where, keys, name))
-        return self._guests[-1]
+        self._peers.append(RawPeer(self.context, where, keys, name))
+        return self._peers[-1]
 
-    def reconciler(self):
-        return self.stranger(self.own_keys, endpoint=self.control)
+    def connect_as_reconciler(self):
+        return self.connect_with_keys(self.own_keys, endpoint=self.control)
 
-    def learn(self, *keys, **functions):
+    def send_catalogue(self, *keys, **functions):
         """Send a snapshot like the reconciler, and return the status."""
         catalogue = {"functions": functions, "keys": [key.to_json() for key in keys]}
-        guest = self.reconciler()
-        guest.send(Snapshot(number=1, body=json.dumps(catalogue).encode()))
-        return json.loads(guest.receive(Reply).body)
+        peer = self.connect_as_reconciler()
+        peer.send(Snapshot(number=1, body=json.dumps(catalogue).encode()))
+        return json.loads(peer.receive(Reply).body)
 
-    def ask(self, what, **fields):
-        return self._guest.ask(what, **fields)
+    def query(self, what, **fields):
+        return self._query_peer.query(what, **fields)
 
-    def until(self, function, **expected):
+    def wait_for_status(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
         give_up = time.monotonic() + SHORT_TIMEOUT_S
         status = None
         while time.monotonic() < give_up:
-            status = self.ask("status")["functions"].get(function)
+            status = self.query("status")["functions"].get(function)
             if status and {key: status[key] for key in expected} == expected:
                 return status
-            self._guest.socket.poll(10)
+            self._query_peer.socket.poll(10)
         raise TimeoutError(f"{function}: {status}, not {expected}")
 
     def close(self):
         if self.process.poll() is None:
             self.stop()
-        for guest in self._guests:
-            guest.close()
+        for peer in self._peers:
+            peer.close()
         self.context.term()
 
 
-class Guest:
+class RawPeer:
     """A bare DEALER: a caller, a replica, or a stranger."""
 
     def __init__(self, context, endpoint, keys, name):
@@ -173,17 +173,17 @@ class Guest:
 
     def gets_no_call(self, milliseconds):
         """Whether no call comes for so long. On a busy machine, signs of life may come first."""
-        return not any(isinstance(message, Call) for message in self._heard(milliseconds))
+        return not any(isinstance(message, Call) for message in self._receive_all(milliseconds))
 
     def gets_nothing(self, milliseconds=0):
         """Whether only signs of life come for so long."""
-        return all(isinstance(message, Ping) for message in self._heard(milliseconds))
+        return all(isinstance(message, Ping) for message in self._receive_all(milliseconds))
 
-    def _heard(self, milliseconds):
+    def _receive_all(self, milliseconds):
         while self.socket.poll(milliseconds):
             yield decode(self.socket.recv_multipart())
 
-    def ask(self, what, **fields):
+    def query(self, what, **fields):
         """Ask until there is an answer. A dying router loses questions."""
         for number in itertools.islice(self._numbers, 100):
             self.send(Query(number=number, what=what, **fields))
@@ -198,7 +198,7 @@ class Guest:
         self.send(Ping(number=0, echo=self.receive(Pong).stamp))
         self.receive(Pong)
 
-    def happens(self, *events):
+    def wait_for_event(self, *events):
         """Wait for one of these events of the connection."""
         from zmq.utils.monitor import recv_monitor_message
 
@@ -208,20 +208,20 @@ class Guest:
                 return event
         raise TimeoutError(f"none of {events}")
 
-    def ready(self, function, session=None, **fields):
+    def send_ready(self, function, session=None, **fields):
         session = session or secrets.token_hex(16)
         replica = f"{function}.guest"
         self.send(Ready(function=function, replica=replica, session=session, **fields))
         return session
 
-    def serves(self, body=b"1"):
+    def handle_call(self, body=b"1"):
         """Like a replica, receive a call and answer it."""
         call = self.receive(Call)
         self.send(Accept(id=call.id))
         self.send(Result(id=call.id, body=body))
         return call
 
-    def calls(self, function, body=b"{}", **fields):
+    def send_call(self, function, body=b"{}", **fields):
         """Like a caller, make a call."""
         fields = {"id": secrets.token_hex(16), "deadline_ms": 20_000} | fields
         self.send(Call(function=function, body=body, **fields))
