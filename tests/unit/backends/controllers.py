@@ -58,7 +58,7 @@ from funker.images import controller_image, registry
 from funker.images.builder import Image
 from funker.images.runtime import program_version
 from tests.unit.backends.swarm.control_plane.test_secrets import Engine
-from tests.unit.backends.swarm.pretend_swarm import NODES
+from tests.unit.backends.swarm.fake_swarm import NODES
 
 _yaml_load = YAML.load
 #: The environment of each process, and other details of its service, by name.
@@ -94,24 +94,24 @@ class Controller(ABC):
     def run(self, line: str) -> Details:
         """Run a command like `FUNKER_LOG=json up`, and return the controller's details."""
         words = shlex.split(line)
-        given = {}
+        variables = {}
         while "=" in words[0]:
             name, _, value = words.pop(0).partition("=")
-            given[name] = value
+            variables[name] = value
         if words == ["down"]:
             self.down()
             return {}
         output, errors = io.StringIO(), io.StringIO()
         with (
-            mock.patch.dict(os.environ, self._environ | given, clear=True),
+            mock.patch.dict(os.environ, self._environ | variables, clear=True),
             mock.patch.object(session, "open_backend", self._open_backend),
             mock.patch.object(YAML, "load", _load),
             contextlib.ExitStack() as patches,
             contextlib.redirect_stdout(output),
             contextlib.redirect_stderr(errors),
         ):
-            for place, name, value in self.replaced():
-                patches.enter_context(mock.patch.object(place, name, value))
+            for owner, name, value in self.patches():
+                patches.enter_context(mock.patch.object(owner, name, value))
             code = main.run(words)
         #: What the last command has printed.
         self.output, self.errors = output.getvalue(), errors.getvalue()
@@ -133,7 +133,7 @@ class Controller(ABC):
     def backend(self) -> Backend: ...
 
     @abstractmethod
-    def replaced(self) -> Iterator[tuple[object, str, object]]:
+    def patches(self) -> Iterator[tuple[object, str, object]]:
         """Yield what needs an engine or processes, with the replacement."""
 
     @abstractmethod
@@ -175,7 +175,7 @@ class SwarmController(Controller):
     def backend(self) -> Backend:
         return Swarm(self.engine)
 
-    def replaced(self) -> Iterator[tuple[object, str, object]]:
+    def patches(self) -> Iterator[tuple[object, str, object]]:
         yield controller_image, "pull_or_build", _built_image
         yield controller_image, "find", _built_image
         yield registry, "push", lambda image, target, **_: _pushed(target, image.id)
@@ -184,57 +184,63 @@ class SwarmController(Controller):
         yield stack_images, "inspect_image", lambda *_: True
         yield log_rotation, "is_needed", lambda *_: True
         yield plan, "_pinning", lambda *_: placement.Placement()
-        yield rolling_update, "prepare", _nothing
-        yield checks, "check_ports", _nothing
-        yield apply, "_write_services", self._make
-        yield Services, "remove", _nothing
+        yield rolling_update, "prepare", _noop
+        yield checks, "check_ports", _noop
+        yield apply, "_write_services", self._write_services
+        yield Services, "remove", _noop
         yield builtin_registry, "up", self._add_registry
-        yield jobs_node, "label_node", _nothing
+        yield jobs_node, "label_node", _noop
         yield apply, "_ensure_network", lambda *_: ("", [])
         yield SwarmJobStores, "run", _no_old_store
         yield jobs_node, "problem", lambda _: None
-        yield readiness, "wait", _nothing
+        yield readiness, "wait", _noop
         yield readiness, "job_service_responds", lambda *_: True
-        yield readiness, "wait_for_gateways", _nothing
+        yield readiness, "wait_for_gateways", _noop
         yield components, "address", lambda *_: ""
 
-    def _make(self, _: object, desired: plan.Plan, *__: object) -> list[str]:
-        nothing = compose.ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
-        specs = desired.specs_with_ids(nothing)
+    def _write_services(self, _: object, desired: plan.Plan, *__: object) -> list[str]:
+        empty_ids = compose.ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
+        specs = desired.specs_with_ids(empty_ids)
         self._subnet = compose.subnet(desired.stack)
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
         return []
 
     def _add_registry(self, engine, images: stack_images.ImageProvider) -> list[str]:
         stack_file = builtin_registry.desired_stack(engine, images)
-        nothing = compose.ResourceIds(networks=defaultdict(str), secrets={})
-        specs = compose.service_specs(stack_file, "funker", nothing)
+        empty_ids = compose.ResourceIds(networks=defaultdict(str), secrets={})
+        specs = compose.service_specs(stack_file, "funker", empty_ids)
         self.services = [{"ID": "", "Spec": spec} for spec in specs]
         return []
 
     def _registry(self) -> list[dict[str, Any]]:
         return [
-            each
-            for each in self.services
-            if components.component_of(each) in builtin_registry.COMPONENTS
+            service
+            for service in self.services
+            if components.component_of(service) in builtin_registry.COMPONENTS
         ]
 
     def details(self) -> Details:
-        found = {" network": self._subnet}
+        details = {" network": self._subnet}
         for service in self.services:
             spec, container = service["Spec"], container_of(service)
-            part = components.component_of(service)
-            if part in builtin_registry.COMPONENTS:
-                found[f" {part}"] = container["Image"]
+            component = components.component_of(service)
+            if component in builtin_registry.COMPONENTS:
+                details[f" {component}"] = container["Image"]
                 continue
-            found |= {f"{part} {name}": value for name, value in variables_of(spec).items()}
-            found[f"{part} image"] = container["Image"]
-            found[f"{part} ports"] = str(components.ports(service))
-            found[f"{part} mounts"] = " ".join(m["Source"] for m in container.get("Mounts", []))
-            chosen = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
-            found[f"{part} placement"] = " ".join(chosen)
-            found[f"{part} replicas"] = str(desired_replicas(spec))
-        return found
+            details |= {f"{component} {name}": value for name, value in variables_of(spec).items()}
+            details[f"{component} image"] = container["Image"]
+            details[f"{component} ports"] = str(components.ports(service))
+            details[f"{component} mounts"] = " ".join(
+                m["Source"] for m in container.get("Mounts", [])
+            )
+            constraints = [
+                constraint
+                for constraint in constraints_of(spec)
+                if constraint != node_hold.constraint(component)
+            ]
+            details[f"{component} placement"] = " ".join(constraints)
+            details[f"{component} replicas"] = str(desired_replicas(spec))
+        return details
 
     def stored(self) -> dict[str, Any]:
         return dict(saved_settings.load(self.engine)["settings"])
@@ -267,12 +273,12 @@ class LocalController(Controller):
     def backend(self) -> Backend:
         return Local()
 
-    def replaced(self) -> Iterator[tuple[object, str, object]]:
-        yield agent_api, "send_request", self._ask
+    def patches(self) -> Iterator[tuple[object, str, object]]:
+        yield agent_api, "send_request", self._send_request
         yield lifecycle, "_start", self._start
-        yield lifecycle, "_stop_agent", self._end
+        yield lifecycle, "_stop_agent", self._stop_agent
         yield LocalJobStores, "run", _no_old_store
-        yield lifecycle, "wait_for_router", _nothing
+        yield lifecycle, "wait_for_router", _noop
         yield lifecycle, "_wait_for_https", lambda _: 443
 
     def _start(self, state: StateDirectory, environ: Mapping[str, str], _: object) -> None:
@@ -287,11 +293,11 @@ class LocalController(Controller):
         }
         self._is_up = True
 
-    def _end(self, *_: object) -> str:
+    def _stop_agent(self, *_: object) -> str:
         self._is_up, self._address = False, ""
         return ""
 
-    def _ask(self, _: StateDirectory, do: str, **fields: str) -> agent_api.Status:
+    def _send_request(self, _: StateDirectory, do: str, **fields: str) -> agent_api.Status:
         if not self._is_up:
             raise NoController("")
         if do == "http":
@@ -320,7 +326,7 @@ class LocalController(Controller):
         return files, self._is_up, self.details()
 
     def down(self) -> None:
-        self._end()
+        self._stop_agent()
 
 
 CONTROLLERS: dict[str, Callable[[Path], Controller]] = {
@@ -338,13 +344,13 @@ def controller_of(backend: str) -> Iterator[Controller]:
 
 
 @functools.cache
-def _loaded(text: str):
+def _parse_cached(text: str):
     return _yaml_load(YAML(typ="safe", pure=True), text)
 
 
 def _load(_: YAML, text: str):
     """Parse each stack file only once, which takes most of the time."""
-    return _loaded(text)
+    return _parse_cached(text)
 
 
 def _built_image(*, docker: object, base: str | None) -> Image:
@@ -360,5 +366,5 @@ def _no_old_store(*_: object) -> StoreReport:
     return StoreReport(is_missing=True)
 
 
-def _nothing(*_: object, **__: object) -> list[str]:
+def _noop(*_: object, **__: object) -> list[str]:
     return []

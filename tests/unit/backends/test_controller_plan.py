@@ -15,7 +15,7 @@ from funker.backends.swarm.services.service_reader import container_of
 from funker.backup.scheduled import operations
 from tests.certificates import make_certificate
 from tests.unit.backends.controllers import CONTROLLERS, controller_of
-from tests.unit.backends.swarm.pretend_swarm import NODES
+from tests.unit.backends.swarm.fake_swarm import NODES
 
 #: Each value of a secret in these tests contains this.
 PASSWORD = "hunter"
@@ -74,7 +74,7 @@ def controller(backend, monkeypatch):
 
 
 @pytest.fixture
-def giving(name, tmp_path):
+def command_with_secret(name, tmp_path):
     """Return the command that gives the secret's nth value."""
 
     def command(n):
@@ -90,22 +90,24 @@ def giving(name, tmp_path):
 
 @pytest.mark.parametrize(("backend", "name"), CASES)
 @pytest.mark.parametrize("removal", ["off", "reset"])
-def test_a_secret_is_stored_kept_replaced_and_removed(controller, backend, name, giving, removal):
+def test_a_secret_is_stored_kept_replaced_and_removed(
+    controller, backend, name, command_with_secret, removal
+):
     file = SECRETS[name]
     variable = f"{file.component} {file.variable}"
-    details = controller.run(giving(1))
+    details = controller.run(command_with_secret(1))
     (first,) = controller.secrets(file)
     assert variable in details
     assert PASSWORD not in f"{details} {controller.output} {controller.errors}"
     if released := RELEASED.get((backend, name)):
         assert (first, details[variable]) == released
 
-    for command in ("up", giving(1)):
+    for command in ("up", command_with_secret(1)):
         assert controller.run(command) == details
         assert controller.secrets(file) == [first]
         assert "stored" not in controller.output
 
-    controller.run(giving(2))
+    controller.run(command_with_secret(2))
     (second,) = controller.secrets(file)
     assert second != first
 
@@ -117,11 +119,11 @@ def test_a_secret_is_stored_kept_replaced_and_removed(controller, backend, name,
 
 @pytest.mark.parametrize(("backend", "name"), [case for case in CASES if case[0] == "swarm"])
 def test_only_one_service_gets_a_secret_and_a_failed_up_keeps_it(
-    controller, name, giving, monkeypatch
+    controller, name, command_with_secret, monkeypatch
 ):
     file = SECRETS[name]
     description = file.description.format("ghcr.io")
-    controller.run(giving(1))
+    controller.run(command_with_secret(1))
     assert f"stored {description}\n" in controller.output
     first = controller.secrets(file)
     assert [
@@ -134,10 +136,10 @@ def test_only_one_service_gets_a_secret_and_a_failed_up_keeps_it(
     def fail(*_, **__):
         raise BackendError("the reconciler doesn't start")
 
-    replaced = [*controller.replaced()]
+    replaced = [*controller.patches()]
     with monkeypatch.context() as patches:
-        patches.setattr(controller, "replaced", lambda: [*replaced, (readiness, "wait", fail)])
-        for command in (giving(2), COMMANDS[name][1]):
+        patches.setattr(controller, "patches", lambda: [*replaced, (readiness, "wait", fail)])
+        for command in (command_with_secret(2), COMMANDS[name][1]):
             assert controller.run(command) == {"error": "error: the reconciler doesn't start"}
             assert controller.secrets(file) == first
     controller.run(COMMANDS[name][1])
@@ -145,11 +147,13 @@ def test_only_one_service_gets_a_secret_and_a_failed_up_keeps_it(
 
 
 @pytest.mark.parametrize(("backend", "name"), CASES)
-def test_a_dry_run_names_a_secret_but_neither_shows_nor_stores_it(controller, name, giving):
+def test_a_dry_run_names_a_secret_but_neither_shows_nor_stores_it(
+    controller, name, command_with_secret
+):
     description = SECRETS[name].description.format("ghcr.io")
     for command, verb in (
-        (giving(1), "store"),
-        (giving(2), "store"),
+        (command_with_secret(1), "store"),
+        (command_with_secret(2), "store"),
         (COMMANDS[name][1], "remove"),
     ):
         before = controller.snapshot()

@@ -36,8 +36,8 @@ def transcript(lines: Sequence[str]) -> str:
                 if line == "down":
                     continue
                 changes = list(_changes(backend, details))
-                told = ["as before"] if changes == before else changes or ["plain"]
-                outcome += [f"{backend}: {each}" for each in told]
+                summary = ["as before"] if changes == before else changes or ["plain"]
+                outcome += [f"{backend}: {change}" for change in summary]
                 before = changes
     return "\n".join(line for outcome in outcomes for line in outcome)
 
@@ -73,11 +73,11 @@ def test_options_and_variables_become_the_recorded_controller(case: str) -> None
 
 
 def test_every_setting_is_in_the_record() -> None:
-    typed = " ".join(line for case in CASES for line in commands(case))
+    all_commands = " ".join(line for case in CASES for line in commands(case))
     unknown = [
         name
         for name, row in CONTROLLER_SETTINGS.items()
-        if f"{name}=" not in typed and not (row.option and row.flag in typed)
+        if f"{name}=" not in all_commands and not (row.option and row.flag in all_commands)
     ]
     assert unknown == []
 

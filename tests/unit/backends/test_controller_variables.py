@@ -27,7 +27,7 @@ PROCESSES = {
 }
 FOR_ALL = "All processes of the controller"
 #: Addresses and files of the processes, which the backends choose.
-CHOSEN = {
+SET_BY_BACKEND = {
     *("FUNKER_LISTEN", "FUNKER_CONTROL", "FUNKER_ROUTER", "FUNKER_ROUTER_KEY_FILE"),
     *("FUNKER_HANDOUTS", "FUNKER_ANCHORS", "FUNKER_ROUTERS", "FUNKER_HTTP"),
     *("FUNKER_CADDY_KEY_FILE", "FUNKER_CADDY_QUESTIONS", "FUNKER_KEY_FILE", "FUNKER_BACKEND"),
@@ -52,7 +52,7 @@ def documented(heading: str) -> set[str]:
 
 def settings_of(process: str) -> Iterator[str]:
     for name in sorted(documented(PROCESSES[process]) | documented(FOR_ALL)):
-        if name not in CHOSEN | FOR_TESTS:
+        if name not in SET_BY_BACKEND | FOR_TESTS:
             yield name
 
 
@@ -75,7 +75,7 @@ def test_each_variable_in_a_process_s_code_is_documented(process: str) -> None:
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.Constant) and isinstance(node.value, str):
                 read |= set(re.findall(r"\AFUNKER_[A-Z_]+\Z", node.value))
-    known = {*settings_of(process), *CHOSEN, *FOR_TESTS}
+    known = {*settings_of(process), *SET_BY_BACKEND, *FOR_TESTS}
     assert read - known == set()
 
 

@@ -29,7 +29,7 @@ def store() -> VersionStore:
     return VersionStore(MemoryStore())
 
 
-class Rollout:
+class FakeRollout:
     """A rollout with a given result of `write` and, if given, an error of `wait`."""
 
     def __init__(self, error: BackendError | None = None, *, is_ours: bool = True, **written):
@@ -61,16 +61,16 @@ class Rollout:
 
 
 def test_a_deploy_writes_waits_and_reports() -> None:
-    rollout = Rollout(outcome="created", replicas=3, warnings=("one node",))
-    done = deploy(spec(), rollout, store(), network="funker")
+    rollout = FakeRollout(outcome="created", replicas=3, warnings=("one node",))
+    deployment = deploy(spec(), rollout, store(), network="funker")
     assert rollout.steps == ["write", "wait"]
-    assert (done.name, done.outcome, done.replicas) == ("add", "created", 3)
-    assert (done.image, done.network, done.restarted) == ("add:1", "funker", True)
-    assert done.warnings == ("one node",)
+    assert (deployment.name, deployment.outcome, deployment.replicas) == ("add", "created", 3)
+    assert (deployment.image, deployment.network, deployment.restarted) == ("add:1", "funker", True)
+    assert deployment.warnings == ("one node",)
 
 
 def test_a_change_of_funker_s_own_labels_makes_no_version() -> None:
-    rollout, versions = Rollout(restarted=False), store()
+    rollout, versions = FakeRollout(restarted=False), store()
     rollout.old_spec = lambda: spec(labels={"io.funker.said": "{}"})  # type: ignore[method-assign]
     for _ in range(2):
         assert deploy(
@@ -80,21 +80,21 @@ def test_a_change_of_funker_s_own_labels_makes_no_version() -> None:
 
 
 def test_a_deploy_without_replicas_doesn_t_wait() -> None:
-    rollout = Rollout(replicas=0)
-    done = deploy(spec(replicas=0), rollout, store(), network="")
+    rollout = FakeRollout(replicas=0)
+    deployment = deploy(spec(replicas=0), rollout, store(), network="")
     assert rollout.steps == ["write"]
-    assert done.warnings == ("add has no replicas, so its calls get no response",)
+    assert deployment.warnings == ("add has no replicas, so its calls get no response",)
 
 
-@pytest.mark.parametrize(("scale", "told"), [(ScalePolicy(), True), (None, False)])
-def test_a_deploy_ends_the_pinning(scale, told: bool) -> None:
-    done = deploy(
+@pytest.mark.parametrize(("scale", "has_warning"), [(ScalePolicy(), True), (None, False)])
+def test_a_deploy_ends_the_pinning(scale, has_warning: bool) -> None:
+    deployment = deploy(
         spec(scale=scale),
-        Rollout(was_pinned=True),
+        FakeRollout(was_pinned=True),
         store(),
         network="",
     )
-    assert any("is autoscaled again" in warning for warning in done.warnings) is told
+    assert any("is autoscaled again" in warning for warning in deployment.warnings) is has_warning
 
 
 BROKEN = {"traceback": "Traceback ..."}
@@ -116,32 +116,32 @@ BROKEN = {"traceback": "Traceback ..."}
         ("unchanged", DeployFailed("x"), 2, "Nothing was changed."),
     ],
 )
-def test_a_failed_deploy_restores_the_old_version_and_says_so(
+def test_a_failed_deploy_restores_the_old_version_and_reports_it_in_the_hint(
     outcome: str, error: BackendError, steps: int, hint: str
 ) -> None:
-    known = store()
-    deploy(spec(), Rollout(), known, network="")
-    rollout = Rollout(error, outcome=outcome)
+    versions = store()
+    deploy(spec(), FakeRollout(), versions, network="")
+    rollout = FakeRollout(error, outcome=outcome)
     with pytest.raises(type(error)) as caught:
-        deploy(spec(), rollout, known, network="")
+        deploy(spec(), rollout, versions, network="")
     assert rollout.steps == ["write", "wait", "put back"][:steps]
     assert caught.value.hint.startswith(hint)
 
 
-UNKNOWN = Unverified("add", "no relay")
+UNVERIFIED = Unverified("add", "no relay")
 
 
 @pytest.mark.parametrize(
     ("written", "labels", "error"),
     [
-        ({}, {}, UNKNOWN),
-        ({"outcome": "created"}, {CANARY_LABEL: "{}"}, UNKNOWN),
+        ({}, {}, UNVERIFIED),
+        ({"outcome": "created"}, {CANARY_LABEL: "{}"}, UNVERIFIED),
         ({"outcome": "created"}, {CANARY_LABEL: "{}"}, DeployFailed("x", **BROKEN)),
         ({}, {}, EngineUnavailable("no engine")),
     ],
 )
 def test_an_unverified_version_takes_no_calls_from_another(written, labels, error) -> None:
-    rollout, versions = Rollout(error, **written), store()
+    rollout, versions = FakeRollout(error, **written), store()
     with pytest.raises(type(error)):
         deploy(spec(labels=labels), rollout, versions, network="")
     assert rollout.steps == ["write", "wait", "put back"]
@@ -152,46 +152,48 @@ def test_an_unverified_version_takes_no_calls_from_another(written, labels, erro
     ("written", "is_stored"),
     [({"is_verified": True}, True), ({"outcome": "created"}, False), ({"restarted": False}, False)],
 )
-def test_replicas_that_cannot_be_asked_stay_if_nothing_is_at_risk(written, is_stored) -> None:
-    rollout, versions = Rollout(UNKNOWN, **written), store()
-    assert deploy(spec(), rollout, versions, network="").warnings == (UNKNOWN.message,)
+def test_unverified_replicas_stay_if_no_working_version_is_at_risk(written, is_stored) -> None:
+    rollout, versions = FakeRollout(UNVERIFIED, **written), store()
+    assert deploy(spec(), rollout, versions, network="").warnings == (UNVERIFIED.message,)
     assert rollout.steps == ["write", "wait"]
     assert bool(versions.history("add")) is is_stored
 
 
-@pytest.mark.parametrize("passed_a_trial", [False, True])
-def test_a_version_without_replicas_is_stored_only_after_a_trial(passed_a_trial: bool) -> None:
+@pytest.mark.parametrize("passed_preflight", [False, True])
+def test_a_version_without_replicas_is_stored_only_after_a_preflight(
+    passed_preflight: bool,
+) -> None:
     versions = store()
-    deploy(spec(), Rollout(replicas=0, is_verified=passed_a_trial), versions, network="")
-    assert bool(versions.history("add")) is passed_a_trial
+    deploy(spec(), FakeRollout(replicas=0, is_verified=passed_preflight), versions, network="")
+    assert bool(versions.history("add")) is passed_preflight
 
 
-def test_an_error_says_if_the_old_version_could_not_be_restored() -> None:
-    def put_back() -> bool:
+def test_the_hint_reports_if_the_old_version_could_not_be_restored() -> None:
+    def revert() -> bool:
         raise EngineUnavailable("no engine")
 
-    rollout = Rollout(DeployFailed("it crashes"))
-    rollout.revert = put_back
+    rollout = FakeRollout(DeployFailed("it crashes"))
+    rollout.revert = revert
     with pytest.raises(DeployFailed, match="it crashes") as caught:
         deploy(spec(), rollout, store(), network="")
     assert caught.value.hint.startswith("add couldn't be restored (no engine)")
 
 
-def test_an_error_never_claims_that_an_untried_version_serves() -> None:
+def test_the_hint_never_claims_that_an_unverified_version_serves() -> None:
     with pytest.raises(DeployFailed) as caught:
-        deploy(spec(), Rollout(DeployFailed("x")), store(), network="")
+        deploy(spec(), FakeRollout(DeployFailed("x")), store(), network="")
     assert caught.value.hint == "add was restored to its previous state."
 
 
 def test_another_user_s_change_stays_after_a_failed_deploy() -> None:
-    overtaken = Rollout(Overtaken("changed", hint="Look."))
+    overtaken = FakeRollout(Overtaken("changed", hint="Look."))
     with pytest.raises(Overtaken) as caught:
         deploy(spec(), overtaken, store(), network="")
     assert (overtaken.steps, caught.value.hint) == (["write", "wait"], "Look.")
     with pytest.raises(DeployFailed) as failed:
         deploy(
             spec(),
-            Rollout(DeployFailed("x"), is_ours=False),
+            FakeRollout(DeployFailed("x"), is_ours=False),
             store(),
             network="",
         )
@@ -199,7 +201,7 @@ def test_another_user_s_change_stays_after_a_failed_deploy() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "present", "replicas"),
+    ("fields", "current", "replicas"),
     [
         ({"scale": ScalePolicy(min=0)}, None, 1),
         ({"scale": ScalePolicy(min=3)}, None, 3),
@@ -212,6 +214,6 @@ def test_another_user_s_change_stays_after_a_failed_deploy() -> None:
     ],
 )
 def test_a_deploy_keeps_the_number_that_the_autoscaler_has_chosen(
-    fields: dict[str, Any], present: int | None, replicas: int
+    fields: dict[str, Any], current: int | None, replicas: int
 ) -> None:
-    assert with_replicas(spec(**fields), present).replicas == replicas
+    assert with_replicas(spec(**fields), current).replicas == replicas

@@ -66,7 +66,7 @@ def test_aborted_canaries_displace_no_version_that_has_run(store, aborts_in_a_ro
             versions.reject(spec(1000 + abort), DeployInfo(), at=number * 100 + abort)
         history = versions.history("add")
         rejected = {version.gives_up for version in history}
-        has_run = [each for each in history if not (each.gives_up or each.number in rejected)]
+        has_run = [entry for entry in history if not (entry.gives_up or entry.number in rejected)]
         assert [version.spec.image for version in has_run] == deployed[:MAX_VERSIONS]
         assert len(history) <= 2 * MAX_VERSIONS
         if number > 1:
@@ -81,18 +81,20 @@ def test_deploys_at_the_same_time_get_different_numbers(store: LabelledStore) ->
     assert [version.number for version in versions.history("add")] == [*range(MAX_VERSIONS, 0, -1)]
 
 
-@pytest.mark.parametrize("of", ["shop_token", "a" * 70])
-def test_each_content_of_a_projects_file_has_a_number(store: LabelledStore, of: str) -> None:
+@pytest.mark.parametrize("content_name", ["shop_token", "a" * 70])
+def test_each_content_of_a_projects_file_has_a_number(
+    store: LabelledStore, content_name: str
+) -> None:
     backend = StoreBackend(store)
-    first, second, third = (f"{of[:62]}.{number}" for number in (1, 2, 3))
-    assert backend.store_content("secret", of, b"one") == (first, True)
-    assert backend.store_content("secret", of, b"one") == (first, False)
-    assert backend.store_content("secret", of, b"two", create=False) == (second, True)
-    assert backend.store_content("secret", of, b"two") == (second, True)
-    assert backend.store_content("config", of, b"two") == (first, True)
+    first, second, third = (f"{content_name[:62]}.{number}" for number in (1, 2, 3))
+    assert backend.store_content("secret", content_name, b"one") == (first, True)
+    assert backend.store_content("secret", content_name, b"one") == (first, False)
+    assert backend.store_content("secret", content_name, b"two", create=False) == (second, True)
+    assert backend.store_content("secret", content_name, b"two") == (second, True)
+    assert backend.store_content("config", content_name, b"two") == (first, True)
     backend.prune_contents()  # the newest may be about to be given to a function
-    assert backend.store_content("secret", of, b"two") == (second, False)
-    assert backend.store_content("secret", of, b"one") == (third, True)
+    assert backend.store_content("secret", content_name, b"two") == (second, False)
+    assert backend.store_content("secret", content_name, b"one") == (third, True)
 
 
 def test_contents_of_functions_and_their_versions_stay(state: StateDirectory) -> None:
@@ -103,8 +105,8 @@ def test_contents_of_functions_and_their_versions_stay(state: StateDirectory) ->
     held = spec(1).changed(secrets=["token.2"])
     VersionStore(FileStore(state)).add("add", next_version((), held, DeployInfo()))
     backend.prune_contents()
-    left = {path.name for path in state.contents("secret").glob("t*")}
-    assert left == {"token.1", "token.2", "token.4"}
+    remaining = {path.name for path in state.contents("secret").glob("t*")}
+    assert remaining == {"token.1", "token.2", "token.4"}
 
 
 #: What the release 5fffb1d wrote for the content `one`.
@@ -115,15 +117,15 @@ DIGEST = (
 
 
 def test_contents_that_other_releases_have_stored_are_found(state: StateDirectory) -> None:
-    place = state.contents("secret")
-    place.mkdir()
-    (place / "shop_token.7").write_bytes(b"one")
-    (place / ".shop_token.7.digest").write_text(DIGEST)
+    directory = state.contents("secret")
+    directory.mkdir()
+    (directory / "shop_token.7").write_bytes(b"one")
+    (directory / ".shop_token.7.digest").write_text(DIGEST)
     backend = StoreBackend(FileStore(state))
     assert backend.store_content("secret", "shop_token", b"one") == ("shop_token.7", False)
-    (place / "shop_token.8").write_bytes(b"half")  # its deploy was killed
+    (directory / "shop_token.8").write_bytes(b"half")  # its deploy was killed
     assert backend.store_content("secret", "shop_token", b"two") == ("shop_token.8", True)
-    assert (place / "shop_token.8").read_bytes() == b"two"
+    assert (directory / "shop_token.8").read_bytes() == b"two"
 
 
 #: Written by the release 5fffb1d.
@@ -169,13 +171,13 @@ def test_a_key_is_stored_under_one_name_until_it_is_removed(store: LabelledStore
     assert keys.all() == [ben]
 
 
-def test_a_key_of_a_later_release_that_may_do_less_than_it_seems_does_nothing(
+def test_keys_of_a_later_format_and_corrupt_keys_are_ignored(
     state: StateDirectory,
 ) -> None:
     key = Key("ann", "a" * 40, call=("add",))
     # The release 2f1ba64 wrote no format.
-    for name, form in (("ann", {}), ("ben", {"format": 99})):
-        fields = {**form, **key.to_json(), "name": name}
+    for name, format_field in (("ann", {}), ("ben", {"format": 99})):
+        fields = {**format_field, **key.to_json(), "name": name}
         (state.keys / f"{name}.json").write_text(json.dumps(fields, indent=2) + "\n")
     (state.keys / "broken.json").write_text("[")
     assert KeyStore(FileStore(state)).all() == [key]

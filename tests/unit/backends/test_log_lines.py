@@ -9,7 +9,7 @@ import pytest
 from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 
-TOLD = {"time": "T", "function": "add", "call": "c1", "stream": "stdout", "text": "hello"}
+FIELDS = {"time": "T", "function": "add", "call": "c1", "stream": "stdout", "text": "hello"}
 
 
 def line(text: str) -> LogLine:
@@ -17,9 +17,9 @@ def line(text: str) -> LogLine:
 
 
 def test_a_replicas_line_becomes_the_text_and_the_id_of_the_call() -> None:
-    found = parse_structured_line(line(json.dumps(TOLD, separators=(",", ":"))))
-    assert found == LogLine(text="hello", stream="stdout", replica="add.1", time="T2", call="c1")
-    before = json.dumps(TOLD | {"call": None}, separators=(",", ":"))
+    parsed = parse_structured_line(line(json.dumps(FIELDS, separators=(",", ":"))))
+    assert parsed == LogLine(text="hello", stream="stdout", replica="add.1", time="T2", call="c1")
+    before = json.dumps(FIELDS | {"call": None}, separators=(",", ":"))
     assert parse_structured_line(line(before)).call == ""
 
 
@@ -30,8 +30,8 @@ def test_a_replicas_line_becomes_the_text_and_the_id_of_the_call() -> None:
         "",
         '{"time":',
         '{"time":1}',
-        json.dumps(TOLD | {"more": 1}, separators=(",", ":")),
-        json.dumps(TOLD | {"text": 1}, separators=(",", ":")),
+        json.dumps(FIELDS | {"more": 1}, separators=(",", ":")),
+        json.dumps(FIELDS | {"text": 1}, separators=(",", ":")),
     ],
 )
 def test_plain_lines_stay_unchanged(text: str) -> None:

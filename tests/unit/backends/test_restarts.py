@@ -6,7 +6,7 @@ from funker.backends import restarts
 from funker.backends.errors import DeployFailed, Removed, Unverified
 
 
-class Restart:
+class FakeRestart:
     def __init__(self, name, events, *, is_verified=True, error=None):
         self.name, self.is_verified = name, is_verified
         self._events, self._error = events, error
@@ -27,9 +27,12 @@ class Restart:
     ("is_verified", "error"),
     [(True, None), (False, None), (True, Unverified("b", "no relay")), (False, Removed("b"))],
 )
-def test_a_change_stays_after_a_trial_or_after_its_replicas_have_loaded(is_verified, error):
+def test_a_change_stays_after_a_preflight_or_after_its_replicas_have_loaded(is_verified, error):
     events = []
-    both = [Restart("a", events), Restart("b", events, is_verified=is_verified, error=error)]
+    both = [
+        FakeRestart("a", events),
+        FakeRestart("b", events, is_verified=is_verified, error=error),
+    ]
     restarts.apply_all(both, undo=lambda: events.append("undo"))
     assert events == ["write a", "write b"]
 
@@ -42,9 +45,14 @@ def test_a_change_stays_after_a_trial_or_after_its_replicas_have_loaded(is_verif
         (True, KeyboardInterrupt()),
     ],
 )
-def test_otherwise_the_old_value_returns_before_any_function_does(is_verified, error):
+def test_a_failure_restores_the_old_value_and_then_reverts_the_functions_in_reverse_order(
+    is_verified, error
+):
     events = []
-    both = [Restart("a", events), Restart("b", events, is_verified=is_verified, error=error)]
+    both = [
+        FakeRestart("a", events),
+        FakeRestart("b", events, is_verified=is_verified, error=error),
+    ]
     with pytest.raises(type(error)):
         restarts.apply_all(both, undo=lambda: events.append("undo"))
     assert events == ["write a", "write b", "undo", "put back b", "put back a"]

@@ -74,7 +74,10 @@ def test_a_rejection_that_is_repeated_stores_its_versions_once(items):
     versions.add("add", next_version([], good, DeployInfo(commit="abc")))
     for _ in range(12):
         versions.reject(good.changed(image="sha256:bad"), DeployInfo(commit="def"), at=5.0)
-    assert [(each.number, each.repeats, each.about.commit) for each in versions.history("add")] == [
+    assert [
+        (version.number, version.repeats, version.about.commit)
+        for version in versions.history("add")
+    ] == [
         (3, 1, "abc"),
         (2, 0, "def"),
         (1, 0, "abc"),

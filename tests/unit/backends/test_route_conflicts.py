@@ -26,7 +26,7 @@ def function(
     return deployed(name=name, created=created, labels=http | labels)
 
 
-def wanting(name: str, path: str = "", **labels: str) -> FunctionSpec:
+def spec_with_route(name: str, path: str = "", **labels: str) -> FunctionSpec:
     image = "sha256:" + "0" * 64
     return FunctionSpec(name=name, image=image, http_host=HOST, http_path=path, labels=labels)
 
@@ -34,31 +34,31 @@ def wanting(name: str, path: str = "", **labels: str) -> FunctionSpec:
 @pytest.mark.parametrize("host", [HOST, "Shop.Example.com.", f"{HOST}:80"])
 def test_a_deploy_can_t_take_the_address_of_another_function(host: str) -> None:
     with pytest.raises(AddressTaken, match=f"{HOST}/cart: it belongs to cart") as refused:
-        require_free_address(wanting("again", "/cart"), [function("cart", host, "/cart/")])
+        require_free_address(spec_with_route("again", "/cart"), [function("cart", host, "/cart/")])
     assert "--http-host" in refused.value.hint
 
 
 def test_functions_with_other_paths_share_a_host_name() -> None:
-    there = [function("all"), function("cart", path="/cart"), function("carts", path="/carts")]
-    require_free_address(wanting("price", "/price"), there)
-    assert with_owners(there) == there
+    existing = [function("all"), function("cart", path="/cart"), function("carts", path="/carts")]
+    require_free_address(spec_with_route("price", "/price"), existing)
+    assert with_owners(existing) == existing
 
 
 def test_an_owner_keeps_the_address_at_each_deploy() -> None:
     both = [function("late", created=2.0), function("shop", created=1.0)]
-    require_free_address(wanting("shop"), both)
+    require_free_address(spec_with_route("shop"), both)
     with pytest.raises(AddressTaken, match="it belongs to shop"):
-        require_free_address(wanting("late"), both)
+        require_free_address(spec_with_route("late"), both)
 
 
 def test_an_older_function_can_t_take_an_address_either() -> None:
-    there = [function("old", "old.example.com", created=1.0), function("new", created=2.0)]
+    existing = [function("old", "old.example.com", created=1.0), function("new", created=2.0)]
     with pytest.raises(AddressTaken, match="it belongs to new"):
-        require_free_address(wanting("old"), there)
+        require_free_address(spec_with_route("old"), existing)
 
 
 def test_an_address_moves_between_functions_that_are_deployed_together() -> None:
-    require_free_address(wanting("new"), [function("old")], releasing={"old"})
+    require_free_address(spec_with_route("new"), [function("old")], releasing={"old"})
 
 
 def test_of_two_functions_with_the_same_address_the_older_keeps_it() -> None:
@@ -76,10 +76,10 @@ def test_a_function_shares_its_address_with_its_copies_in_environments() -> None
     """Whichever was deployed first, requests reach production."""
     production = function("cart", created=2.0, **PRODUCTION)
     staging = function("cart-staging", created=1.0, **STAGING)
-    require_free_address(wanting("cart", **PRODUCTION), [staging])
-    require_free_address(wanting("cart-staging", **STAGING), [production])
+    require_free_address(spec_with_route("cart", **PRODUCTION), [staging])
+    require_free_address(spec_with_route("cart-staging", **STAGING), [production])
     owner, copy = with_owners([production, staging])
     assert (owner.http["host"], copy.http) == (HOST, {"public": True})
     assert not copy.warnings
     with pytest.raises(AddressTaken, match="it belongs to cart-staging"):
-        require_free_address(wanting("cart"), [staging])  # another project's function
+        require_free_address(spec_with_route("cart"), [staging])  # another project's function

@@ -49,4 +49,4 @@ DROPPED = "while it has no replicas"
 def test_each_conflict_is_named(labels, expected):
     problems = [*conflicts(labels)]
     assert len(problems) == len(expected), problems
-    assert all(part in problem for part, problem in zip(expected, problems, strict=True))
+    assert all(phrase in problem for phrase, problem in zip(expected, problems, strict=True))

@@ -46,13 +46,13 @@ def export(archive: ArchiveWriter) -> Summary:
     return Summary(contents={"secrets": 1}, omitted=["a volume"])
 
 
-def written(export=export) -> bytes:
+def archive_bytes(export=export) -> bytes:
     output = io.BytesIO()
     write_archive(output, PUBLIC, "local", export)
     return output.getvalue()
 
 
-def opened(content: bytes, key: Identity = KEY) -> Archive:
+def open_archive(content: bytes, key: Identity = KEY) -> Archive:
     return Archive(io.BytesIO(content), [key])
 
 
@@ -63,7 +63,7 @@ def member(name: str, type: bytes = tarfile.REGTYPE, link: str = "") -> tarfile.
     return header
 
 
-def by_hand(*members: tarfile.TarInfo, **manifest: object) -> bytes:
+def handmade_archive(*members: tarfile.TarInfo, **manifest: object) -> bytes:
     """Build an archive from the format's documentation, without Funker's writer."""
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w:gz") as tar:
@@ -83,7 +83,7 @@ def by_hand(*members: tarfile.TarInfo, **manifest: object) -> bytes:
 def test_an_archive_is_read_as_it_was_written():
     output = io.BytesIO()
     info = write_archive(output, PUBLIC, "local", export)
-    archive = opened(output.getvalue())
+    archive = open_archive(output.getvalue())
     assert archive.info == info
     with archive.members() as members:
         contents = {member.name: member.read() for member in members}
@@ -91,60 +91,65 @@ def test_an_archive_is_read_as_it_was_written():
 
 
 def test_an_archive_is_a_tar_gz_in_the_age_format_that_names_its_version():
-    with tarfile.open(fileobj=io.BytesIO(gzip.decompress(pyrage.decrypt(written(), [KEY])))) as tar:
+    with tarfile.open(
+        fileobj=io.BytesIO(gzip.decompress(pyrage.decrypt(archive_bytes(), [KEY])))
+    ) as tar:
         assert tar.getnames() == ["manifest.json", "state/secret", "state/noise", "summary.json"]
         manifest = json.load(tar.extractfile("manifest.json"))
     assert (manifest["format"], manifest["funker"]) == (1, __version__)
 
 
 def test_format_1_stays_readable_and_unknown_fields_are_ignored():
-    assert opened(by_hand(member("state/a"), comment="new")).info.manifest.funker == "0.2.0"
+    assert (
+        open_archive(handmade_archive(member("state/a"), comment="new")).info.manifest.funker
+        == "0.2.0"
+    )
 
 
-def test_a_stream_of_unknown_length_is_split_into_parts(monkeypatch):
+def test_a_stream_of_unknown_length_is_split_into_several_members(monkeypatch):
     monkeypatch.setattr(writer, "PART_BYTES", 250_000)
 
     def export(archive):
         archive.add_parts("images.tar", io.BytesIO(NOISE))
         return Summary(contents={})
 
-    with opened(written(export)).members() as members:
-        parts = {member.name: member.read() for member in members}
-    assert list(parts) == ["images.tar.000000", "images.tar.000001", "images.tar.000002"]
-    assert b"".join(parts.values()) == NOISE
+    with open_archive(archive_bytes(export)).members() as members:
+        chunks = {member.name: member.read() for member in members}
+    assert list(chunks) == ["images.tar.000000", "images.tar.000001", "images.tar.000002"]
+    assert b"".join(chunks.values()) == NOISE
 
 
 def test_a_truncated_archive_is_refused_wherever_it_ends():
-    content = written()
+    content = archive_bytes()
     payload = content.index(b"\n", content.index(b"\n--- ") + 1) + 1 + 16  # after age's nonce
     chunk_ends = range(payload, len(content), 65536 + 16)
     for size in (0, 10, 100, *chunk_ends, len(content) // 2, len(content) - 1):
         with pytest.raises(BadArchive):
-            opened(content[:size])
+            open_archive(content[:size])
 
 
 @pytest.mark.parametrize("offset", [1000, 300_000, -1])
 def test_a_changed_byte_is_detected(offset):
-    content = bytearray(written())
+    content = bytearray(archive_bytes())
     content[offset] ^= 1
     with pytest.raises(BadArchive):
-        opened(bytes(content))
+        open_archive(bytes(content))
 
 
 def test_another_encrypted_file_is_refused():
     with pytest.raises(BadArchive):
-        opened(pyrage.encrypt(b"a letter", [KEY.to_public()]))
+        open_archive(pyrage.encrypt(b"a letter", [KEY.to_public()]))
 
 
 def test_a_wrong_key_is_refused():
     with pytest.raises(BadKey, match="doesn't decrypt"):
-        opened(written(), Identity.generate())
+        open_archive(archive_bytes(), Identity.generate())
 
 
 @pytest.mark.parametrize("manifest", [{"format": 2, "created": None}, {"funker": "10.0.0rc1"}])
 def test_an_archive_of_a_later_release_is_refused(manifest):
     with pytest.raises(IncompatibleArchive, match="later release"):
-        opened(by_hand(**manifest))
+        open_archive(handmade_archive(**manifest))
 
 
 def test_the_output_of_a_failed_backup_is_refused():
@@ -156,7 +161,7 @@ def test_the_output_of_a_failed_backup_is_refused():
     with pytest.raises(BackupError, match="engine is gone"):
         write_archive(output, PUBLIC, "local", failing)
     with pytest.raises(BadArchive):
-        opened(output.getvalue())
+        open_archive(output.getvalue())
 
 
 @pytest.mark.parametrize("size", [0, 5000, 500_000, 600_500])
@@ -193,11 +198,11 @@ LINK = member("state/code/abc/link", tarfile.SYMTYPE, "/tmp")
 )
 def test_a_member_that_could_leave_its_destination_is_refused(members):
     with pytest.raises(BadArchive, match="the member"):
-        opened(by_hand(*members))
+        open_archive(handmade_archive(*members))
 
 
 def test_a_function_s_files_may_contain_links():
-    opened(by_hand(LINK, member("state/code/abc/link-2")))
+    open_archive(handmade_archive(LINK, member("state/code/abc/link-2")))
 
 
 def test_a_key_file_is_private_and_never_overwritten(tmp_path):
@@ -233,7 +238,7 @@ def test_errors_never_quote_a_private_key(tmp_path):
 
 def test_a_failed_backup_keeps_the_earlier_archive(tmp_path):
     path = tmp_path / "shop.age"
-    path.write_bytes(earlier := written())
+    path.write_bytes(earlier := archive_bytes())
     with contextlib.suppress(KeyboardInterrupt), replacing(path) as file:
         file.write(b"half")
         raise KeyboardInterrupt

@@ -84,8 +84,8 @@ class Controller:
         return write_archive(output, PUBLIC_KEY, "local", lambda _: Summary(contents={}))
 
     def archive_hours(self) -> list[float]:
-        found = names.archives(Directory(self.directory).file_names())
-        return [round((name.created - NOON) / HOUR, 1) for name in found]
+        archives = names.archives(Directory(self.directory).file_names())
+        return [round((name.created - NOON) / HOUR, 1) for name in archives]
 
     def problems(self) -> list[str]:
         status = RouterStatus(facts=self.scheduler.health_reports())
@@ -165,7 +165,9 @@ def test_a_clock_that_was_set_back_does_not_stop_backups(controller: Controller)
     controller.run(1)
     assert controller.archive_hours()[0] == 0
     controller.run(DAY)
-    assert controller.archive_hours()[:2] == [0, 15], "archives from the future use up no places"
+    assert controller.archive_hours()[:2] == [0, 15], (
+        "archives from the future don't count for retention"
+    )
 
 
 def test_an_archive_from_the_future_is_not_taken_for_the_newest(tmp_path: Path) -> None:
@@ -190,19 +192,19 @@ def test_without_its_state_a_controller_removes_no_earlier_archive(
 def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: Path) -> None:
     old = ArchiveName(NOON - DAY, "aaaaaaaa")
     foreign = str(old._replace(owner="bbbbbbbb"))
-    kept = [
+    unrelated = [
         "shop.age",
         f"{old}.copy",
         foreign,
         f".{foreign}.x",
         "funker-99999999T999999Z-aaaaaaaa.age",
     ]
-    for name in (*kept, str(old), f".{old}.x"):
+    for name in (*unrelated, str(old), f".{old}.x"):
         (tmp_path / name).touch()
     request = Request(owner=old.owner, due_at=NOON, started_at=NOON)
     backup = operations.back_up(Directory(tmp_path), request, Controller(tmp_path)._write, keep=1)
     assert backup.removed == [str(old)]
-    assert {path.name for path in tmp_path.iterdir()} == {*kept, Path(backup.location).name}
+    assert {path.name for path in tmp_path.iterdir()} == {*unrelated, Path(backup.location).name}
     with pytest.raises(BadDestination, match="several controllers"):
         operations.open_stored(str(tmp_path), {}).__enter__()
 

@@ -25,12 +25,12 @@ def run(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> int:
     return ended.value.code
 
 
-def test_a_missed_target_fails_the_run_only_when_asked_to(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missed_target_fails_the_run_only_with_check(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(monkeypatch) == 0
     assert run(monkeypatch, "--check") == 1
 
 
-def test_figures_are_printed_beside_their_floors(
+def test_measurements_are_printed_beside_their_floors(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run(monkeypatch)
@@ -41,7 +41,7 @@ def test_figures_are_printed_beside_their_floors(
     assert printed.endswith("3 figures, 1 targets missed\n")
 
 
-def test_the_json_has_figures_floors_and_targets(
+def test_the_json_has_measurements_floors_and_targets(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     file = tmp_path / "figures.json"
@@ -64,10 +64,10 @@ def test_a_run_with_other_options_is_no_full_run(
     file = tmp_path / "figures.json"
     arguments = ["bench", "--seconds", "2", "--json", str(file)]
     monkeypatch.setattr(sys, "argv", arguments)
-    given: dict[str, float] = {}
+    received: dict[str, float] = {}
     with pytest.raises(SystemExit):
-        main("sample", lambda _, **options: given.update(options), seconds=300.0, calls=200)
-    assert given == {"seconds": 2.0, "calls": 200}
+        main("sample", lambda _, **options: received.update(options), seconds=300.0, calls=200)
+    assert received == {"seconds": 2.0, "calls": 200}
     assert "not a full run: --seconds is 2.0, not 300.0" in capsys.readouterr().out
     assert json.loads(file.read_text())["changed"] == {"seconds": 2.0}
 
@@ -78,18 +78,18 @@ def test_either_choice_is_a_full_run(
     file = tmp_path / "figures.json"
     arguments = ["bench", "--backend", "local", "--json", str(file)]
     monkeypatch.setattr(sys, "argv", arguments)
-    given: dict[str, str] = {}
+    received: dict[str, str] = {}
     with pytest.raises(SystemExit):
-        main("sample", lambda _, **options: given.update(options), backend=("swarm", "local"))
-    assert given == {"backend": "local"}
+        main("sample", lambda _, **options: received.update(options), backend=("swarm", "local"))
+    assert received == {"backend": "local"}
     assert "not a full run" not in capsys.readouterr().out
     written = json.loads(file.read_text())
     assert (written["chosen"], written["changed"]) == ({"backend": "local"}, {})
 
 
-@pytest.mark.parametrize(("share", "expected"), [(0, 1), (50, 2), (75, 3), (99, 4), (100, 4)])
-def test_a_percentile_is_one_of_the_values(share: float, expected: int) -> None:
-    assert percentile([4, 1, 3, 2], share) == expected
+@pytest.mark.parametrize(("percent", "expected"), [(0, 1), (50, 2), (75, 3), (99, 4), (100, 4)])
+def test_a_percentile_is_one_of_the_values(percent: float, expected: int) -> None:
+    assert percentile([4, 1, 3, 2], percent) == expected
 
 
 def test_there_is_no_percentile_of_nothing() -> None:

@@ -11,11 +11,11 @@ from funker.backends.models import LogLine
 from funker.cli import main, session
 from tests.unit.cli.fake_backend import FakeBackend, ScriptedController
 
-Typed = Callable[..., tuple[int, str, str]]
+RunCli = Callable[..., tuple[int, str, str]]
 
 
 @pytest.fixture
-def typed(capsys: pytest.CaptureFixture[str]) -> Typed:
+def run_cli(capsys: pytest.CaptureFixture[str]) -> RunCli:
     """Runs a command line, and returns the exit code, stdout and stderr."""
 
     def run(*words: str) -> tuple[int, str, str]:
@@ -28,7 +28,7 @@ def typed(capsys: pytest.CaptureFixture[str]) -> Typed:
 
 
 @pytest.fixture
-def memory(monkeypatch: pytest.MonkeyPatch) -> FakeBackend:
+def fake_backend(monkeypatch: pytest.MonkeyPatch) -> FakeBackend:
     """The backend of all commands."""
     backend = FakeBackend({"add": lambda x, y: x + y, "echo": lambda body: body})
     monkeypatch.setattr(session, "open_backend", lambda *_, **__: backend)
@@ -36,29 +36,29 @@ def memory(monkeypatch: pytest.MonkeyPatch) -> FakeBackend:
 
 
 @pytest.fixture
-def tell(memory, monkeypatch):
+def set_status(fake_backend, monkeypatch):
     """Sets what the controller reports about functions and calls."""
 
-    def tell(functions=None, *, records=(), **about) -> None:
+    def set_status(functions=None, *, records=(), **status_fields) -> None:
         status = functions
         if not isinstance(functions, Exception):
-            status = {"epoch": "e", "uptime_s": 99.0, "functions": functions or {}} | about
-        told = ScriptedController(status, records)
-        monkeypatch.setattr(memory, "controller", lambda: contextlib.nullcontext(told))
+            status = {"epoch": "e", "uptime_s": 99.0, "functions": functions or {}} | status_fields
+        controller = ScriptedController(status, records)
+        monkeypatch.setattr(fake_backend, "controller", lambda: contextlib.nullcontext(controller))
 
-    return tell
+    return set_status
 
 
 @pytest.fixture
-def up(memory):
+def running_backend(fake_backend):
     """The backend in memory with its controller."""
-    memory.up({})
-    return memory
+    fake_backend.up({})
+    return fake_backend
 
 
 @pytest.fixture
-def log(memory, monkeypatch):
+def log_lines(fake_backend, monkeypatch):
     """The lines of the function's log."""
     written: list[LogLine] = []
-    monkeypatch.setattr(memory, "logs", lambda _, **__: iter(written))
+    monkeypatch.setattr(fake_backend, "logs", lambda _, **__: iter(written))
     return written

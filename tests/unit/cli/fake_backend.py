@@ -47,10 +47,10 @@ if TYPE_CHECKING:
 #: Stands in for an image's ID.
 IMAGE = "sha256:" + "0" * 64
 #: The line that `ls` prints to stderr.
-BACKEND = "backend: memory (this process)\n"
+BACKEND_LINE = "backend: memory (this process)\n"
 #: IDs of two calls, with the same beginning.
 ID = "0123456789abcdef0123456789abcdef"
-OTHER = "0123456789ab00000000000000000000"
+OTHER_ID = "0123456789ab00000000000000000000"
 
 
 class FakeBackend(StoreBackend, RolloutStore):
@@ -75,8 +75,8 @@ class FakeBackend(StoreBackend, RolloutStore):
         #: The address in functions' URLs.
         self.address = ""
         self.https_port = 0
-        self.host_of_page = ""
-        self.jobs_are_away: BackendError | None = None
+        self.dashboard_host_name = ""
+        self.jobs_error: BackendError | None = None
         self._is_up = False
         self._started = time.time()
 
@@ -125,11 +125,13 @@ class FakeBackend(StoreBackend, RolloutStore):
         return self._deploy(spec, expected, about=about)
 
     def _deploy(
-        self, spec: FunctionSpec, seen: ExpectedState | None = None, **options
+        self, spec: FunctionSpec, expected: ExpectedState | None = None, **options
     ) -> Deployment:
         spec = deployment.assign_version(spec, None, self._versions, **options)
         rollout = _Rollout(self, spec)
-        return deployment.deploy(spec, rollout, self._versions, network=self.name, expected=seen)
+        return deployment.deploy(
+            spec, rollout, self._versions, network=self.name, expected=expected
+        )
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         before = self.specs.get(spec.name)
@@ -219,7 +221,7 @@ class FakeBackend(StoreBackend, RolloutStore):
 
     def contents(self) -> set[str]:
         """Return the names of all stored secrets and configs, as projects write them."""
-        return {kept.of for kept in (*self._contents("secret"), *self._contents("config"))}
+        return {content.of for content in (*self._contents("secret"), *self._contents("config"))}
 
     def transport(self, name: str | None = None) -> AbstractContextManager[Transport]:
         if name is not None:
@@ -235,7 +237,7 @@ class FakeBackend(StoreBackend, RolloutStore):
         return self.address
 
     def dashboard_host(self) -> str:
-        return self.host_of_page
+        return self.dashboard_host_name
 
     def https(self) -> int:
         return self.https_port
@@ -253,7 +255,7 @@ class FakeBackend(StoreBackend, RolloutStore):
         return {name: version for name, version in versions.items() if version is not None}
 
     def jobs_problem(self) -> BackendError | None:
-        return self.jobs_are_away
+        return self.jobs_error
 
     def init_keys(self) -> list[str]:
         return []
@@ -330,29 +332,29 @@ class _Rollout:
         raise AssertionError("nothing fails here")
 
 
-class NothingStored:
-    """A jobs' process without stored calls. Routers show `funker.jobs`, but not `funker.page`."""
+class EmptyJobService:
+    """A job service without stored calls. Routers show `funker.jobs`, but not `funker.page`."""
 
     status: Mapping[str, Any] = {JOBS: {"free": 1}}
 
     def run(self, call: Call) -> Result:
-        told: dict[str, Any] = {"gaps": [], "calls": []}
+        response: dict[str, Any] = {"gaps": [], "calls": []}
         if b'"dependents"' in (call.body or b""):
-            told = {"count": 0, "jobs": []}
+            response = {"count": 0, "jobs": []}
         if b'"count"' in (call.body or b""):
-            told = {"waiting": 0, "running": 0}
+            response = {"waiting": 0, "running": 0}
         if b'"waiting_places"' in (call.body or b""):
-            told = {"places": [], "is_complete": True}
+            response = {"places": [], "is_complete": True}
         if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
             states = Snapshot(functions=functions, conditions=diagnose_functions(functions))
-            told = {"functions": [states.describe(name, lambda _: True) for name in functions]}
-        content_type, body = encode_value(told)
+            response = {"functions": [states.describe(name, lambda _: True) for name in functions]}
+        content_type, body = encode_value(response)
         return Result(id=call.id, content_type=content_type, body=body)
 
 
-class FakeRouter(NothingStored):
-    """Calls the functions, and answers questions about calls like a router (`QUERY`)."""
+class FakeRouter(EmptyJobService):
+    """Calls the functions, and replies to queries about calls like a router (`QUERY`)."""
 
     def __init__(self, backend: FakeBackend) -> None:
         self._backend = backend
@@ -406,13 +408,17 @@ class FakeRouter(NothingStored):
             case "call":
                 return self._calls.get(id)
             case "key":
-                known = self._backend.keys()
-                return id in [key.public for key in known]
+                keys = self._backend.keys()
+                return id in [key.public for key in keys]
             case "calls":
-                over = [call for call in self._calls.values() if call["outcome"] != "running"]
-                found = [call for call in reversed(over) if function in ("", call["function"])]
-                return found[:limit] if limit else found
-        functions = {each.name: self._status(each) for each in self._backend.functions()}
+                finished = [call for call in self._calls.values() if call["outcome"] != "running"]
+                matching = [
+                    call for call in reversed(finished) if function in ("", call["function"])
+                ]
+                return matching[:limit] if limit else matching
+        functions = {
+            deployed.name: self._status(deployed) for deployed in self._backend.functions()
+        }
         functions |= self.status
         return {"epoch": "e", "uptime_s": 1.0, "snapshot_age_s": 0.0, "functions": functions}
 
@@ -447,19 +453,19 @@ class FakeRouter(NothingStored):
         }
 
 
-class ScriptedController(NothingStored):
-    """A controller with given answers."""
+class ScriptedController(EmptyJobService):
+    """A controller with scripted replies."""
 
     def __init__(self, status=None, records=()) -> None:
-        self.answer = status
+        self._status_reply = status
         self.records = list(records)
 
     def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0):
-        if isinstance(self.answer, Exception):
-            raise self.answer
+        if isinstance(self._status_reply, Exception):
+            raise self._status_reply
         match what:
             case "status":
-                status = self.answer or {}
+                status = self._status_reply or {}
                 return {**status, "functions": {**self.status, **status.get("functions", {})}}
             case "calls":
                 return [r for r in self.records if function in ("", r["function"])][: limit or None]
@@ -467,13 +473,13 @@ class ScriptedController(NothingStored):
                 return next((r for r in self.records if r["id"] == id), None)
 
 
-def record(**fields) -> dict[str, Any]:
+def call_record(**fields) -> dict[str, Any]:
     """Return a router's record of a call."""
-    about = {"id": ID, "function": "add", "outcome": "ok", "replica": "add.1.task", "at": 0.0}
+    identity = {"id": ID, "function": "add", "outcome": "ok", "replica": "add.1.task", "at": 0.0}
     times = {"queue_ms": 0, "start_ms": 3, "run_ms": 1500, "attempt": 1}
-    return {**about, **times, "message": "", "output": "", **fields}
+    return {**identity, **times, "message": "", "output": "", **fields}
 
 
-def printed(text: str, *, call: str = ID, stream="stdout") -> LogLine:
+def log_line(text: str, *, call: str = ID, stream="stdout") -> LogLine:
     """Return a line of a log."""
     return LogLine(text=text, stream=stream, replica="add.1", node="n", time="T", call=call)

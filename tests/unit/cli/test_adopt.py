@@ -54,7 +54,7 @@ def stack_file(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def swarm(memory):
+def swarm(fake_backend):
     """A swarm with the stack `STACK`, a function, and a service without a stack."""
     web, db = read_stack_files(["wiki.yml"], {}).inventory.items
     labels = {
@@ -63,8 +63,8 @@ def swarm(memory):
     }
     solo = ServiceDescription(name="solo", labels=labels, networks=("proxy",))
     function = InventoryItem(description=ServiceDescription(name="add"), is_adoptable=False)
-    memory.services = Inventory((web, db, InventoryItem(description=solo), function))
-    return memory
+    fake_backend.services = Inventory((web, db, InventoryItem(description=solo), function))
+    return fake_backend
 
 
 def paste(text, out):
@@ -84,8 +84,8 @@ def paste(text, out):
     return "\n".join(lines)
 
 
-def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(typed):
-    code, out, err = typed("adopt", "wiki.yml")
+def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(run_cli):
+    code, out, err = run_cli("adopt", "wiki.yml")
     assert (code, err) == (0, "")
     assert out.startswith(ADVICE)
     assert "funker keys create traefik --call funker.traefik" in out
@@ -102,10 +102,10 @@ def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(typed):
         pytest.param(re.sub(r"    deploy:\n.*\n.*reserv.*\n.*\n", "", WIKI), id="no deploy"),
     ],
 )
-def test_pasting_the_printed_lines_adopts_the_services(typed, stack_file, text):
+def test_pasting_the_printed_lines_adopts_the_services(run_cli, stack_file, text):
     stack_file.write_text(text)
-    stack_file.write_text(paste(text, typed("adopt", "wiki.yml")[1]))
-    out = typed("adopt", "wiki.yml")[1]
+    stack_file.write_text(paste(text, run_cli("adopt", "wiki.yml")[1]))
+    out = run_cli("adopt", "wiki.yml")[1]
     assert "already adopted; wakes on request" in out
     assert "already adopted; wakes with web" in out
     assert "Add these labels" not in out
@@ -119,20 +119,20 @@ def test_pasting_the_printed_lines_adopts_the_services(typed, stack_file, text):
         + re.sub(r"    deploy:\n.*\n.*reserv.*\n.*\n", "    <<: *a\n", WIKI),
     ],
 )
-def test_a_block_that_may_be_shared_is_pointed_out(typed, stack_file, text):
+def test_a_block_that_may_be_shared_is_pointed_out(run_cli, stack_file, text):
     stack_file.write_text(text)
-    assert typed("adopt", "wiki.yml")[1].count("# first write out its anchors") == 1
+    assert run_cli("adopt", "wiki.yml")[1].count("# first write out its anchors") == 1
 
 
 @pytest.mark.parametrize("options", [[], ["--json"], ["-o", "yaml"]])
-def test_no_output_has_the_value_of_a_variable(typed, options):
-    _, out, err = typed("adopt", "wiki.yml", *options)
+def test_no_output_has_the_value_of_a_variable(run_cli, options):
+    _, out, err = run_cli("adopt", "wiki.yml", *options)
     assert "s3cret" not in out + err
 
 
-def test_json_has_the_labels_and_the_memory(typed, monkeypatch):
+def test_json_has_the_labels_and_the_memory(run_cli, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(WIKI.encode())))
-    advice = json.loads(typed("adopt", "-", "--json")[1])
+    advice = json.loads(run_cli("adopt", "-", "--json")[1])
     assert advice["freed_memory"] == {"limits": 512 << 20, "reservations": 1 << 30}
     assert advice["proxy_networks"] == ["proxy"]
     db = advice["services"][1]
@@ -144,23 +144,23 @@ def test_json_has_the_labels_and_the_memory(typed, monkeypatch):
     ("arguments", "names"),
     [([], "STACK_web STACK_db solo"), (["STACK"], "STACK_web STACK_db"), (["wiki.yml"], "web db")],
 )
-def test_the_argument_selects_the_services(typed, arguments, names):
+def test_the_argument_selects_the_services(run_cli, arguments, names):
     Path("STACK").mkdir()
-    assert typed("adopt", *arguments, "-o", "name")[1].split() == names.split()
+    assert run_cli("adopt", *arguments, "-o", "name")[1].split() == names.split()
 
 
 @pytest.mark.usefixtures("swarm")
-def test_a_service_without_a_stack_gets_a_command(typed):
+def test_a_service_without_a_stack_gets_a_command(run_cli):
     flags = "--label-add funker.enable=true --label-add funker.scale.min=0"
-    assert f"docker service update {flags} solo\n" in typed("adopt")[1]
+    assert f"docker service update {flags} solo\n" in run_cli("adopt")[1]
 
 
-def test_a_swarm_that_is_set_up_gets_no_instructions(typed, swarm):
+def test_a_swarm_that_is_set_up_gets_no_instructions(run_cli, swarm):
     arguments = ("--providers.swarm", f"--providers.http.endpoint=http://{ENDPOINT}")
     traefik = ServiceDescription(name="traefik", arguments=arguments, networks=("proxy",))
     items = (*swarm.services.items, InventoryItem(description=traefik))
     swarm.services = replace(swarm.services, items=items, gateway_networks=frozenset({"proxy"}))
-    assert typed("adopt", "STACK")[1].endswith("- funker.enable=true\n")
+    assert run_cli("adopt", "STACK")[1].endswith("- funker.enable=true\n")
 
 
 @pytest.mark.usefixtures("swarm")
@@ -171,13 +171,13 @@ def test_a_swarm_that_is_set_up_gets_no_instructions(typed, swarm):
         ("shop.yml", "can't read shop.yml"),
     ],
 )
-def test_an_unknown_stack_or_file_is_a_usage_error(typed, argument, error):
-    code, _, err = typed("adopt", argument)
+def test_an_unknown_stack_or_file_is_a_usage_error(run_cli, argument, error):
+    code, _, err = run_cli("adopt", argument)
     assert code == 2
     assert error in err
 
 
-def test_the_local_backend_refuses_all_but_files(typed, tmp_path, monkeypatch):
+def test_the_local_backend_refuses_all_but_files(run_cli, tmp_path, monkeypatch):
     monkeypatch.setenv("FUNKER_STATE", str(tmp_path))
-    assert "no stacks or services to adopt" in typed("--backend", "local", "adopt")[2]
-    assert typed("--backend", "local", "adopt", "wiki.yml")[0] == 0
+    assert "no stacks or services to adopt" in run_cli("--backend", "local", "adopt")[2]
+    assert run_cli("--backend", "local", "adopt", "wiki.yml")[0] == 0

@@ -19,20 +19,20 @@ def requests(monkeypatch):
     """The requests that the command line and the Python client send to `funker.jobs`."""
     sent = []
 
-    def ask(*arguments):
+    def record_request(*arguments):
         sent.append(json.loads(json.dumps(arguments[-1])))
         return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
 
-    monkeypatch.setattr(group, "send_request", ask)
-    monkeypatch.setattr(steps, "send_request", ask)
+    monkeypatch.setattr(group, "send_request", record_request)
+    monkeypatch.setattr(steps, "send_request", record_request)
     monkeypatch.setattr(group, "_full_name", lambda _ctx, name, _router: name)
-    monkeypatch.setattr(jobs_client, "send_jobs_request", ask)
+    monkeypatch.setattr(jobs_client, "send_jobs_request", record_request)
     return sent
 
 
 @pytest.mark.parametrize("command", ["signal", "answer"])
-def test_both_commands_send_the_same_signal(typed, requests, command):
-    assert typed("jobs", command, JOB, "approved", "true") == (0, "", "")
+def test_both_commands_send_the_same_signal(run_cli, requests, command):
+    assert run_cli("jobs", command, JOB, "approved", "true") == (0, "", "")
     content = {"body": "dHJ1ZQ==", "content_type": "application/json"}
     assert requests == [{"do": "answer", "id": JOB, "name": "approved", **content}]
 
@@ -62,13 +62,13 @@ def test_a_signal_under_either_name_is_recorded_and_only_the_first_counts():
         "--concurrency-key other --share acme --concurrency-limit 9 --at-once 3",
     ],
 )
-def test_concurrency_flags_set_the_same_fields(typed, requests, flags):
+def test_concurrency_flags_set_the_same_fields(run_cli, requests, flags):
     warnings = (
         "warning: --concurrency-key is given more than once. The last value counts: 'acme'\n"
         "warning: --concurrency-limit is given more than once. The last value counts: '3'\n"
     )
     stderr = warnings if "other" in flags else ""
-    assert typed("submit", "add", *flags.split()) == (0, f"{JOB}\n", stderr)
+    assert run_cli("submit", "add", *flags.split()) == (0, f"{JOB}\n", stderr)
     (request,) = requests
     assert (request["share"], request["at_once"]) == ("acme", 3)
     assert not [name for name in request if "concurrency" in name]
@@ -129,11 +129,11 @@ def test_errors_use_the_new_name_and_hint_at_the_json_field(keywords, message, j
         "--dashboard-host two.example.com --page-host one.example.com",
     ],
 )
-def test_both_host_flags_override_the_same_variable(typed, memory, monkeypatch, flags):
+def test_both_host_flags_override_the_same_variable(run_cli, fake_backend, monkeypatch, flags):
     settings = []
-    monkeypatch.setattr(memory, "up", lambda given, **_: settings.append(given) or [])
+    monkeypatch.setattr(fake_backend, "up", lambda overrides, **_: settings.append(overrides) or [])
     monkeypatch.setenv("FUNKER_PAGE_HOST", "shell.example.com")
-    assert typed("up", *flags.split())[0] == 0
+    assert run_cli("up", *flags.split())[0] == 0
     assert settings == [{"FUNKER_PAGE_HOST": "one.example.com"}]
 
 
@@ -146,5 +146,5 @@ def test_both_host_flags_override_the_same_variable(typed, memory, monkeypatch, 
         ("jobs", "answer Alias for `funker jobs signal`."),
     ],
 )
-def test_the_help_shows_the_old_name_as_an_alias(typed, command, shown):
-    assert shown in " ".join(typed(command, "--help")[1].split())
+def test_the_help_shows_the_old_name_as_an_alias(run_cli, command, shown):
+    assert shown in " ".join(run_cli(command, "--help")[1].split())

@@ -8,17 +8,19 @@ import pytest
 @pytest.mark.parametrize(
     ("words", "name"), [([], "shop"), (["till"], "till"), (["--name", "till"], "till")]
 )
-def test_an_image_s_name_is_the_function_s_by_default(typed, memory, monkeypatch, words, name):
-    asked, adopt = [], memory.adopt
+def test_an_image_s_name_is_the_function_s_by_default(
+    run_cli, fake_backend, monkeypatch, words, name
+):
+    adopt_calls, adopt = [], fake_backend.adopt
 
-    def note(*words, port, **rest):
-        asked.append((*words, port))
+    def record_adopt(*words, port, **rest):
+        adopt_calls.append((*words, port))
         return adopt(*words, port=port, **rest)
 
-    monkeypatch.setattr(memory, "adopt", note)
-    code, out, _ = typed("build", "--image", "ghcr.io/me/shop:2", "--port", "3000", *words)
+    monkeypatch.setattr(fake_backend, "adopt", record_adopt)
+    code, out, _ = run_cli("build", "--image", "ghcr.io/me/shop:2", "--port", "3000", *words)
     assert (code, out) == (0, "ghcr.io/me/shop:2\n")
-    assert asked == [("ghcr.io/me/shop:2", name, 3000)]
+    assert adopt_calls == [("ghcr.io/me/shop:2", name, 3000)]
 
 
 @pytest.mark.parametrize(
@@ -31,6 +33,6 @@ def test_an_image_s_name_is_the_function_s_by_default(typed, memory, monkeypatch
         ([], "the source is missing"),
     ],
 )
-def test_options_that_don_t_fit_are_refused(typed, memory, words, error):
-    code, _, err = typed("build", *words)
+def test_options_that_don_t_fit_are_refused(run_cli, fake_backend, words, error):
+    code, _, err = run_cli("build", *words)
     assert (code, error in err) == (2, True), err

@@ -29,14 +29,14 @@ from funker.cli.exit_codes import UsageError
         (['at="@nobody"'], {"at": "@nobody"}),
     ],
 )
-def test_a_word_is_json_where_it_parses_and_text_where_not(words, value):
+def test_an_argument_is_parsed_as_json_or_else_taken_as_text(words, value):
     sent = call_body.from_arguments(words)
     assert json.loads(sent.body) == value
     assert sent.content_type == "application/json"
 
 
 @pytest.mark.parametrize("word", ["3", "=3", "-"])
-def test_a_word_that_is_no_pair_says_how_to_write_one(word):
+def test_an_argument_without_an_equals_sign_is_an_error_with_a_hint(word):
     with pytest.raises(UsageError, match="isn't NAME=VALUE") as caught:
         call_body.from_arguments([word])
     assert "-d" in caught.value.hint
@@ -55,13 +55,13 @@ def test_a_value_can_come_from_a_file(tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_text_of_a_file_is_what_its_editor_shows(tmp_path, encoding):
+def test_a_text_file_is_decoded_by_its_byte_order_mark(tmp_path, encoding):
     (tmp_path / "notes.txt").write_bytes("Grüße\r\n".encode(encoding))
     sent = call_body.from_arguments([f"text=@{tmp_path}/notes.txt"])
     assert json.loads(sent.body) == {"text": "Grüße\r\n"}
 
 
-def test_a_value_from_a_missing_file_says_how_to_write_an_at_sign():
+def test_a_missing_file_is_an_error_with_a_hint_on_escaping_the_at_sign():
     with pytest.raises(UsageError, match="can't read 'alice'") as caught:
         call_body.from_arguments(["user=@alice"])
     assert caught.value.hint == """For the text itself, write user='"@alice"'."""
@@ -153,6 +153,6 @@ def test_a_pipe_gets_the_bytes_as_they_are(body, content_type, piped):
     assert call_body.for_pipe(body, content_type) == piped
 
 
-def test_an_answer_of_bytes_has_no_json_form():
+def test_a_binary_result_cannot_be_shown_as_json():
     with pytest.raises(UsageError, match="4 bytes of image/png"):
         call_body.as_value(b"\x89PNG", "image/png")

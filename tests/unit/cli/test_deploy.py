@@ -11,7 +11,7 @@ from funker.deploy.pipeline import build_spec
 from funker.spec import FunctionConfig
 
 
-def test_a_mistake_in_any_flag_of_deploy_is_found_before_anything_is_built(typed, tmp_path):
+def test_a_mistake_in_any_flag_of_deploy_is_found_before_anything_is_built(run_cli, tmp_path):
     (tmp_path / "handler.py").write_text("def handle(): ...")
     for flag, value in {
         "--limit-memory": "much",
@@ -24,25 +24,27 @@ def test_a_mistake_in_any_flag_of_deploy_is_found_before_anything_is_built(typed
         "--timeout": "soon",
         "--replicas": "-1",
     }.items():
-        code, _, err = typed("deploy", str(tmp_path), "f", flag, value, "--context", "none-such")
+        code, _, err = run_cli("deploy", str(tmp_path), "f", flag, value, "--context", "none-such")
         assert (code, flag.removeprefix("--") in err) == (2, True), err
 
 
-def test_a_deploy_warns_of_a_schedule_whose_runs_can_only_fail(typed, memory, tmp_path):
+def test_a_deploy_warns_of_a_schedule_whose_runs_can_only_fail(run_cli, fake_backend, tmp_path):
     (tmp_path / "handler.py").write_text("def handle(customer): ...")
-    code, _, err = typed("deploy", str(tmp_path), "report", "--schedule", "@daily")
+    code, _, err = run_cli("deploy", str(tmp_path), "report", "--schedule", "@daily")
     assert code == 0
     assert "warning: report needs customer, and its schedule calls it without arguments" in err
     (tmp_path / "handler.py").write_text("def handle(customer=None): ...")
-    _, _, err = typed("deploy", str(tmp_path), "report", "--schedule", "@daily")
+    _, _, err = run_cli("deploy", str(tmp_path), "report", "--schedule", "@daily")
     assert "needs" not in err
 
 
-def test_the_flags_of_deploy_are_docker_s(typed, memory, tmp_path, monkeypatch):
+def test_deploy_accepts_the_flags_of_docker_service_create(
+    run_cli, fake_backend, tmp_path, monkeypatch
+):
     monkeypatch.setenv("INHERITED", "yes")
     (tmp_path / "env").write_text("A=file\nB=file\n")
     image = f"registry:5000/job@sha256:{'ab' * 32}"
-    code, out, err = typed(
+    code, out, err = run_cli(
         *("deploy", "--image", image, "job", "--replicas", "3", "--timeout", "1m30s"),
         *("-e", "B=flag", "-e", "INHERITED", "--env-file", str(tmp_path / "env")),
         *("-l", "team=blue"),
@@ -56,7 +58,7 @@ def test_the_flags_of_deploy_are_docker_s(typed, memory, tmp_path, monkeypatch):
     )
     assert (code, out) == (0, "job\n")
     assert "job created: 3 replicas" in err
-    spec = memory.inspect("job")["settings"]
+    spec = fake_backend.inspect("job")["settings"]
     assert spec["image"] == image
     assert spec["env"] == {"A": "file", "B": "flag", "INHERITED": "yes"}
     assert (spec["replicas"], spec["timeout"]) == (3, 90.0)
@@ -84,38 +86,38 @@ def test_the_flags_of_deploy_are_docker_s(typed, memory, tmp_path, monkeypatch):
         (f"ghcr.io/me/add:1@sha256:{'0' * 64}", "add"),
     ],
 )
-def test_an_image_s_name_suggests_the_function_s(reference, name):
+def test_the_function_name_defaults_to_the_image_s_basename(reference, name):
     assert selection.image_basename(reference) == name
 
 
-def test_an_image_goes_to_the_controllers_registry_unless_it_is_in_one(memory, monkeypatch):
-    asked, adopt = [], memory.adopt
+def test_an_image_goes_to_the_controllers_registry_unless_it_is_in_one(fake_backend, monkeypatch):
+    used_registries, adopt = [], fake_backend.adopt
 
-    def note(*words, registry, **rest):
-        asked.append(registry)
+    def record_adopt(*words, registry, **rest):
+        used_registries.append(registry)
         return adopt(*words, registry=registry, **rest)
 
-    monkeypatch.setattr(memory, "adopt", note)
-    monkeypatch.setattr(memory, "registry", "reg:5000", raising=False)
+    monkeypatch.setattr(fake_backend, "adopt", record_adopt)
+    monkeypatch.setattr(fake_backend, "registry", "reg:5000", raising=False)
     pushed = f"ghcr.io/me/job@sha256:{'ab' * 32}"
     for image, registries in ((pushed, [None]), ("job:1", [None, "reg:5000"])):
-        build_spec(FunctionConfig(name="job", image=image), None, memory)
-        assert asked == registries
-        asked.clear()
-    build_spec(FunctionConfig(name="job", image="job:1", registry=""), None, memory)
-    assert asked == [None], "an empty one means none"
+        build_spec(FunctionConfig(name="job", image=image), None, fake_backend)
+        assert used_registries == registries
+        used_registries.clear()
+    build_spec(FunctionConfig(name="job", image="job:1", registry=""), None, fake_backend)
+    assert used_registries == [None], "an empty one means none"
 
 
 def test_a_repository_that_git_distrusts_is_reported(
-    typed, memory, write_function, monkeypatch
+    run_cli, fake_backend, write_function, monkeypatch
 ) -> None:
     source = write_function("def handle(): pass")
     subprocess.run(["git", "init", "-q", source], check=True)
     monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")
     monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
-    code, _, err = typed("deploy", str(source))
-    assert (code, memory.versions("function")[0].about.commit) == (0, "")
+    code, _, err = run_cli("deploy", str(source))
+    assert (code, fake_backend.versions("function")[0].about.commit) == (0, "")
     assert f"run `git config --global --add safe.directory {source}`" in err
 
 
@@ -124,22 +126,22 @@ def test_a_repository_that_git_distrusts_is_reported(
     [(b"s3cret\n", True), (b"s3cret\r\n", True), (b"s3cret", False), (b"two\nlines\n", False)],
 )
 def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
-    typed, memory, tmp_path, monkeypatch, value: bytes, is_reported: bool
+    run_cli, fake_backend, tmp_path, monkeypatch, value: bytes, is_reported: bool
 ) -> None:
     stored = []
     monkeypatch.setattr(
-        memory, "set_secret", lambda _, value, **__: stored.append(value), raising=False
+        fake_backend, "set_secret", lambda _, value, **__: stored.append(value), raising=False
     )
     (tmp_path / "token").write_bytes(value)
-    _, _, err = typed("secret", "create", "token", str(tmp_path / "token"))
+    _, _, err = run_cli("secret", "create", "token", str(tmp_path / "token"))
     assert (stored, "ends with a line break" in err) == ([value], is_reported)
 
 
-@pytest.mark.usefixtures("memory")
-def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(typed, tmp_path):
+@pytest.mark.usefixtures("fake_backend")
+def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(run_cli, tmp_path):
     file = tmp_path / "handler.py"
     file.write_text("def handle(): ...")
-    runs = [typed("deploy", str(file), *name) for name in ([], [], ["extra"])]
+    runs = [run_cli("deploy", str(file), *name) for name in ([], [], ["extra"])]
     assert [out for _, out, _ in runs] == ["handler\n", "handler\n", "extra\n"]
     assert [f"`funker deploy {file} NAME`" in err for *_, err in runs] == [True, False, False]
 
@@ -150,20 +152,22 @@ def with_dockerfile(write_function, monkeypatch):
 
 
 def test_a_forgotten_build_secret_doesn_t_put_its_file_into_the_image(
-    typed, memory, with_dockerfile
+    run_cli, fake_backend, with_dockerfile
 ):
-    assert typed("deploy", ".", "--build-secret", "id=tok,src=tok.txt")[0] == 0
-    before = memory.deployed()
-    code, _, err = typed("deploy", ".")
+    assert run_cli("deploy", ".", "--build-secret", "id=tok,src=tok.txt")[0] == 0
+    before = fake_backend.deployed()
+    code, _, err = run_cli("deploy", ".")
     assert (code, "tok.txt was a build secret of the last deploy" in err) == (2, True)
-    assert memory.deployed() == before
-    assert typed("deploy", ".", "--keep")[0] == 0
+    assert fake_backend.deployed() == before
+    assert run_cli("deploy", ".", "--keep")[0] == 0
 
 
-def test_keep_refuses_to_build_without_a_kept_argument(typed, memory, with_dockerfile, monkeypatch):
+def test_keep_refuses_to_build_without_a_kept_argument(
+    run_cli, fake_backend, with_dockerfile, monkeypatch
+):
     monkeypatch.setenv("MOTTO", "Ship it")
-    assert typed("deploy", ".", "--build-arg", "MOTTO")[0] == 0
+    assert run_cli("deploy", ".", "--build-arg", "MOTTO")[0] == 0
     monkeypatch.delenv("MOTTO")
-    code, _, err = typed("deploy", ".", "--keep")
+    code, _, err = run_cli("deploy", ".", "--keep")
     assert (code, "MOTTO comes from a variable that isn't set" in err) == (2, True)
-    assert typed("deploy", ".", "--keep", "--build-arg", "MOTTO=other")[0] == 0
+    assert run_cli("deploy", ".", "--keep", "--build-arg", "MOTTO=other")[0] == 0

@@ -69,7 +69,7 @@ def test_a_traceback_that_is_in_the_output_as_well_is_shown_once():
 
 
 @pytest.mark.parametrize(
-    ("said", "flag"),
+    ("message", "flag"),
     [
         ("OSError: [Errno 30] Read-only file system: '/app/cache'", "--no-read-only"),
         ("Error: EROFS: read-only file system, open '/app/cache'", "--no-read-only"),
@@ -78,26 +78,28 @@ def test_a_traceback_that_is_in_the_output_as_well_is_shown_once():
         ("RuntimeError: can't start new thread", "--limit-pids"),
     ],
 )
-def test_a_handler_that_lacks_what_a_deploy_can_open_is_told_by_which_flag(said, flag):
-    failed = rpc_errors.FunctionError(said, traceback=f"Traceback:\n{said}\n")
+def test_a_permission_error_gets_a_hint_with_the_flag_that_lifts_the_restriction(message, flag):
+    failed = rpc_errors.FunctionError(message, traceback=f"Traceback:\n{message}\n")
     assert flag in dict(exit_codes.describe(failed))["hint"]
-    exited = rpc_errors.FunctionError("./run exited with status 1", output_tail=f"{said}\n")
+    exited = rpc_errors.FunctionError("./run exited with status 1", output_tail=f"{message}\n")
     assert flag in dict(exit_codes.describe(exited))["hint"]
-    assert "hint" not in dict(exit_codes.describe(SpecError("env", said)))
+    assert "hint" not in dict(exit_codes.describe(SpecError("env", message)))
 
 
 @pytest.mark.parametrize(
-    ("said", "file"),
+    ("message", "file"),
     [
         ("ModuleNotFoundError: No module named 'flask'", "requirements.txt or pyproject.toml"),
         ("server.rb:1:in `require': cannot load such file -- sinatra (LoadError)", "the Gemfile"),
     ],
 )
-def test_a_program_that_lacks_a_package_is_told_which_file_lists_it(said, file):
-    exited = rpc_errors.InitFailed("the process exited with status 1", traceback=f"{said}\n")
+def test_a_missing_package_gets_a_hint_with_the_dependency_file(message, file):
+    exited = rpc_errors.InitFailed("the process exited with status 1", traceback=f"{message}\n")
     assert file in dict(exit_codes.describe(exited))["hint"]
-    told = f"{said}\nList its package in Pipfile, and deploy the function again."
-    assert "hint" not in dict(exit_codes.describe(rpc_errors.InitFailed(told, traceback=said)))
+    message_with_advice = f"{message}\nList its package in Pipfile, and deploy the function again."
+    assert "hint" not in dict(
+        exit_codes.describe(rpc_errors.InitFailed(message_with_advice, traceback=message))
+    )
 
 
 def test_the_first_line_of_an_error_stands_alone():

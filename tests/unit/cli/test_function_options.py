@@ -16,14 +16,14 @@ from funker.spec.settings_table import SETTINGS
 
 
 def options_of(command):
-    found = typer.main.get_command(parser(command)).commands[command]
-    return {option for parameter in found.params for option in parameter.opts}
+    click_command = typer.main.get_command(parser(command)).commands[command]
+    return {option for parameter in click_command.params for option in parameter.opts}
 
 
 @pytest.mark.parametrize("command", ["run", "dev"])
-def test_what_deploy_takes_of_a_function_a_command_in_the_foreground_takes_too(command):
-    of_one_deploy = {"--image", "--keep", "--subnet", "--update", "-u", "-o", "--output", "--json"}
-    of_one_deploy |= {
+def test_run_and_dev_accept_all_function_options_of_deploy(command):
+    deploy_only = {"--image", "--keep", "--subnet", "--update", "-u", "-o", "--output", "--json"}
+    deploy_only |= {
         "-f",
         "--file",
         "--environment",
@@ -35,25 +35,25 @@ def test_what_deploy_takes_of_a_function_a_command_in_the_foreground_takes_too(c
         "--check",
         "--key",
     }
-    assert options_of("deploy") - of_one_deploy - {"path"} <= options_of(command) | {"name"}
+    assert options_of("deploy") - deploy_only - {"path"} <= options_of(command) | {"name"}
 
 
-def test_every_option_sets_something_of_a_function():
+def test_every_option_maps_to_a_config_field():
     """Otherwise commands would silently ignore the flag."""
-    parts = {"scale", "calls", "triggers"}
+    sections = {"scale", "calls", "triggers"}
     for name, setting in SETTINGS.items():
-        field, _, part = setting.field.partition(".")
+        field, _, subfield = setting.field.partition(".")
         assert field in FunctionConfig.model_fields or name == "env_file", name
-        assert bool(part) == (field in parts), name
+        assert bool(subfield) == (field in sections), name
 
 
 def test_options_become_the_fields_of_a_config(tmp_path):
     (tmp_path / "env").write_text("A=file\nB=file\n")
-    given = FunctionOptions(
+    options = FunctionOptions(
         env=["B=flag"], env_file=[tmp_path / "env"], secret=["db"], min=0, max=3, retries=2,
         schedule=["@daily"], label=["team=blue"], isolation="process",
     )  # fmt: skip
-    config = FunctionConfig(image="x", name="x", **with_implied_defaults(given.settings()))
+    config = FunctionConfig(image="x", name="x", **with_implied_defaults(options.settings()))
     assert config.env == {"A": "file", "B": "flag"}
     assert config.secrets[0].source == "db"
     assert (config.scale.min, config.scale.max, config.calls.retries) == (0, 3, 2)
@@ -61,23 +61,23 @@ def test_options_become_the_fields_of_a_config(tmp_path):
     assert config.isolation == "process"
 
 
-def test_a_file_of_variables_is_read_once_since_it_may_be_a_pipe(typed, memory, tmp_path):
+def test_a_file_of_variables_is_read_once_since_it_may_be_a_pipe(run_cli, fake_backend, tmp_path):
     """`--keep` needs the variables before the deploy, and may not read the file twice."""
-    assert typed("deploy", "--image", "add:1", "add", "-e", "OLD=1")[0] == 0
+    assert run_cli("deploy", "--image", "add:1", "add", "-e", "OLD=1")[0] == 0
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     writer = threading.Thread(target=pipe.write_text, args=["NEW=2\n"])
     writer.start()
-    code, _, err = typed("deploy", "--keep", "--image", "add:1", "add", "--env-file", str(pipe))
+    code, _, err = run_cli("deploy", "--keep", "--image", "add:1", "add", "--env-file", str(pipe))
     writer.join()
     assert code == 0, err
-    assert memory.inspect("add")["settings"]["env"] == {"OLD": "1", "NEW": "2"}
+    assert fake_backend.inspect("add")["settings"]["env"] == {"OLD": "1", "NEW": "2"}
 
 
-def test_a_deploy_prints_the_url_and_whether_it_is_public(typed, memory):
+def test_a_deploy_prints_the_url_and_whether_it_is_public(run_cli, fake_backend):
     deploy = ("deploy", "--public", "--image", "add:1", "add")
-    assert "funker up --http" in typed(*deploy)[2]
-    memory.address = "10.0.0.1:80"
-    assert "http://10.0.0.1:80/function/add   # public\n" in typed(*deploy)[2]
-    private = typed("deploy", "--image", "add:1", "add")[2]
+    assert "funker up --http" in run_cli(*deploy)[2]
+    fake_backend.address = "10.0.0.1:80"
+    assert "http://10.0.0.1:80/function/add   # public\n" in run_cli(*deploy)[2]
+    private = run_cli("deploy", "--image", "add:1", "add")[2]
     assert "http://10.0.0.1:80/function/add   # private, needs a token\n" in private

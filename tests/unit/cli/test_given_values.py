@@ -19,7 +19,7 @@ from funker.spec.export import export_settings, with_implied_defaults
 from funker.spec.settings_table import SETTINGS
 from tests import command_tree
 from tests.command_tree import arguments_of, flag_of, options_of
-from tests.unit.cli.conftest import Typed
+from tests.unit.cli.conftest import RunCli
 
 COMMANDS = command_tree.commands()
 #: Two values of each repeatable function setting. Each contains its number, 11 or 22.
@@ -94,10 +94,10 @@ def repetitions(option) -> Iterator[tuple[list[str], list[str]]]:
 
 @pytest.mark.parametrize("name", COMMANDS, ids=lambda name: name or "funker")
 def test_a_repeated_option_accumulates_or_the_last_one_wins_with_a_warning(
-    name: str, typed: Typed, parsed: dict[str, Any]
+    name: str, run_cli: RunCli, parsed: dict[str, Any]
 ) -> None:
     def run(option, *words: str) -> tuple[Any, str]:
-        code, _, err = typed(*command_line(name, *words))
+        code, _, err = run_cli(*command_line(name, *words))
         assert code == 0, (words, err)
         return parsed[name][option.name], err
 
@@ -152,11 +152,11 @@ def test_both_values_of_a_repeatable_setting_reach_the_function(
         ("--port 1 -- --port 2", ""),
     ],
 )
-def test_the_warning_says_which_value_counts(typed: Typed, words: str, warning: str) -> None:
-    assert typed("deploy", *words.split())[2] == (warning and f"warning: {warning}\n")
+def test_the_warning_names_the_value_that_counts(run_cli: RunCli, words: str, warning: str) -> None:
+    assert run_cli("deploy", *words.split())[2] == (warning and f"warning: {warning}\n")
 
 
-@pytest.mark.usefixtures("memory")
+@pytest.mark.usefixtures("fake_backend")
 @pytest.mark.parametrize(
     ("words", "start"),
     [
@@ -167,32 +167,34 @@ def test_the_warning_says_which_value_counts(typed: Typed, words: str, warning: 
         ("--mount type=disk,target=/a", "--mount: type: expected 'bind', 'volume' or 'tmpfs'"),
     ],
 )
-def test_an_error_in_a_setting_names_its_flag(typed: Typed, words: str, start: str) -> None:
-    code, _, err = typed("deploy", "--image", "add", *words.split())
+def test_an_error_in_a_setting_names_its_flag(run_cli: RunCli, words: str, start: str) -> None:
+    code, _, err = run_cli("deploy", "--image", "add", *words.split())
     assert (code, err[: len(start) + 7]) == (2, f"error: {start}")
 
 
-@pytest.mark.usefixtures("memory")
+@pytest.mark.usefixtures("fake_backend")
 def test_an_error_in_an_option_s_variable_names_the_variable(
-    typed: Typed, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FUNKER_DEADLINE", "soon")
-    assert typed("call", "add", "x=1")[2].startswith('error: FUNKER_DEADLINE: "soon" isn\'t')
+    assert run_cli("call", "add", "x=1")[2].startswith('error: FUNKER_DEADLINE: "soon" isn\'t')
 
 
-@pytest.mark.usefixtures("memory")
+@pytest.mark.usefixtures("fake_backend")
 @pytest.mark.parametrize("timeout", ["", ", timeout: 5s"])
 def test_an_error_in_a_flag_is_not_blamed_on_the_project_file(
-    typed: Typed, tmp_path, timeout: str
+    run_cli: RunCli, tmp_path, timeout: str
 ) -> None:
     file = tmp_path / "funker.yaml"
     file.write_text(f"functions:\n  add: {{image: add{timeout}}}\n")
-    assert typed("deploy", "-f", str(file), "--timeout", "soon")[2].startswith("error: --timeout: ")
+    assert run_cli("deploy", "-f", str(file), "--timeout", "soon")[2].startswith(
+        "error: --timeout: "
+    )
 
 
-@pytest.mark.usefixtures("memory")
-def test_an_argument_that_is_not_utf_8_is_a_usage_error(typed: Typed) -> None:
-    code, _, err = typed("call", "add", os.fsdecode(b"name=Jos\xe9"))
+@pytest.mark.usefixtures("fake_backend")
+def test_an_argument_that_is_not_utf_8_is_a_usage_error(run_cli: RunCli) -> None:
+    code, _, err = run_cli("call", "add", os.fsdecode(b"name=Jos\xe9"))
     assert (code, err.splitlines()[0]) == (
         2,
         "error: the argument 'name': the byte 0xe9 isn't valid UTF-8",

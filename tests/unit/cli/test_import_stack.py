@@ -21,7 +21,7 @@ functions:
     readonly_root_filesystem: true
 """
 
-MADE = """\
+COMPOSE_FILE = """\
 version: '3.9'
 services:
   greet:
@@ -91,47 +91,50 @@ def stack(tmp_path, monkeypatch):
     return path
 
 
-def test_a_stack_file_of_openfaas_becomes_one_of_ours(typed, stack):
-    code, out, err = typed("import", str(stack), "--public", "--no-build")
-    assert (code, out) == (0, MADE)
+def test_an_openfaas_stack_file_is_converted_to_a_compose_file(run_cli, stack):
+    code, out, err = run_cli("import", str(stack), "--public", "--no-build")
+    assert (code, out) == (0, COMPOSE_FILE)
     warning, hint = err.splitlines()
     assert warning == "warning: greet.lang: keep building images with `faas-cli build`"
     assert "`--isolation none` keeps it running" in hint
 
 
-def test_without_isolation_it_keeps_the_watchdog_running(typed, stack):
-    code, out, err = typed("import", str(stack), "--no-build", "--isolation", "none")
+def test_isolation_none_keeps_the_watchdog_running(run_cli, stack):
+    code, out, err = run_cli("import", str(stack), "--no-build", "--isolation", "none")
     assert (code, "--isolation" in err) == (0, False)
     assert 'FUNKER_ISOLATION: "none"' in out
     assert "failure_action: rollback" in out  # replicas stay, so an update can watch them
 
 
-def test_it_is_written_to_a_file(typed, stack, tmp_path):
-    made = tmp_path / "compose.yaml"
-    assert typed("import", str(stack), "--public", "--no-build", "-o", str(made))[:2] == (0, "")
-    assert made.read_text() == MADE
-    code, _, err = typed("import", str(stack), "--no-build", "-o", str(tmp_path / "no" / "file"))
+def test_the_compose_file_can_be_written_to_a_path(run_cli, stack, tmp_path):
+    output_file = tmp_path / "compose.yaml"
+    assert run_cli("import", str(stack), "--public", "--no-build", "-o", str(output_file))[:2] == (
+        0,
+        "",
+    )
+    assert output_file.read_text() == COMPOSE_FILE
+    code, _, err = run_cli("import", str(stack), "--no-build", "-o", str(tmp_path / "no" / "file"))
     assert (code, "can't write" in err) == (2, True)
 
 
-def test_its_images_get_the_runtime(typed, memory, stack, monkeypatch):
-    made = {"image": "sha256:1", "image_name": "funker/greet:1"}
-    monkeypatch.setattr(memory, "adopt", lambda *_, **__: PreparedImage(**made))
-    assert "    image: funker/greet:1\n" in typed("import", str(stack))[1]
-    made["image"] = "registry/greet@sha256:1"
-    assert "    image: registry/greet@sha256:1\n" in typed("import", str(stack))[1]
+def test_imported_images_get_the_runtime(run_cli, fake_backend, stack, monkeypatch):
+    image_fields = {"image": "sha256:1", "image_name": "funker/greet:1"}
+    monkeypatch.setattr(fake_backend, "adopt", lambda *_, **__: PreparedImage(**image_fields))
+    assert "    image: funker/greet:1\n" in run_cli("import", str(stack))[1]
+    image_fields["image"] = "registry/greet@sha256:1"
+    assert "    image: registry/greet@sha256:1\n" in run_cli("import", str(stack))[1]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
-def test_a_stack_file_may_be_saved_on_windows(typed, stack, encoding):
-    made = typed("import", "--no-build", str(stack))[1]
+def test_a_stack_file_may_be_saved_on_windows(run_cli, stack, encoding):
+    expected = run_cli("import", "--no-build", str(stack))[1]
     stack.write_bytes(stack.read_text().replace("\n", "\r\n").encode(encoding))
-    assert made
-    assert typed("import", "--no-build", str(stack))[:2] == (0, made)
+    assert expected
+    assert run_cli("import", "--no-build", str(stack))[:2] == (0, expected)
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("a: [", "invalid YAML"),
         ("a", "has no fields"),
@@ -139,10 +142,10 @@ def test_a_stack_file_may_be_saved_on_windows(typed, stack, encoding):
         (None, "read"),
     ],
 )
-def test_what_is_no_stack_file_is_told(typed, tmp_path, text, why):
+def test_an_invalid_stack_file_is_a_usage_error(run_cli, tmp_path, text, reason):
     path = tmp_path / "stack.yaml"
     if text is not None:
         path.write_text(text)
-    code, out, err = typed("import", str(path))
+    code, out, err = run_cli("import", str(path))
     assert (code, out) == (2, "")
-    assert why in err
+    assert reason in err

@@ -9,25 +9,25 @@ from funker.cli import main
 from funker.cli.exit_codes import OK
 from tests.unit.cli.fake_backend import FakeBackend
 
-AWAY = "jobs wait for node2"
+JOBS_ERROR = "jobs wait for node2"
 
 
 @pytest.fixture
-def _away(memory: FakeBackend) -> None:
-    memory.handlers["add"] = lambda x: x
-    memory.jobs_are_away = ControllerFailed(AWAY, hint="They go on when the node is back.")
+def _job_service_down(fake_backend: FakeBackend) -> None:
+    fake_backend.handlers["add"] = lambda x: x
+    fake_backend.jobs_error = ControllerFailed(JOBS_ERROR, hint="They go on when the node is back.")
 
 
-@pytest.mark.usefixtures("_away")
+@pytest.mark.usefixtures("_job_service_down")
 @pytest.mark.parametrize("words", [["jobs", "ls"], ["submit", "funker.callback"], ["publish", "a"]])
 def test_commands_for_jobs_fail_at_once(
     words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(words) == 125
-    assert AWAY in capsys.readouterr().err
+    assert JOBS_ERROR in capsys.readouterr().err
 
 
-@pytest.mark.usefixtures("_away")
-def test_ls_lists_functions_and_says_that_jobs_wait(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.usefixtures("_job_service_down")
+def test_ls_lists_functions_and_warns_that_jobs_wait(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.run(["ls"]) == OK
-    assert AWAY in capsys.readouterr().err
+    assert JOBS_ERROR in capsys.readouterr().err

@@ -25,8 +25,8 @@ from funker.spec import FunctionSpec
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import without_version_labels
 from tests import command_tree
-from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
-from tests.unit.cli.conftest import Typed
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+from tests.unit.cli.conftest import RunCli
 from tests.unit.cli.fake_backend import FakeBackend
 from tests.unit.cli.test_given_values import REPEATABLE
 from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
@@ -42,8 +42,8 @@ every_setting = pytest.mark.parametrize(
 class Function:
     """The function `shop` on a backend in memory."""
 
-    def __init__(self, typed: Typed, backend: FakeBackend, source: Path) -> None:
-        self._typed = typed
+    def __init__(self, run_cli: RunCli, backend: FakeBackend, source: Path) -> None:
+        self._run_cli = run_cli
         self._backend = backend
         self.origin = [str(source)]
         #: What the last deploy has asked the backend to build.
@@ -55,13 +55,15 @@ class Function:
 
     def deploy(self, options: str = "") -> str:
         """Deploy the function, and return the warnings."""
-        code, _, err = self._typed("deploy", *self.origin, "shop", *shlex.split(options))
+        code, _, err = self._run_cli("deploy", *self.origin, "shop", *shlex.split(options))
         assert code == 0, err
         return "\n".join(line for line in err.splitlines() if line.startswith("warning: "))
 
 
 @pytest.fixture
-def shop(typed: Typed, memory: FakeBackend, write_function, monkeypatch, request) -> Function:
+def shop(
+    run_cli: RunCli, fake_backend: FakeBackend, write_function, monkeypatch, request
+) -> Function:
     files = {
         "app.py": "def run(): pass",
         "convert": "",
@@ -69,17 +71,17 @@ def shop(typed: Typed, memory: FakeBackend, write_function, monkeypatch, request
     }
     source = write_function("def handle(): pass", files=files)
     (source / "convert").chmod(0o755)
-    function = Function(typed, memory, source)
+    function = Function(run_cli, fake_backend, source)
     if "options" in request.fixturenames and "--port" in request.getfixturevalue("options"):
         function.origin = ["--image", "nginx"]
-    prepare = memory.prepare
+    prepare = fake_backend.prepare
 
     def record_build(source, **options):
         function.build = {"source": repr(source), **options}
         return prepare(source, **options)
 
     command_tree.reuse_parser(monkeypatch)
-    monkeypatch.setattr(memory, "prepare", record_build)
+    monkeypatch.setattr(fake_backend, "prepare", record_build)
     monkeypatch.setattr(git_command, "commit_of", lambda *_, **__: "")  # saves a process per deploy
     monkeypatch.chdir(FILE.parent)
     for row in SETTINGS.values():
@@ -98,7 +100,7 @@ def test_keep_deploys_the_same_function(shop: Function, options: str) -> None:
 
 @every_setting
 def test_a_lost_setting_is_reported_and_a_rollback_restores_it(
-    shop: Function, typed: Typed, options: str
+    shop: Function, run_cli: RunCli, options: str
 ) -> None:
     def behaviour() -> tuple[FunctionSpec, dict[str, Any]]:
         labels = {name: text for name, text in shop.spec.labels.items() if name != "io.funker.said"}
@@ -110,7 +112,7 @@ def test_a_lost_setting_is_reported_and_a_rollback_restores_it(
     warnings = shop.deploy()
     assert "loses options" in warnings or behaviour() == with_options
     shop.deploy("--env LATER=1")
-    assert typed("rollback", "shop", "1")[0] == 0
+    assert run_cli("rollback", "shop", "1")[0] == 0
     assert shop.spec == first
 
 
@@ -156,8 +158,8 @@ def test_a_base_image_from_the_shell_s_variable_is_not_an_option_of_the_deploy(
     assert shop.deploy() == ""
 
 
-class UpdatableSwarm(PretendSwarm):
-    def answer(self, method: str, path: str, filters, body):
+class UpdatableSwarm(FakeSwarm):
+    def handle_request(self, method: str, path: str, filters, body):
         match method, path.strip("/").split("/"):
             case "GET", ["info"]:
                 swarm = {"LocalNodeState": "active", "ControlAvailable": True, "NodeID": "node-1"}
@@ -167,14 +169,14 @@ class UpdatableSwarm(PretendSwarm):
             case "POST", ["services", identity, "update"]:
                 self.services[identity]["Spec"] = body
                 return {}
-        return super().answer(method, path, filters, body)
+        return super().handle_request(method, path, filters, body)
 
 
 @pytest.fixture(scope="module")
 def swarm() -> Iterator[UpdatableSwarm]:
-    pretend = UpdatableSwarm()
-    yield pretend
-    pretend.close()
+    updatable = UpdatableSwarm()
+    yield updatable
+    updatable.close()
 
 
 @every_setting

@@ -14,11 +14,11 @@ from funker.cli import options
 from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError
 from funker.spec import FunctionSpec
-from tests.unit.cli.fake_backend import ID, IMAGE, OTHER, printed, record
+from tests.unit.cli.fake_backend import ID, IMAGE, OTHER_ID, call_record, log_line
 from tests.waiting import WAIT_TIMEOUT_S
 
 
-def test_a_log_line_looks_like_docker_s():
+def test_a_log_line_has_the_format_of_docker_service_logs():
     line = LogLine(text="hello", stream="stdout", replica="add.1", node="node1", time="T")
     assert logs.one_line(line, timestamps=True) == "T add.1@node1    | hello"
     assert logs.one_line(line, timestamps=False) == "add.1@node1    | hello"
@@ -38,25 +38,30 @@ def test_since_anything_else_is_refused(text):
         options.parse_since(text, now=0)
 
 
-def test_the_output_of_a_call_outlives_its_replica(typed, tell):
-    tell(records=[record(output="one\ntwo\nthree")])
-    code, out, err = typed("logs", "add", "--call", ID)
+def test_the_output_of_a_call_outlives_its_replica(run_cli, set_status):
+    set_status(records=[call_record(output="one\ntwo\nthree")])
+    code, out, err = run_cli("logs", "add", "--call", ID)
     assert (code, out) == (0, "one\ntwo\nthree\n")
     assert err.startswith(f"call {ID} of add: ok on add.1.task, ")
     assert err.endswith(" ago (queued 0ms, start 3ms, run 1.5s)\n")
-    assert typed("logs", "add", "--call", ID, "--tail", "1")[1] == "three\n"
-    assert typed("logs", "add", "--call", ID, "--tail", "0")[1] == ""
+    assert run_cli("logs", "add", "--call", ID, "--tail", "1")[1] == "three\n"
+    assert run_cli("logs", "add", "--call", ID, "--tail", "0")[1] == ""
 
 
-def test_what_a_call_printed_is_read_from_the_log_as_long_as_it_is_there(typed, tell, log):
-    tell(records=[record(output="the end")])
-    log += [printed("one"), printed("other", call=OTHER), printed("two", stream="stderr")]
-    code, out, err = typed("logs", "add", "--call", ID)
+def test_a_call_s_output_is_read_from_the_log_if_it_is_still_there(run_cli, set_status, log_lines):
+    set_status(records=[call_record(output="the end")])
+    log_lines += [
+        log_line("one"),
+        log_line("other", call=OTHER_ID),
+        log_line("two", stream="stderr"),
+    ]
+    code, out, err = run_cli("logs", "add", "--call", ID)
     assert (code, out) == (0, "one\ntwo\n")
     assert err.startswith(f"call {ID} of add: ok")
-    assert typed("logs", "add", "--call", ID, "-n", "1")[1] == "two\n"
+    assert run_cli("logs", "add", "--call", ID, "-n", "1")[1] == "two\n"
     assert [
-        json.loads(line) for line in typed("logs", "add", "--call", ID, "--json")[1].split("\n")[:1]
+        json.loads(line)
+        for line in run_cli("logs", "add", "--call", ID, "--json")[1].split("\n")[:1]
     ] == [
         {
             "time": "T",
@@ -69,58 +74,61 @@ def test_what_a_call_printed_is_read_from_the_log_as_long_as_it_is_there(typed, 
     ]
 
 
-def test_the_log_knows_calls_that_no_controller_remembers(typed, memory, tell, log):
-    log += [printed("one"), printed("other", call=OTHER), printed("loading", call="")]
-    assert typed("logs", "add", "--call", ID) == (0, "one\n", "")  # no controller is up
-    code, out, err = typed("logs", "add", "--call", "0123")
+def test_calls_without_a_record_are_found_in_the_log(run_cli, fake_backend, set_status, log_lines):
+    log_lines += [log_line("one"), log_line("other", call=OTHER_ID), log_line("loading", call="")]
+    assert run_cli("logs", "add", "--call", ID) == (0, "one\n", "")  # no controller is up
+    code, out, err = run_cli("logs", "add", "--call", "0123")
     assert (code, out) == (2, "")
     assert "0123 matches 2 calls" in err
-    tell(records=[])
-    assert typed("logs", "add", "--call", OTHER[:14]) == (0, "other\n", "")
-    code, out, err = typed("logs", "add", "--call", "abc")
+    set_status(records=[])
+    assert run_cli("logs", "add", "--call", OTHER_ID[:14]) == (0, "other\n", "")
+    code, out, err = run_cli("logs", "add", "--call", "abc")
     assert (code, out) == (2, "")
     assert "call abc of add isn't on record" in err
 
 
-@pytest.mark.parametrize("submitted", [[], [record(id=OTHER, function="funker.jobs")]])
-def test_a_job_s_id_means_its_latest_call(typed, tell, submitted):
-    source = f"job:{OTHER}"
-    tries = [record(output="second", source=source), record(id="a" * 32, source=source)]
-    tell(records=[*tries, *submitted])
-    code, out, err = typed("logs", "add", "--call", OTHER)
+@pytest.mark.parametrize("submitted", [[], [call_record(id=OTHER_ID, function="funker.jobs")]])
+def test_a_job_s_id_means_its_latest_call(run_cli, set_status, submitted):
+    source = f"job:{OTHER_ID}"
+    attempts = [
+        call_record(output="second", source=source),
+        call_record(id="a" * 32, source=source),
+    ]
+    set_status(records=[*attempts, *submitted])
+    code, out, err = run_cli("logs", "add", "--call", OTHER_ID)
     assert (code, out) == (0, "second\n")
     assert err.startswith(f"call {ID} of add: ok")
 
 
-def test_a_failed_call_tells_its_error(typed, up):
-    code, _, err = typed("call", "add", "x=1", "y=[]", "-v")
+def test_the_logs_of_a_failed_call_show_its_error(run_cli, running_backend):
+    code, _, err = run_cli("call", "add", "x=1", "y=[]", "-v")
     assert code == 1
     first, *_ = err.splitlines()
     assert first.endswith(" of add")
     id = first.split()[1]
-    code, out, err = typed("logs", "add", "--call", id)
+    code, out, err = run_cli("logs", "add", "--call", id)
     assert (code, out) == (0, "")
     head, message = err.splitlines()
     assert head.startswith(f"call {id} of add: function_error on add.1, 0s ago (queued 0ms")
     assert message.startswith("  TypeError: ")
 
 
-def test_a_call_that_is_open_is_told_as_such(typed, memory):
+def test_a_running_call_is_shown_as_running(run_cli, fake_backend):
     started, release = threading.Event(), threading.Event()
 
     def wait() -> None:
         started.set()
         release.wait(WAIT_TIMEOUT_S)
 
-    memory.handlers["wait"] = wait
-    memory.deploy(FunctionSpec(name="wait", image=IMAGE))
-    memory.up({})
-    caller = threading.Thread(target=memory.call, args=("wait",))
+    fake_backend.handlers["wait"] = wait
+    fake_backend.deploy(FunctionSpec(name="wait", image=IMAGE))
+    fake_backend.up({})
+    caller = threading.Thread(target=fake_backend.call, args=("wait",))
     caller.start()
     try:
         assert started.wait(WAIT_TIMEOUT_S)
-        (id,) = memory.router.running("wait")
-        assert typed("logs", "wait", "--call", id) == (
+        (id,) = fake_backend.router.running("wait")
+        assert run_cli("logs", "wait", "--call", id) == (
             0,
             "",
             f"call {id} of wait: running on wait.1\n",
@@ -130,11 +138,13 @@ def test_a_call_that_is_open_is_told_as_such(typed, memory):
         caller.join()
 
 
-def test_the_beginning_of_an_id_will_do_where_it_is_one_call_s(typed, tell):
-    tell(records=[record(), record(id=OTHER), record(id="f" * 32, function="echo")])
-    assert typed("logs", "add", "--call", "0123456789abc")[2].startswith(f"call {ID} of add: ok")
-    assert typed("logs", "add", "--call", "0123456789ABC")[0] == 0
-    code, out, err = typed("logs", "add", "--call", "0123")
+def test_a_unique_id_prefix_selects_a_call(run_cli, set_status):
+    set_status(
+        records=[call_record(), call_record(id=OTHER_ID), call_record(id="f" * 32, function="echo")]
+    )
+    assert run_cli("logs", "add", "--call", "0123456789abc")[2].startswith(f"call {ID} of add: ok")
+    assert run_cli("logs", "add", "--call", "0123456789ABC")[0] == 0
+    code, out, err = run_cli("logs", "add", "--call", "0123")
     assert (code, out) == (2, "")
     assert "0123 matches 2 calls: 0123456789ab, 0123456789ab" in err
 
@@ -156,9 +166,11 @@ def test_the_beginning_of_an_id_will_do_where_it_is_one_call_s(typed, tell):
         ),
     ],
 )
-def test_an_id_that_means_no_call_of_the_function_is_told(typed, tell, id, error, hint):
-    tell(records=[record(), record(id="f" * 32, function="echo")])
-    code, out, err = typed("logs", "add", "--call", id)
+def test_an_invalid_unknown_or_foreign_call_id_is_a_usage_error(
+    run_cli, set_status, id, error, hint
+):
+    set_status(records=[call_record(), call_record(id="f" * 32, function="echo")])
+    code, out, err = run_cli("logs", "add", "--call", id)
     assert (code, out) == (2, "")
     assert err == f"error: --call: {error}\nhint: {hint}\n"
 
@@ -175,7 +187,7 @@ environments:
 
 
 @pytest.fixture
-def shop(memory, tmp_path, monkeypatch):
+def shop(fake_backend, tmp_path, monkeypatch):
     """A project whose functions `add` and `echo` are deployed, and have logged in turns."""
     monkeypatch.chdir(tmp_path)
     for name in ("add", "echo", "new"):
@@ -188,30 +200,34 @@ def shop(memory, tmp_path, monkeypatch):
             time = f"2026-01-01T00:00:0{second}Z"
             yield LogLine(text=f"{name} {second}", stream="stdout", time=time)
 
-    monkeypatch.setattr(memory, "logs", read)
+    monkeypatch.setattr(fake_backend, "logs", read)
 
 
-def test_without_a_name_the_logs_of_the_project_are_merged_by_time(typed, shop):
-    assert typed("logs") == (0, "add 1\necho 2\nadd 3\n", "")
+def test_without_a_name_the_logs_of_the_project_are_merged_by_time(run_cli, shop):
+    assert run_cli("logs") == (0, "add 1\necho 2\nadd 3\n", "")
 
 
 @pytest.mark.parametrize("is_in_project", [True, False])
-def test_in_a_functions_directory_only_its_logs_are_shown(typed, shop, monkeypatch, is_in_project):
+def test_in_a_functions_directory_only_its_logs_are_shown(
+    run_cli, shop, monkeypatch, is_in_project
+):
     if not is_in_project:
         Path("funker.yaml").unlink()
     monkeypatch.chdir("echo")
-    assert typed("logs") == (0, "echo 2\n", "")
+    assert run_cli("logs") == (0, "echo 2\n", "")
 
 
-def test_the_logs_of_an_environment(typed, shop, memory, monkeypatch):
-    memory.specs["add-staging"] = memory.specs["add"].changed(name="add-staging")
-    assert typed("logs", "add", "--environment", "staging")[1] == "add-staging 2\n"
+def test_the_logs_of_an_environment(run_cli, shop, fake_backend, monkeypatch):
+    fake_backend.specs["add-staging"] = fake_backend.specs["add"].changed(name="add-staging")
+    assert run_cli("logs", "add", "--environment", "staging")[1] == "add-staging 2\n"
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
-    assert typed("logs")[1] == "add-staging 2\n"
-    assert typed("logs", "add")[1] == "add 1\nadd 3\n"
+    assert run_cli("logs")[1] == "add-staging 2\n"
+    assert run_cli("logs", "add")[1] == "add 1\nadd 3\n"
 
 
-def test_following_a_project_does_not_wait_for_a_silent_function(typed, shop, memory, monkeypatch):
+def test_following_a_project_does_not_wait_for_a_silent_function(
+    run_cli, shop, fake_backend, monkeypatch
+):
     has_echo_logged = threading.Event()
 
     def read(name, **_):
@@ -221,14 +237,16 @@ def test_following_a_project_does_not_wait_for_a_silent_function(typed, shop, me
         yield LogLine(text="first", stream="stdout")
         has_echo_logged.set()
 
-    monkeypatch.setattr(memory, "logs", read)
-    assert typed("logs", "-f") == (125, "first\n", "error: the engine is gone\n")
+    monkeypatch.setattr(fake_backend, "logs", read)
+    assert run_cli("logs", "-f") == (125, "first\n", "error: the engine is gone\n")
 
 
-def test_without_a_name_the_errors_say_what_to_do(typed, shop, monkeypatch, tmp_path):
-    assert "--call needs the function's name" in typed("logs", "--call", ID)[2]
+def test_without_a_name_the_errors_have_hints(run_cli, shop, monkeypatch, tmp_path):
+    assert "--call needs the function's name" in run_cli("logs", "--call", ID)[2]
     monkeypatch.chdir("new")
-    assert "new isn't deployed" in typed("logs")[2]
+    assert "new isn't deployed" in run_cli("logs")[2]
     (tmp_path / "funker.yaml").unlink()
-    assert typed("logs")[2].endswith("Name a function: `funker logs NAME`. There are add, echo.\n")
-    assert "--environment needs a project" in typed("logs", "--environment", "staging")[2]
+    assert run_cli("logs")[2].endswith(
+        "Name a function: `funker logs NAME`. There are add, echo.\n"
+    )
+    assert "--environment needs a project" in run_cli("logs", "--environment", "staging")[2]

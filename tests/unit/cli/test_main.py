@@ -22,19 +22,19 @@ def test_global_options_may_stand_after_the_command(words, hoisted):
     assert main.hoist_global_options(words) == hoisted
 
 
-def test_nothing_typed_shows_the_help(typed):
-    code, out, err = typed()
+def test_no_arguments_show_the_help(run_cli):
+    code, out, err = run_cli()
     assert code == 0
     assert "Usage: funker" in out
     assert err == ""
 
 
-def test_a_group_without_a_command_shows_its_help(typed):
-    assert typed("jobs") == typed("jobs", "--help")
+def test_a_group_without_a_command_shows_its_help(run_cli):
+    assert run_cli("jobs") == run_cli("jobs", "--help")
 
 
-def test_the_version_is_one_line(typed):
-    assert typed("--version") == (0, f"funker {funker.__version__}\n", "")
+def test_the_version_is_one_line(run_cli):
+    assert run_cli("--version") == (0, f"funker {funker.__version__}\n", "")
 
 
 @pytest.mark.parametrize(
@@ -125,8 +125,8 @@ def test_the_version_is_one_line(typed):
         (["ls", "--context"], "option '--context' requires an argument", ""),
     ],
 )
-def test_what_can_t_be_meant_is_one_line_a_hint_and_exit_code_2(typed, words, error, hint):
-    code, out, err = typed(*words)
+def test_a_usage_error_prints_one_line_and_a_hint_and_exits_with_2(run_cli, words, error, hint):
+    code, out, err = run_cli(*words)
     assert code == 2
     assert out == ""
     lines = err.splitlines()
@@ -139,7 +139,7 @@ def test_what_can_t_be_meant_is_one_line_a_hint_and_exit_code_2(typed, words, er
 @pytest.mark.parametrize(
     "words", [["ls"], ["call", "add", "x=1"], ["inspect", "add"], ["logs", "add"], ["rm", "add"]]
 )
-def test_no_engine_is_one_line_with_a_remedy(funker, tmp_path, words):
+def test_an_unreachable_engine_is_a_one_line_error_with_a_hint(funker, tmp_path, words):
     finished = funker(*words, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
     assert (finished.code, finished.stdout) == (125, "")
     error, hint = finished.stderr.splitlines()
@@ -147,12 +147,12 @@ def test_no_engine_is_one_line_with_a_remedy(funker, tmp_path, words):
     assert hint.startswith("hint: ")
 
 
-def test_an_unknown_context_is_an_error_and_no_other_engine(typed, monkeypatch, tmp_path):
+def test_an_unknown_context_is_an_error_and_no_other_engine(run_cli, monkeypatch, tmp_path):
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     for words in (["--context", "prod", "ls"], ["ls", "--context", "prod"]):
-        code, out, err = typed(*words)
+        code, out, err = run_cli(*words)
         assert (code, out) == (125, "")
         assert "prod" in err.splitlines()[0]
     monkeypatch.setenv("FUNKER_CONTEXT", "staging")
-    assert "staging" in typed("ls")[2]
-    assert "prod" in typed("ls", "--context", "prod")[2]
+    assert "staging" in run_cli("ls")[2]
+    assert "prod" in run_cli("ls", "--context", "prod")[2]

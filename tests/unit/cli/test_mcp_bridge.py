@@ -62,7 +62,7 @@ def bridge() -> Iterator[subprocess.Popen]:
         server.shutdown()
 
 
-def exchange(bridge: subprocess.Popen, *messages: object):
+def send_and_receive(bridge: subprocess.Popen, *messages: object):
     for message in messages:
         print(json.dumps(message), file=bridge.stdin, flush=True)
     return json.loads(bridge.stdout.readline())
@@ -70,18 +70,20 @@ def exchange(bridge: subprocess.Popen, *messages: object):
 
 @pytest.mark.parametrize("method", RESPONSES)
 def test_a_request_without_a_response_gets_an_error_with_its_id(bridge, method):
-    response = exchange(bridge, {"id": method, "method": method})
+    response = send_and_receive(bridge, {"id": method, "method": method})
     assert response["id"] == method
     assert RESPONSES[method][3] in response["error"]["message"]
 
 
 def test_an_invalid_request_gets_an_error_with_its_id(bridge):
-    response = exchange(bridge, {"id": 1, "method": "tools/call", "params": {"arguments": "{}"}})
+    response = send_and_receive(
+        bridge, {"id": 1, "method": "tools/call", "params": {"arguments": "{}"}}
+    )
     assert (response["id"], response["error"]["code"]) == (1, -32602)
 
 
 def test_a_batch_gets_a_batch_of_errors(bridge):
-    responses = exchange(bridge, [{"id": 1, "method": "ping"}, {"id": 2, "method": "ping"}])
+    responses = send_and_receive(bridge, [{"id": 1, "method": "ping"}, {"id": 2, "method": "ping"}])
     assert [(response["id"], "error" in response) for response in responses] == [
         (1, True),
         (2, True),
@@ -91,5 +93,5 @@ def test_a_batch_gets_a_batch_of_errors(bridge):
 def test_notifications_and_cancelled_requests_get_no_response(bridge):
     cancel = {"method": "notifications/cancelled", "params": {"requestId": 1}}
     messages = ({"method": "proxy error"}, {"id": 1, "method": "slow"}, cancel)
-    assert exchange(bridge, *messages, {"id": 2, "method": "ping"})["id"] == 2
-    assert exchange(bridge, {"id": 3, "method": "ping"})["id"] == 3
+    assert send_and_receive(bridge, *messages, {"id": 2, "method": "ping"})["id"] == 2
+    assert send_and_receive(bridge, {"id": 3, "method": "ping"})["id"] == 3

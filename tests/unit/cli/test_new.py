@@ -19,11 +19,11 @@ def settings_in(directory):
 
 
 @pytest.mark.parametrize("target", ["", "deep/er"])
-def test_new_makes_a_function_that_works_and_says_what_comes_next(
-    typed, tmp_path, monkeypatch, target
+def test_new_creates_a_working_function_and_prints_the_next_steps(
+    run_cli, tmp_path, monkeypatch, target
 ):
     directory = tmp_path / target / "hello"
-    code, out, err = typed("new", str(directory))
+    code, out, err = run_cli("new", str(directory))
     assert code == 0
     assert out == "".join(
         f"{directory}/{file}\n" for file in ("handler.py", "funker.yaml", ".dockerignore")
@@ -41,10 +41,10 @@ def test_new_makes_a_function_that_works_and_says_what_comes_next(
     assert examples.example("hello", read_source(directory)).command == "funker call hello"
 
 
-def test_new_has_a_function_for_each_language_that_it_names(typed, tmp_path):
-    assert {*Language} == {place.name for place in packaged.directory("languages").iterdir()}
+def test_new_has_a_function_for_each_language_that_it_names(run_cli, tmp_path):
+    assert {*Language} == {entry.name for entry in packaged.directory("languages").iterdir()}
     for language in Language:
-        code, out, err = typed("new", "--lang", language, str(tmp_path / language))
+        code, out, err = run_cli("new", "--lang", language, str(tmp_path / language))
         assert code == 0
         assert {Path(line).is_file() for line in out.splitlines()} == {True}
         assert f"{language}" in err
@@ -56,28 +56,28 @@ def test_new_has_a_function_for_each_language_that_it_names(typed, tmp_path):
         assert any("test" in file.path.lower() or language == "rust" for file in source.files)
 
 
-def test_new_overwrites_nothing(typed, tmp_path):
+def test_new_overwrites_nothing(run_cli, tmp_path):
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "handler.py").write_text("precious")
     (tmp_path / "file").write_text("precious")
     for taken in ("mine", "file"):
-        code, _, err = typed("new", str(tmp_path / taken))
+        code, _, err = run_cli("new", str(tmp_path / taken))
         assert code == 2
         assert "exists" in err
     assert (tmp_path / "mine" / "handler.py").read_text() == "precious"
 
 
-def test_new_refuses_a_name_that_can_t_be_a_service_s(typed, tmp_path):
-    code, _, err = typed("new", str(tmp_path / "My Function"))
+def test_new_refuses_a_name_that_can_t_be_a_service_s(run_cli, tmp_path):
+    code, _, err = run_cli("new", str(tmp_path / "My Function"))
     assert code == 2
     assert "`my-function`" in err
     assert not (tmp_path / "My Function").exists()
 
 
 @pytest.mark.parametrize("options", [(), ("--lang", "python")])
-def test_a_new_function_leaves_out_secrets_and_virtual_environments(typed, tmp_path, options):
+def test_a_new_function_leaves_out_secrets_and_virtual_environments(run_cli, tmp_path, options):
     directory = tmp_path / "hello"
-    typed("new", *options, str(directory))
+    run_cli("new", *options, str(directory))
     before = read_source(directory).files
     (directory / "venv").mkdir()
     for path in (".env", ".env.local", "prod.env", "ci.key", "venv/pyvenv.cfg"):
@@ -87,25 +87,25 @@ def test_a_new_function_leaves_out_secrets_and_virtual_environments(typed, tmp_p
 
 @pytest.mark.parametrize("ignore_file", [".dockerignore", "Dockerfile.dockerignore"])
 @pytest.mark.parametrize("command", ["new", "init"])
-def test_an_existing_ignore_file_is_kept(typed, memory, tmp_path, command, ignore_file):
+def test_an_existing_ignore_file_is_kept(run_cli, fake_backend, tmp_path, command, ignore_file):
     directory = tmp_path / "hello"
     directory.mkdir()
     for name in ("Dockerfile", "handler.js", ignore_file):
         (directory / name).write_text("precious")
-    assert typed(command, str(directory))[0] == 0
+    assert run_cli(command, str(directory))[0] == 0
     assert [file.read_text() for file in directory.glob("*.dockerignore")] == ["precious"]
 
 
-def test_new_names_existing_files_that_its_ignore_file_excludes(typed, tmp_path):
+def test_new_names_existing_files_that_its_ignore_file_excludes(run_cli, tmp_path):
     directory = tmp_path / "hello"
     directory.mkdir()
     (directory / ".env").write_text("A=b")
-    assert f"deploys of {directory} leave out .env. " in typed("new", str(directory))[2]
+    assert f"deploys of {directory} leave out .env. " in run_cli("new", str(directory))[2]
 
 
-def test_a_new_function_can_become_a_project(typed, memory, tmp_path):
+def test_a_new_function_can_become_a_project(run_cli, fake_backend, tmp_path):
     directory = tmp_path / "hello"
-    typed("new", str(directory))
-    assert typed("init", str(directory))[0] == 0
-    config = json.loads(typed("config", "-f", str(directory / "funker.yaml"), "--json")[1])
+    run_cli("new", str(directory))
+    assert run_cli("init", str(directory))[0] == 0
+    config = json.loads(run_cli("config", "-f", str(directory / "funker.yaml"), "--json")[1])
     assert config["functions"]["hello"]["hide_errors"]

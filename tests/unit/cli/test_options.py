@@ -8,9 +8,9 @@ from funker.spec import CallPolicy, ScalePolicy
 
 
 @pytest.fixture
-def deploy(typed, memory):
+def deploy(run_cli, fake_backend):
     """Deploy `add` with these flags."""
-    return lambda *flags: typed("deploy", "--image", "add:1", "add", *flags)
+    return lambda *flags: run_cli("deploy", "--image", "add:1", "add", *flags)
 
 
 @pytest.mark.parametrize(
@@ -23,37 +23,39 @@ def deploy(typed, memory):
         (["--replicas", "4"], None, 4),
     ],
 )
-def test_a_deploy_says_how_a_function_scales(deploy, memory, flags, scale, wanted):
+def test_scaling_flags_set_the_scale_policy(deploy, fake_backend, flags, scale, wanted):
     code, _, err = deploy(*flags)
     assert code == 0, err
-    function = memory.find("add")
+    function = fake_backend.find("add")
     assert (function.spec.scale, function.wanted) == (scale, wanted)
-    told = f" (scales from {scale.min} to {scale.max})" if scale else ""
-    assert f"{wanted} replica{'' if wanted == 1 else 's'} of add:1{told}. Call it:" in err
+    scaling_text = f" (scales from {scale.min} to {scale.max})" if scale else ""
+    assert f"{wanted} replica{'' if wanted == 1 else 's'} of add:1{scaling_text}. Call it:" in err
 
 
-def test_a_deploy_says_what_may_be_done_with_calls(deploy, memory):
+def test_call_flags_set_the_call_policy(deploy, fake_backend):
     assert deploy("--retries", "3", "--retry-backoff", "1s", "--idempotent")[0] == 0
-    assert memory.find("add").spec.calls == CallPolicy(idempotent=True, retries=3, backoff=1.0)
+    assert fake_backend.find("add").spec.calls == CallPolicy(
+        idempotent=True, retries=3, backoff=1.0
+    )
     assert deploy("--max-inflight", "2")[0] == 0
-    assert memory.find("add").spec.calls == CallPolicy(max_inflight=2)
+    assert fake_backend.find("add").spec.calls == CallPolicy(max_inflight=2)
 
 
-def test_a_deploy_says_what_is_fresh_for_each_call(deploy, memory):
+def test_isolation_flags_set_slots_ulimits_and_writable_paths(deploy, fake_backend):
     flags = ["--slots", "4", "--ulimit", "as=64m", "--writable", "/srv/ledger"]
     assert deploy("--isolation", "process", *flags)[0] == 0
-    assert memory.find("add").spec.isolation == "process"
-    settings = memory.inspect("add")["settings"]
+    assert fake_backend.find("add").spec.isolation == "process"
+    settings = fake_backend.inspect("add")["settings"]
     assert (settings["slots"], settings["ulimits"]) == (4, {"as": 64 << 20})
     assert settings["writable"] == ["/srv/ledger"]
 
 
-def test_a_function_s_process_may_stay(deploy, memory):
+def test_isolation_none_accepts_slots_and_recycling_limits(deploy, fake_backend):
     flags = ["--slots", "8", "--max-calls", "1000", "--max-memory", "1g"]
     assert deploy("--isolation", "none", *flags)[0] == 0
-    settings = memory.inspect("add")["settings"]
-    kept = (settings["slots"], settings["max_calls"], settings["max_memory"])
-    assert kept == (8, 1000, 1 << 30)
+    settings = fake_backend.inspect("add")["settings"]
+    limits = (settings["slots"], settings["max_calls"], settings["max_memory"])
+    assert limits == (8, 1000, 1 << 30)
 
 
 @pytest.mark.parametrize(
@@ -96,41 +98,43 @@ def test_a_function_s_process_may_stay(deploy, memory):
         (["--label", "funker.scale.min=1"], "label: funker.scale.min is reserved", "--min"),
     ],
 )
-def test_flags_that_don_t_fit_are_refused_by_name(deploy, memory, flags, error, hint):
-    before = memory.find("add")
+def test_flags_that_don_t_fit_are_refused_by_name(deploy, fake_backend, flags, error, hint):
+    before = fake_backend.find("add")
     code, _, err = deploy(*flags)
     assert code == 2
     assert error in err
     assert hint in err
-    assert memory.find("add") == before
+    assert fake_backend.find("add") == before
 
 
-def test_a_number_pins_and_auto_lets_go(typed, deploy, memory):
+def test_scale_pins_the_replica_count_and_auto_unpins_it(run_cli, deploy, fake_backend):
     deploy("--max", "5")
-    code, out, err = typed("scale", "add=8")
+    code, out, err = run_cli("scale", "add=8")
     assert (code, out) == (0, "add\n")
     assert "scaled to 8 replicas, and pinned there; `funker scale add=auto` unpins it" in err
-    assert (memory.find("add").pinned, memory.find("add").wanted) == (True, 8)
+    assert (fake_backend.find("add").pinned, fake_backend.find("add").wanted) == (True, 8)
 
-    code, _, err = typed("scale", "add", "auto")
+    code, _, err = run_cli("scale", "add", "auto")
     assert code == 0
     assert "add scales with the load, between 1 and 5 replicas" in err
-    assert not memory.find("add").pinned
+    assert not fake_backend.find("add").pinned
 
 
-def test_a_deploy_lets_go_and_says_so(typed, deploy, memory):
+def test_a_deploy_unpins_the_replica_count_with_a_warning(run_cli, deploy, fake_backend):
     deploy()
-    typed("scale", "add=8")
+    run_cli("scale", "add=8")
     code, _, err = deploy()
     assert code == 0
     assert "add was pinned to a number of replicas, and is autoscaled again" in err
-    assert (memory.find("add").pinned, memory.find("add").wanted) == (False, 8)
+    assert (fake_backend.find("add").pinned, fake_backend.find("add").wanted) == (False, 8)
 
 
-def test_nothing_is_changed_if_one_of_them_has_no_policy(typed, deploy, memory):
+def test_scale_changes_nothing_if_auto_names_a_function_without_a_policy(
+    run_cli, deploy, fake_backend
+):
     deploy()
-    code, _, err = typed("scale", "add=3", "echo=auto")
+    code, _, err = run_cli("scale", "add=3", "echo=auto")
     assert code == 2
     assert "echo has a fixed number of replicas, and no scaling policy" in err
     assert "Deploy it without `--replicas`" in err
-    assert memory.find("add").wanted == 1
+    assert fake_backend.find("add").wanted == 1

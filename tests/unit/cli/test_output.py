@@ -47,10 +47,12 @@ def test_an_age_has_two_units_at_most(seconds, shown):
     assert output.age(seconds) == shown
 
 
-def test_the_environment_sets_what_no_flag_says(typed, memory, monkeypatch):
+def test_funker_output_sets_the_format_unless_a_flag_overrides_it(
+    run_cli, fake_backend, monkeypatch
+):
     monkeypatch.setenv("FUNKER_OUTPUT", "name")
-    assert typed("ls")[1] == "add\necho\n"
-    assert typed("ls", "--output", "json")[1].startswith("[")
+    assert run_cli("ls")[1] == "add\necho\n"
+    assert run_cli("ls", "--output", "json")[1].startswith("[")
 
 
 @pytest.mark.parametrize(
@@ -68,47 +70,47 @@ def test_times_of_calls_are_short(value, shown):
     assert output.milliseconds(value) == shown
 
 
-class Screen(io.StringIO):
+class FakeTerminal(io.StringIO):
     """A stderr that claims to be a terminal."""
 
     def isatty(self) -> bool:
         return True
 
 
-def open_screen(monkeypatch, *, no_colour: str = "") -> Screen:
-    screen = Screen()
-    monkeypatch.setattr("sys.stderr", screen)
+def fake_terminal(monkeypatch, *, no_colour: str = "") -> FakeTerminal:
+    terminal = FakeTerminal()
+    monkeypatch.setattr("sys.stderr", terminal)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("NO_COLOR", no_colour)
     monkeypatch.setenv("COLUMNS", "40")
-    return screen
+    return terminal
 
 
-def test_data_for_another_program_stays_out_of_the_moving_line(monkeypatch, capsys):
-    screen = open_screen(monkeypatch)
+def test_data_goes_to_stdout_and_progress_to_stderr(monkeypatch, capsys):
+    terminal = fake_terminal(monkeypatch)
     with output.progress() as show:
         show("removing add")
         output.data("add\n")
-    assert "removing add" in screen.getvalue()
+    assert "removing add" in terminal.getvalue()
     assert capsys.readouterr().out == "add\n"
 
 
-def test_a_long_step_has_one_line(monkeypatch):
-    screen = open_screen(monkeypatch)
+def test_a_long_progress_message_is_truncated_to_one_line(monkeypatch):
+    terminal = fake_terminal(monkeypatch)
     with output.progress() as show:
         show("  step 3/7: RUN pip install one-more one-more")
-    assert " step 3/7: RUN pip install one-more on…\n" in screen.getvalue()
+    assert " step 3/7: RUN pip install one-more on…\n" in terminal.getvalue()
 
 
 @pytest.mark.parametrize(("no_colour", "coloured"), [("", True), ("1", False)])
-def test_warnings_are_coloured_on_a_terminal_that_wants_it(
-    typed, tell, monkeypatch, no_colour, coloured
+def test_warnings_are_coloured_on_a_terminal_unless_no_color_is_set(
+    run_cli, set_status, monkeypatch, no_colour, coloured
 ):
-    screen = open_screen(monkeypatch, no_colour=no_colour)
-    tell({}, snapshot_age_s=99.0)
-    assert typed("ls")[0] == 0
-    assert "the reconciler isn't responding" in screen.getvalue()
-    assert ("\x1b[" in screen.getvalue()) is coloured
+    terminal = fake_terminal(monkeypatch, no_colour=no_colour)
+    set_status({}, snapshot_age_s=99.0)
+    assert run_cli("ls")[0] == 0
+    assert "the reconciler isn't responding" in terminal.getvalue()
+    assert ("\x1b[" in terminal.getvalue()) is coloured
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1", "utf-8"])

@@ -11,20 +11,20 @@ from funker.protocol.errors import FunctionNotFound
 from tests.waiting import WAIT_TIMEOUT_S
 
 
-def test_many_wait_together_and_one_s_error_is_its_own():
-    together = threading.Barrier(MAX_THREADS, timeout=WAIT_TIMEOUT_S)
+def test_actions_run_in_parallel_and_errors_are_returned_per_function():
+    barrier = threading.Barrier(MAX_THREADS, timeout=WAIT_TIMEOUT_S)
 
-    def do(name):
-        together.wait()
+    def action(name):
+        barrier.wait()
         if name == "3":
             raise FunctionNotFound("gone")
 
     names = [str(number) for number in range(2 * MAX_THREADS)]
-    found = dict(parallel_map(names, do))
-    assert list(found) == names
-    assert {name: str(error) for name, error in found.items() if error} == {"3": "gone"}
+    errors = dict(parallel_map(names, action))
+    assert list(errors) == names
+    assert {name: str(error) for name, error in errors.items() if error} == {"3": "gone"}
 
 
-def test_a_mistake_of_ours_is_raised():
+def test_an_unexpected_exception_is_raised():
     with pytest.raises(ZeroDivisionError):
         list(parallel_map(["a"], lambda _: 1 / 0))

@@ -26,15 +26,15 @@ def test_scale_refuses_anything_else(words):
         scale.parse_counts(words)
 
 
-def test_scale_changes_all_or_nothing(typed, memory):
-    code, out, err = typed("scale", "add=3", "echo=0")
+def test_scale_changes_all_or_nothing(run_cli, fake_backend):
+    code, out, err = run_cli("scale", "add=3", "echo=0")
     assert (code, out) == (0, "add\necho\n")
     assert "add scaled to 3 replicas\n" in err
     assert "echo scaled to 0 replicas\n" in err
-    assert [function.wanted for function in memory.functions()] == [3, 0]
-    code, out, err = typed("scale", "add=1", "eco=1")
+    assert [function.wanted for function in fake_backend.functions()] == [3, 0]
+    code, out, err = run_cli("scale", "add=1", "eco=1")
     assert (code, out) == (127, "")
     assert err.splitlines()[1] == "hint: Did you mean echo?"
-    assert memory.find("add").wanted == 3
-    assert typed("scale", "add", "1")[0] == 0
-    assert memory.find("add").wanted == 1
+    assert fake_backend.find("add").wanted == 3
+    assert run_cli("scale", "add", "1")[0] == 0
+    assert fake_backend.find("add").wanted == 1

@@ -64,7 +64,7 @@ class Selected(BaseException):
     ],
 )
 def test_every_command_selects_the_same_function(
-    typed, memory, tree, monkeypatch, cwd, words, name, timeout
+    run_cli, fake_backend, tree, monkeypatch, cwd, words, name, timeout
 ):
     def stop(*arguments, **options):
         raise Selected(select_functions(*arguments, **options).only().config)
@@ -79,30 +79,30 @@ def test_every_command_selects_the_same_function(
     configs = []
     for command in commands:
         with pytest.raises(Selected) as selected:
-            typed(*command, *words)
+            run_cli(*command, *words)
         configs += selected.value.args
     assert (configs[0].name, configs[0].timeout) == (name, timeout)
     assert configs == [configs[0]] * len(commands)
 
 
 @pytest.mark.parametrize(("source", "file"), [("other", "other"), ("shop/fn/a", "shop")])
-def test_a_project_that_isn_t_applied_gets_a_warning(typed, memory, tree, source, file):
-    code, _, err = typed("deploy", source)
+def test_a_project_that_isn_t_applied_gets_a_warning(run_cli, fake_backend, tree, source, file):
+    code, _, err = run_cli("deploy", source)
     assert code == 0
     assert f"doesn't get the settings that {file}/funker.yaml has" in err
 
 
-def test_variables_meant_for_deploy_don_t_stop_other_commands(typed, memory, tree, monkeypatch):
+def test_deploy_s_variables_don_t_stop_other_commands(run_cli, fake_backend, tree, monkeypatch):
     monkeypatch.setenv("FUNKER_FILE", "shop/funker.yaml")
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "qa")
-    code, _, err = typed("build", "./alone")
+    code, _, err = run_cli("build", "./alone")
     assert (code, "shop/funker.yaml has no effect" in err) == (0, True)
-    assert typed("deploy", "./alone")[0] == 2
+    assert run_cli("deploy", "./alone")[0] == 2
 
 
-def test_a_command_for_one_function_names_the_project_s(typed, memory, tree):
+def test_a_command_for_one_function_names_the_project_s(run_cli, fake_backend, tree):
     Path("funker.yaml").write_text("functions: {a: {source: alone}, b: {source: shop/fn/a}}")
-    code, _, err = typed("run")
+    code, _, err = run_cli("run")
     assert (code, "Name one of these: a, b." in err) == (2, True)
 
 
@@ -124,20 +124,20 @@ def as_file(options):
 
 
 def outcomes(directory, options):
-    """Return the config, or the error's exit code, for each place that the options can be in."""
+    """Return the config, or the error's exit code, for flags, the project file and the function's file."""
     settings = as_file(options)
     (directory / "f").mkdir()
     own, project_file = directory / "f" / "funker.yaml", directory / "project.yaml"
     for name in ("variables.env", "app.Dockerfile"):
-        for place in (directory, directory / "f"):
-            (place / name).touch()
+        for parent in (directory, directory / "f"):
+            (parent / name).touch()
 
     def outcome(request):
         try:
             config = select_functions(request(), warn=str).only().config
         except FunkerError as error:
             return error.exit_code
-        # Paths are relative to different places.
+        # Paths are relative to different directories.
         return config.changed(source="f", dockerfile=None, build_secrets=())
 
     source = [str(directory / "f")]
@@ -189,12 +189,14 @@ def test_an_invalid_setting_is_refused_in_a_flag_and_in_a_file(tmp_path, no_vari
     assert outcomes(tmp_path, options) == (2, 2, 2)
 
 
-def test_a_flag_completes_the_settings_of_a_function_s_own_file(typed, memory, tree):
+def test_a_flag_completes_the_settings_of_a_function_s_own_file(run_cli, fake_backend, tree):
     Path("alone/funker.yaml").write_text("slots: 2\n")
-    code, _, err = typed("deploy", "alone")
+    code, _, err = run_cli("deploy", "alone")
     assert (code, "alone/funker.yaml:1:8: slots:" in err) == (2, True)
-    assert typed("deploy", "alone", "--isolation", "none")[0] == 0
-    assert "funker.yaml" not in typed("deploy", "alone", "--isolation", "none", "--timeout", "x")[2]
+    assert run_cli("deploy", "alone", "--isolation", "none")[0] == 0
+    assert (
+        "funker.yaml" not in run_cli("deploy", "alone", "--isolation", "none", "--timeout", "x")[2]
+    )
 
 
 @pytest.mark.parametrize("text", ["false", "False", "no", "off", "0"])
@@ -207,21 +209,23 @@ def test_each_spelling_of_false_implies_the_same_defaults(tree, text):
 @pytest.mark.parametrize("in_file", [False, True])
 @pytest.mark.parametrize("dry_run", [(), ("--dry-run",)])
 def test_a_misread_schedule_gets_a_warning_wherever_it_is_set(
-    typed, memory, tree, in_file, dry_run
+    run_cli, fake_backend, tree, in_file, dry_run
 ):
     flags = ("--schedule", "0 12 * * ? *")
     if in_file:
         Path("alone/funker.yaml").write_text("triggers: {schedule: '0 12 * * ? *'}\n")
     assert (
-        "cron(0 12 * * ? *)" in typed("deploy", "alone", *dry_run, *(() if in_file else flags))[2]
+        "cron(0 12 * * ? *)" in run_cli("deploy", "alone", *dry_run, *(() if in_file else flags))[2]
     )
 
 
-def test_a_command_for_an_image_isn_t_ignored_silently(typed, memory, tree):
+def test_a_command_for_an_image_isn_t_ignored_silently(run_cli, fake_backend, tree):
     Path("funker.yaml").write_text("functions: {web: {image: 'add:1', command: serve}}")
-    assert "warning: web: `command` has no effect with an image" in typed("deploy")[2]
+    assert "warning: web: `command` has no effect with an image" in run_cli("deploy")[2]
 
 
 @pytest.mark.parametrize("file", ["alone/handler.py", "shop/fn/a/handler.py"])
-def test_a_single_file_doesn_t_lose_its_directory_s_settings_silently(typed, memory, tree, file):
-    assert "runs alone, without the settings of funker.yaml" in typed("build", file)[2]
+def test_a_single_file_doesn_t_lose_its_directory_s_settings_silently(
+    run_cli, fake_backend, tree, file
+):
+    assert "runs alone, without the settings of funker.yaml" in run_cli("build", file)[2]

@@ -21,30 +21,30 @@ from tests.unit.cli.fake_backend import FakeBackend
 PACKAGE = Path(funker.__file__).parent
 
 
-class Chosen:
+class BackendChoice:
     """The backend of the last command."""
 
     backend_name = ""
 
 
 @pytest.fixture
-def chosen(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Chosen:
+def choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> BackendChoice:
     """Record the choice instead of opening a backend. No variable names a backend."""
     for name in ("FUNKER_BACKEND", "FUNKER_CONTEXT", "DOCKER_HOST"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("FUNKER_STATE_DIR", str(tmp_path / "state"))
-    chosen = Chosen()
+    choice = BackendChoice()
 
-    def opened(asking: session.Session, **_: object) -> FakeBackend:
-        chosen.backend_name = asking.backend_name()
+    def open_backend(cli_session: session.Session, **_: object) -> FakeBackend:
+        choice.backend_name = cli_session.backend_name()
         return FakeBackend()
 
-    monkeypatch.setattr(session, "open_backend", opened)
-    return chosen
+    monkeypatch.setattr(session, "open_backend", open_backend)
+    return choice
 
 
 @pytest.fixture
-def controller(chosen: Chosen) -> Iterator[None]:
+def controller(choice: BackendChoice) -> Iterator[None]:
     """Listen on the local controller's socket."""
     path = Path(StateDirectory.of(os.environ).agent_socket)
     path.parent.mkdir(parents=True, mode=0o700)
@@ -71,13 +71,13 @@ def controller(chosen: Chosen) -> Iterator[None]:
         ("ls --backend local", {"FUNKER_CONTEXT": "prod"}, "local"),
     ],
 )
-def test_what_is_typed_counts_most_then_what_the_environment_says(
-    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
+def test_flags_take_precedence_over_environment_variables(
+    choice: BackendChoice, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert main.run(main.hoist_global_options(words.split())) == OK
-    assert chosen.backend_name == expected
+    assert choice.backend_name == expected
 
 
 @pytest.mark.usefixtures("controller")
@@ -92,37 +92,37 @@ def test_what_is_typed_counts_most_then_what_the_environment_says(
     ],
 )
 def test_a_local_controller_that_runs_is_found_unless_another_backend_is_named(
-    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
+    choice: BackendChoice, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert main.run(main.hoist_global_options(words.split())) == OK
-    assert chosen.backend_name == expected
+    assert choice.backend_name == expected
 
 
 @pytest.mark.parametrize(
-    ("words", "complaint"),
+    ("words", "message"),
     [
         ("ls --backend local --context prod", "exclude each other"),
         ("ls --backend carrier-pigeon", "'carrier-pigeon'"),
         ("ls --backend", "requires an argument"),
     ],
 )
-def test_what_can_t_be_meant_is_refused(
-    chosen: Chosen, capsys: pytest.CaptureFixture[str], words: str, complaint: str
+def test_invalid_backend_options_are_a_usage_error(
+    choice: BackendChoice, capsys: pytest.CaptureFixture[str], words: str, message: str
 ) -> None:
     assert main.run(main.hoist_global_options(words.split())) == USAGE
-    assert complaint in capsys.readouterr().err
-    assert chosen.backend_name == ""
+    assert message in capsys.readouterr().err
+    assert choice.backend_name == ""
 
 
-def test_a_backend_that_is_chosen_stays_chosen(
-    chosen: Chosen, monkeypatch: pytest.MonkeyPatch
+def test_the_backend_is_selected_only_once(
+    choice: BackendChoice, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asking = session.Session()
-    assert asking.backend_name() is session.BackendName.SWARM
+    cli_session = session.Session()
+    assert cli_session.backend_name() is session.BackendName.SWARM
     monkeypatch.setattr("funker.backends.local.is_running", lambda _: pytest.fail("asked again"))
-    assert asking.backend_name() is session.BackendName.SWARM
+    assert cli_session.backend_name() is session.BackendName.SWARM
 
 
 @pytest.mark.parametrize("words", [["ls"], ["inspect", "add"], ["deploy", "--image", "a", "b"]])
@@ -134,34 +134,34 @@ def test_a_command_on_the_local_backend_never_loads_docker_s_library(
         f"main.run({['--backend', 'local', *words]})\n"
         "print(*(name for name in ('docker', 'requests') if name in sys.modules), file=sys.stdout)"
     )
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", code],
         env={**os.environ, "FUNKER_STATE_DIR": str(tmp_path / "state")},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines()[-1].split() == [], done.stderr
+    assert process.returncode == 0, process.stderr
+    assert process.stdout.splitlines()[-1].split() == [], process.stderr
 
 
-def test_only_the_session_knows_one_backend_from_another() -> None:
-    knowing = {}
+def test_only_the_session_refers_to_a_specific_backend() -> None:
+    references_by_file = {}
     for path in sorted(PACKAGE.rglob("*.py")):
         name = path.relative_to(PACKAGE).as_posix()
         if name.startswith("backends/") or name == "cli/session.py":
             continue
-        if found := _knowledge(path.read_text()):
-            knowing[name] = found
+        if references := _backend_references(path.read_text()):
+            references_by_file[name] = references
     # These name no backend, but a provider of Traefik and a volume driver of Docker.
-    assert knowing == {
+    assert references_by_file == {
         "spec/adoption/traefik/service_labels.py": ["swarm"],
         "spec/attachments.py": ["local"],
     }
 
 
 @pytest.mark.parametrize(
-    ("code", "found"),
+    ("code", "count"),
     [
         ("from funker.backends.swarm.engine.client import connect", 1),
         ("import funker.backends.local.state", 1),
@@ -175,27 +175,27 @@ def test_only_the_session_knows_one_backend_from_another() -> None:
         ("'''Where the swarm is, and local is not.'''", 0),
     ],
 )
-def test_the_look_at_the_modules_sees_what_it_should(code: str, found: int) -> None:
-    assert len(_knowledge(code)) == found
+def test_the_scan_finds_each_kind_of_backend_reference(code: str, count: int) -> None:
+    assert len(_backend_references(code)) == count
 
 
-def _knowledge(code: str) -> list[str]:
+def _backend_references(code: str) -> list[str]:
     """Return a module's references to a single backend: imports, classes and the backend's name."""
-    found = []
+    references = []
     for node in ast.walk(ast.parse(code)):
         match node:
             case ast.ImportFrom(module="funker.backends", names=names):
-                found += [each.name for each in names if each.name in ("swarm", "local")]
-            case ast.ImportFrom(module=str(module)) if _is_one_backend_s(module):
-                found.append(module)
+                references += [alias.name for alias in names if alias.name in ("swarm", "local")]
+            case ast.ImportFrom(module=str(module)) if _is_backend_module(module):
+                references.append(module)
             case ast.Import(names=names):
-                found += [each.name for each in names if _is_one_backend_s(each.name)]
+                references += [alias.name for alias in names if _is_backend_module(alias.name)]
             case ast.Constant(value="swarm" | "local" as word):
-                found.append(word)
+                references.append(word)
             case ast.Name(id="Swarm" | "Local" as word):
-                found.append(word)
-    return found
+                references.append(word)
+    return references
 
 
-def _is_one_backend_s(module: str) -> bool:
+def _is_backend_module(module: str) -> bool:
     return module.startswith(("funker.backends.swarm", "funker.backends.local"))

@@ -16,21 +16,21 @@ from tests.unit.cli.fake_backend import FakeBackend
 
 
 @pytest.fixture
-def asked(memory: FakeBackend, monkeypatch: pytest.MonkeyPatch) -> list[Mapping[str, str]]:
+def up_calls(fake_backend: FakeBackend, monkeypatch: pytest.MonkeyPatch) -> list[Mapping[str, str]]:
     """The settings given to each `up`."""
-    asked: list[Mapping[str, str]] = []
-    up = memory.up
+    up_calls: list[Mapping[str, str]] = []
+    up = fake_backend.up
 
-    def note(given: Mapping[str, str], **rest) -> list[str]:
-        asked.append(given)
-        return up(given, **rest)
+    def record_up(overrides: Mapping[str, str], **rest) -> list[str]:
+        up_calls.append(overrides)
+        return up(overrides, **rest)
 
-    monkeypatch.setattr(memory, "up", note)
-    return asked
+    monkeypatch.setattr(fake_backend, "up", record_up)
+    return up_calls
 
 
-def test_up_prints_what_was_changed_and_says_when_nothing_was(
-    memory: FakeBackend, capsys: pytest.CaptureFixture[str]
+def test_up_prints_its_changes_or_that_there_were_none(
+    fake_backend: FakeBackend, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["up"]) == OK
     assert capsys.readouterr().out == "the controller is up\n"
@@ -40,16 +40,16 @@ def test_up_prints_what_was_changed_and_says_when_nothing_was(
     assert json.loads(capsys.readouterr().out) == {"changes": []}
 
 
-def test_the_page_gets_no_host_name_that_a_function_can_have(
-    asked: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
+def test_the_dashboard_host_cannot_be_a_function_s_default_host(
+    up_calls: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["up", "--dashboard-host", "add.LOCALHOST"]) == USAGE
     assert "add.LOCALHOST isn't valid" in capsys.readouterr().err
     assert main.run(["up", "--dashboard-host", "Funker.example.com"]) == OK
-    assert asked == [{"FUNKER_PAGE_HOST": "funker.example.com"}]
+    assert up_calls == [{"FUNKER_PAGE_HOST": "funker.example.com"}]
 
 
-def test_an_email_address_or_a_certifier_turns_https_on(asked: list[Mapping[str, str]]) -> None:
+def test_an_email_address_or_an_acme_url_turns_https_on(up_calls: list[Mapping[str, str]]) -> None:
     for words in (
         ["--email", "ada@example.com"],
         ["--acme", "https://ca.example.com/directory"],
@@ -57,11 +57,11 @@ def test_an_email_address_or_a_certifier_turns_https_on(asked: list[Mapping[str,
         [],
     ):
         assert main.run(["up", *words]) == OK
-    assert [each.get("FUNKER_HTTPS") for each in asked] == ["1", "1", "0", None]
+    assert [overrides.get("FUNKER_HTTPS") for overrides in up_calls] == ["1", "1", "0", None]
 
 
-def test_an_example_as_email_address_is_worth_a_warning(
-    asked: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
+def test_an_example_email_address_gets_a_warning(
+    up_calls: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["up", "--email", "ada@example.com"]) == OK
     assert "Let's Encrypt refuses ada@example.com" in capsys.readouterr().err
@@ -69,21 +69,21 @@ def test_an_example_as_email_address_is_worth_a_warning(
     assert "refuses" not in capsys.readouterr().err
 
 
-def test_where_several_nodes_have_jobs_somebody_chooses_one(
-    memory: FakeBackend, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_up_prompts_for_a_node_if_several_have_a_job_store(
+    fake_backend: FakeBackend, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def up(given: Mapping[str, str], **_: object) -> list[str]:
-        if "FUNKER_JOBS_ON" not in given:
+    def up(overrides: Mapping[str, str], **_: object) -> list[str]:
+        if "FUNKER_JOBS_ON" not in overrides:
             raise JobsOnSeveralNodes({"one": "2", "two": "3"})
-        return [f"with the jobs of {given['FUNKER_JOBS_ON']}"]
+        return [f"with the jobs of {overrides['FUNKER_JOBS_ON']}"]
 
-    monkeypatch.setattr(memory, "up", up)
-    assert main.run(["up"]) == 125, "there is nobody to ask"
+    monkeypatch.setattr(fake_backend, "up", up)
+    assert main.run(["up"]) == 125, "there is no terminal to prompt on"
     assert "--jobs-on NODE" in capsys.readouterr().err
-    answers = io.StringIO("two\n")
-    for stream in (answers, sys.stderr):
+    stdin = io.StringIO("two\n")
+    for stream in (stdin, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)
-    monkeypatch.setattr(sys, "stdin", answers)
+    monkeypatch.setattr(sys, "stdin", stdin)
     assert main.run(["up"]) == OK
     assert capsys.readouterr().out == "with the jobs of two\n"
 
@@ -101,15 +101,15 @@ def test_where_several_nodes_have_jobs_somebody_chooses_one(
         ["down"],  # no terminal to ask on
     ],
 )
-def test_what_can_t_be_meant_is_refused(
-    memory: FakeBackend, asked: list[Mapping[str, str]], words: list[str]
+def test_invalid_options_are_a_usage_error(
+    fake_backend: FakeBackend, up_calls: list[Mapping[str, str]], words: list[str]
 ) -> None:
     assert main.run(words) == USAGE
-    assert asked == []
+    assert up_calls == []
 
 
-def test_down_prints_what_was_changed_and_says_when_nothing_was(
-    memory: FakeBackend, capsys: pytest.CaptureFixture[str]
+def test_down_prints_its_changes_or_that_there_were_none(
+    fake_backend: FakeBackend, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["up"]) == OK
     capsys.readouterr()
@@ -118,4 +118,4 @@ def test_down_prints_what_was_changed_and_says_when_nothing_was(
     assert main.run(["down", "-y"]) == OK
     assert "nothing was changed" in capsys.readouterr().out
     with pytest.raises(NoController):
-        memory.controller()
+        fake_backend.controller()

@@ -9,19 +9,19 @@ from funker.spec import FunctionSpec
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
-HERE = FunctionSpec(name="add", image=f"sha256:{'a' * 64}", image_name=BUILT)
-PUSHED = HERE.changed(image=f"reg/add@sha256:{'b' * 64}")
+LOCAL = FunctionSpec(name="add", image=f"sha256:{'a' * 64}", image_name=BUILT)
+PUSHED = LOCAL.changed(image=f"reg/add@sha256:{'b' * 64}")
 
 
 @pytest.mark.parametrize(
     ("before", "wanted", "outcome"),
     [
         (PUSHED, PUSHED, "unchanged"),
-        (HERE, PUSHED, "updated"),  # no longer bound to the node with the image
-        (PUSHED, HERE, "unchanged"),  # the registry may be away for a moment
+        (LOCAL, PUSHED, "updated"),  # no longer bound to the node with the image
+        (PUSHED, LOCAL, "unchanged"),  # the registry may be away for a moment
     ],
 )
-def test_a_function_of_the_same_source_is_left_alone_unless_it_is_to_leave_its_node(
+def test_the_same_source_is_redeployed_only_to_replace_a_local_image_with_a_pushed_one(
     before: FunctionSpec, wanted: FunctionSpec, outcome: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backend = FakeBackend()

@@ -16,7 +16,7 @@ OLD = FunctionSpec(name="order", image="sha256:a")
 NEW = OLD.changed(image="sha256:b")
 
 
-class Backend:
+class FakeBackend:
     """Has `places` with one job each, or no controller if that is None."""
 
     def __init__(self, places, output=""):
@@ -51,19 +51,19 @@ class Backend:
     ],
 )
 def test_without_waiting_jobs_a_deploy_makes_at_most_one_query(spec, before, mode, queries):
-    backend = Backend(0)
+    backend = FakeBackend(0)
     assert replay_check.check_replays(backend, spec, before, mode) == ()
     assert (backend.queries, backend.replayed) == (queries, [])
 
 
 def test_without_a_job_service_only_the_strict_check_fails():
-    assert replay_check.check_replays(Backend(None), NEW, OLD) == ()
+    assert replay_check.check_replays(FakeBackend(None), NEW, OLD) == ()
     (warning,) = replay_check.check_replays(
-        Backend(None), NEW.changed(calls={"workflow": True}), OLD
+        FakeBackend(None), NEW.changed(calls={"workflow": True}), OLD
     )
     assert "can't be checked: there is no controller" in warning
     with pytest.raises(DeployFailed, match="can't be checked"):
-        replay_check.check_replays(Backend(None), NEW, OLD, "error")
+        replay_check.check_replays(FakeBackend(None), NEW, OLD, "error")
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_without_a_job_service_only_the_strict_check_fails():
     ],
 )
 def test_a_sample_without_verdicts_is_unverified(output, reason):
-    backend = Backend(replay_check.MAX_PLACES + 5, output)
+    backend = FakeBackend(replay_check.MAX_PLACES + 5, output)
     (warning,) = replay_check.check_replays(backend, NEW, OLD)
     assert len(backend.replayed) == replay_check.MAX_PLACES
     assert "is unverified for 20 jobs of order that wait for 'ok' (such as job0)" in warning

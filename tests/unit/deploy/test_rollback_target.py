@@ -23,7 +23,7 @@ def test_an_abandoned_version_is_no_target() -> None:
     assert automatic_target("add", history.versions, at).number == 1
 
 
-def test_a_rollback_that_crash_loops_brings_back_the_version_that_it_gave_up() -> None:
+def test_a_rollback_that_crash_loops_returns_to_the_version_that_it_replaced() -> None:
     history = History()
     history.deploy("newer")
     at = history.deploy("good", back_to=1)
@@ -48,7 +48,7 @@ def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() 
         automatic_target("add", history.versions, at + DEFAULT_WATCH_S)
 
 
-def test_access_that_is_left_out_is_no_longer_among_the_options_that_keep_keeps():
+def test_an_access_limit_also_updates_the_last_applied_options():
     options = {"public": True, "allow_origins": ["https://a.example", "https://b.example"]}
     options |= {"timeout": "5s"}
     spec = FunctionSpec(name="add", image="sha256:1", labels=last_applied.label(options), **options)

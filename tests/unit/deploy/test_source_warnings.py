@@ -59,7 +59,7 @@ def test_an_annotation_that_needs_conversion_is_named(source_with, annotation):
         *("Annotated[str, Decimal]", "funker.Request", "Unknown", "Loop", "'not valid'"),
     ],
 )
-def test_an_annotation_of_json_values_is_not(source_with, annotation):
+def test_an_annotation_of_json_values_gets_no_warning(source_with, annotation):
     source = source_with(f"{IMPORTS}def handle(b: {annotation}): ...\ndef other(b: Level): ...")
     assert warnings_of(CONFIG, source, CONFIG) == ()
 

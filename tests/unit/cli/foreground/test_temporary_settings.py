@@ -11,9 +11,9 @@ from funker.spec.settings_table import SETTINGS
 from tests.unit.spec.test_settings_table import CASES, FILE, parsed
 
 
-def function(name, key=None, **given):
-    config = FunctionConfig(name=name, source=".", **with_implied_defaults(given))
-    return DesiredFunction(key or name, config, given, project="shop")
+def function(name, key=None, **fields):
+    config = FunctionConfig(name=name, source=".", **with_implied_defaults(fields))
+    return DesiredFunction(key or name, config, fields, project="shop")
 
 
 def deployed(*functions):
@@ -23,27 +23,27 @@ def deployed(*functions):
 @pytest.mark.parametrize("options", [case["options"] for case in CASES])
 def test_each_setting_is_kept_or_named_in_a_warning(options, monkeypatch):
     monkeypatch.chdir(FILE.parent)
-    given = parsed(options).settings()
-    desired, warnings = function("add", **given), []
+    fields = parsed(options).settings()
+    desired, warnings = function("add", **fields), []
     config = settings.as_temporary(desired, owner="me", is_local=True, warn=warnings.append).config
     swarm_only = {row.field for row in SETTINGS.values() if row.swarm_only_hint}
     assert not swarm_only & config.non_defaults().keys()
-    for field in given.keys() - {"watch", "replay_check", "labels"}:
+    for field in fields.keys() - {"watch", "replay_check", "labels"}:
         is_kept = getattr(config, field) == getattr(desired.config, field)
         assert is_kept or field in "".join(warnings)
 
 
 @pytest.mark.parametrize(
-    ("given", "replicas"), [({}, 1), ({"replicas": 0}, 1), ({"replicas": 3}, 3)]
+    ("fields", "replicas"), [({}, 1), ({"replicas": 0}, 1), ({"replicas": 3}, 3)]
 )
-def test_a_function_without_scaling_settings_has_one_replica(given, replicas):
-    temporary = settings.as_temporary(function("a", **given), owner="", is_local=False, warn=str)
+def test_a_function_without_scaling_settings_has_one_replica(fields, replicas):
+    temporary = settings.as_temporary(function("a", **fields), owner="", is_local=False, warn=str)
     assert (temporary.config.scale, temporary.config.replicas) == (None, replicas)
     assert not temporary.project
 
 
 @pytest.mark.parametrize(
-    ("taken", "current", "suffix"),
+    ("existing", "current", "suffix"),
     [
         ([], "", ""),
         ([], "-dev", "-dev"),
@@ -53,9 +53,9 @@ def test_a_function_without_scaling_settings_has_one_replica(given, replicas):
         ([function("other", http_host="shop.example.com")], "", "-dev"),
     ],
 )
-def test_all_functions_get_a_suffix_if_a_name_or_address_is_taken(taken, current, suffix):
+def test_all_functions_get_a_suffix_if_a_name_or_address_is_taken(existing, current, suffix):
     functions = [function("web", http_host="shop.example.com"), function("api")]
-    assert settings.free_suffix(functions, deployed(*taken), current) == suffix
+    assert settings.free_suffix(functions, deployed(*existing), current) == suffix
 
 
 @pytest.mark.parametrize(
@@ -71,11 +71,11 @@ def test_functions_that_share_a_domain_share_a_host_on_this_machine(suffix, host
     assert not web.http_redirect
 
 
-@pytest.mark.parametrize(("schedule", "kept"), [("@daily", ""), ("@every 5s", "@every 5s")])
-def test_a_copy_doesn_t_repeat_the_deployed_function_s_runs(schedule, kept):
+@pytest.mark.parametrize(("schedule", "expected"), [("@daily", ""), ("@every 5s", "@every 5s")])
+def test_a_copy_doesn_t_repeat_the_deployed_function_s_runs(schedule, expected):
     others = deployed(function("report", triggers={"schedule": "@daily"}))
     copy = function("report", triggers={"schedule": schedule})
-    assert settings.on_this_machine([copy], "-dev", others)[0].config.triggers.schedule == kept
+    assert settings.on_this_machine([copy], "-dev", others)[0].config.triggers.schedule == expected
 
 
 @pytest.mark.parametrize(("keys", "suffix"), [(["a", "b"], "-qa-dev"), (["a"], "-qa")])
@@ -89,9 +89,9 @@ def test_a_copy_in_an_environment_never_calls_production(keys, suffix):
 
 
 def test_a_run_on_a_swarm_gets_production_s_data_and_domain_only_from_flags():
-    given = {"public": True, "http_host": "a.example", "release_command": "migrate", "timeout": 5}
-    given |= {"mounts": ["type=volume,source=db,target=/db"], "triggers": {"schedule": "@daily"}}
+    fields = {"public": True, "http_host": "a.example", "release_command": "migrate", "timeout": 5}
+    fields |= {"mounts": ["type=volume,source=db,target=/db"], "triggers": {"schedule": "@daily"}}
     warnings = []
-    config = settings.beside_production(function("a", **given), ["public"], warnings.append).config
-    assert config.non_defaults().keys() & given.keys() == {"public", "timeout"}
+    config = settings.beside_production(function("a", **fields), ["public"], warnings.append).config
+    assert config.non_defaults().keys() & fields.keys() == {"public", "timeout"}
     assert "mounts, release_command, triggers, http_host" in warnings[0]

@@ -43,8 +43,8 @@ def test_every_command_with_more_than_20_options_is_grouped():
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_each_option_is_listed_exactly_once(typed, name):
-    code, out, _ = typed(name, "--help")
+def test_each_option_is_listed_exactly_once(run_cli, name):
+    code, out, _ = run_cli(name, "--help")
     listed = [flag for flags in flags_by_group(out).values() for flag in flags]
     declared = [
         flag
@@ -54,16 +54,16 @@ def test_each_option_is_listed_exactly_once(typed, name):
     assert (code, sorted(listed)) == (0, sorted([*declared, "-h", "--help"]))
 
 
-def test_deploy_groups_its_own_options_with_the_function_settings(typed):
-    groups = flags_by_group(typed("deploy", "--help")[1])
+def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
+    groups = flags_by_group(run_cli("deploy", "--help")[1])
     assert groups["Scaling"] == ["--replicas", "--min", "--max", "--idle", "--headroom"]
     assert {"--watch", "--canary", "--check"} <= set(groups["Rollout"])
     assert [*groups.items()][-1] == ("General", ["-o", "--output", "--json", "-h", "--help"])
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_help_ends_with_three_examples_that_parse(typed, name):
-    examples = typed(name, "--help")[1].partition("\nExamples:\n")[2]
+def test_the_help_ends_with_three_examples_that_parse(run_cli, name):
+    examples = run_cli(name, "--help")[1].partition("\nExamples:\n")[2]
     lines = [words for line in examples.splitlines() if (words := shlex.split(line, comments=True))]
     assert len(lines) == 3
     for program, *words in lines:
@@ -81,8 +81,8 @@ def terminal(monkeypatch):
     command_tree.reuse_parser(monkeypatch)
 
 
-def test_every_command_is_in_one_group_with_a_summary_of_one_line(typed):
-    section = typed("--help")[1].partition("\nCommands:\n")[2].partition("\n\n")[0]
+def test_every_command_is_in_one_group_with_a_summary_of_one_line(run_cli):
+    section = run_cli("--help")[1].partition("\nCommands:\n")[2].partition("\n\n")[0]
     groups = {}
     for line in section.splitlines():
         if heading := re.fullmatch(r" (\w.*?) -+", line):
@@ -96,16 +96,16 @@ def test_every_command_is_in_one_group_with_a_summary_of_one_line(typed):
 
 
 @pytest.mark.parametrize("name", [name for name in COMMANDS if hasattr(COMMANDS[name], "commands")])
-def test_short_help_names_every_subcommand_without_cutting_a_summary(typed, name):
-    text = typed(*name.split(), "-h")[1].partition("\n")[2]
+def test_short_help_names_every_subcommand_without_cutting_a_summary(run_cli, name):
+    text = run_cli(*name.split(), "-h")[1].partition("\n")[2]
     assert set(COMMANDS[name].commands) <= set(re.findall(r"\w+", text))
     assert "..." not in text
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_short_help_fits_on_one_screen(typed, name):
-    code, short, err = typed(*name.split(), "-h")
-    complete = typed(*name.split(), "--help")[1]
+def test_short_help_fits_on_one_screen(run_cli, name):
+    code, short, err = run_cli(*name.split(), "-h")
+    complete = run_cli(*name.split(), "--help")[1]
     assert (code, err) == (0, "")
     assert len(short.splitlines()) <= 30, "list fewer options in COMMON_OPTIONS"
     assert max(map(len, short.splitlines())) <= 80
@@ -119,8 +119,8 @@ def test_short_help_fits_on_one_screen(typed, name):
 
 
 @pytest.mark.parametrize("name", COMMON_OPTIONS)
-def test_short_help_lists_the_common_options(typed, name):
-    listed = re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", typed(*name.split(), "-h")[1])
+def test_short_help_lists_the_common_options(run_cli, name):
+    listed = re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", run_cli(*name.split(), "-h")[1])
     assert set(COMMON_OPTIONS[name]) <= set(listed)
 
 
@@ -141,8 +141,8 @@ def test_short_help_lists_the_common_options(typed, name):
         ("help stop", "stop"),
     ],
 )
-def test_other_ways_to_ask_for_help(typed, words, same):
-    assert typed(*words.split()) == typed(*same.split())
+def test_all_forms_of_the_help_command_print_the_same(run_cli, words, same):
+    assert run_cli(*words.split()) == run_cli(*same.split())
 
 
 def test_grouped_help_does_not_import_rich_or_docker():

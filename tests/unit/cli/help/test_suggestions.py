@@ -18,13 +18,13 @@ FLAGS = {path: [*flags_of(command), *GLOBAL_OPTIONS] for path, command in COMMAN
 
 
 @pytest.fixture
-def hint(typed, monkeypatch, tmp_path):
+def hint(run_cli, monkeypatch, tmp_path):
     """Runs a command line that doesn't parse, and returns the hint."""
     command_tree.reuse_parser(monkeypatch)
     monkeypatch.chdir(tmp_path)
 
     def run(line):
-        code, out, err = typed(*line.split())
+        code, out, err = run_cli(*line.split())
         assert (code, out) == (2, "")
         _, hint = err.splitlines()
         return hint.removeprefix("hint: ")
@@ -53,7 +53,7 @@ def parse_command_lines(sentence):
 
 
 @pytest.mark.parametrize(
-    ("line", "says"),
+    ("line", "expected"),
     [
         ("stop add", "`funker scale NAME=0`"),
         ("start", "`funker up`"),
@@ -98,8 +98,8 @@ def parse_command_lines(sentence):
         ("jobs --json ls", "Put --json after `funker jobs ls`."),
     ],
 )
-def test_the_hint_says_what_was_meant(hint, line, says):
-    assert says in hint(line)
+def test_the_hint_suggests_the_intended_command_or_option(hint, line, expected):
+    assert expected in hint(line)
 
 
 @pytest.mark.parametrize(
@@ -151,15 +151,19 @@ def test_every_suggested_option_parses(row):
 
 
 @pytest.mark.parametrize("file", ["Dockerfile", "docker/api.Dockerfile", "Containerfile.prod"])
-def test_a_dockerfile_is_not_a_project_file(typed, monkeypatch, tmp_path, file):
+def test_a_dockerfile_is_not_a_project_file(run_cli, monkeypatch, tmp_path, file):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
     error = "error: --file names the project file, not a Dockerfile\n"
-    assert typed("deploy", ".", "-f", file) == (2, "", f"{error}hint: Did you mean --dockerfile?\n")
-    assert typed("config", "-f", file) == (2, "", error)
+    assert run_cli("deploy", ".", "-f", file) == (
+        2,
+        "",
+        f"{error}hint: Did you mean --dockerfile?\n",
+    )
+    assert run_cli("config", "-f", file) == (2, "", error)
 
 
-def test_a_build_secret_is_not_a_secret_of_replicas(hint, memory, tmp_path):
+def test_a_build_secret_is_not_a_secret_of_replicas(hint, fake_backend, tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
     assert hint("deploy . app --secret id=npm,src=.npmrc") == "Did you mean --build-secret?"
 
@@ -170,7 +174,7 @@ def test_docker_s_build_options_lead_to_ours():
     assert suggestions.for_option("--env", "build", flags) == "Did you mean --build-arg?"
 
 
-def test_rm_says_that_f_is_not_force(typed, memory, hint):
+def test_rm_explains_that_f_is_not_force(run_cli, fake_backend, hint):
     assert hint("rm -f add").startswith("-f names the project file")
-    assert "so add isn't removed" in typed("rm", "-f", "add", "echo", "-y")[2]
-    assert list(memory.deployed()) == ["add"]
+    assert "so add isn't removed" in run_cli("rm", "-f", "add", "echo", "-y")[2]
+    assert list(fake_backend.deployed()) == ["add"]

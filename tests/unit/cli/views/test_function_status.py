@@ -10,21 +10,23 @@ from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import ReplicaStatus, RouterStatus
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
-from tests.unit.cli.fake_backend import BACKEND
+from tests.unit.cli.fake_backend import BACKEND_LINE
 
 ADD = deployed(wanted=3, running=3)
 
 
-def test_a_controller_that_doesn_t_answer_is_a_warning(typed, tell):
-    tell(RouterUnavailable("no router answers"))
-    code, out, err = typed("ls")
+def test_an_unreachable_controller_is_a_warning(run_cli, set_status):
+    set_status(RouterUnavailable("no router answers"))
+    code, out, err = run_cli("ls")
     assert code == 0
-    assert err.startswith(f"{BACKEND}warning: the controller isn't responding: no router answers: ")
+    assert err.startswith(
+        f"{BACKEND_LINE}warning: the controller isn't responding: no router answers: "
+    )
     assert out.splitlines()[0].split() == ["NAME", "REPLICAS", "STATUS", "IMAGE", "AGE"]
 
 
 @pytest.mark.parametrize(
-    ("about", "words"),
+    ("status_fields", "warning"),
     [
         ({"snapshot_age_s": 2.0}, ""),
         (
@@ -41,32 +43,34 @@ def test_a_controller_that_doesn_t_answer_is_a_warning(typed, tell):
         ),
     ],
 )
-def test_who_is_silent_is_told_of(typed, tell, about, words):
-    tell({}, **about)
-    _, _, err = typed("ls")
-    assert words in err
-    assert ("warning" in err) == bool(words)
+def test_an_unresponsive_reconciler_or_gateway_gets_a_warning(
+    run_cli, set_status, status_fields, warning
+):
+    set_status({}, **status_fields)
+    _, _, err = run_cli("ls")
+    assert warning in err
+    assert ("warning" in err) == bool(warning)
 
 
-def test_the_column_status_says_more_than_one_thing():
-    def words(*functions, status=None):
+def test_the_status_column_combines_several_states():
+    def status_texts(*functions, status=None):
         return [live.status_text() for live in live_statuses(functions, status)]
 
-    assert words(ADD) == ["ok"]
-    assert words(deployed(ADD, running=0)) == ["Starting"]
-    assert words(deployed(ADD, wanted=0, running=0)) == [
+    assert status_texts(ADD) == ["ok"]
+    assert status_texts(deployed(ADD, running=0)) == ["Starting"]
+    assert status_texts(deployed(ADD, wanted=0, running=0)) == [
         "Stopped. Calls wait until it is scaled up"
     ]
     asleep = deployed(ADD, wanted=0, running=0, scale=ScalePolicy(min=0))
-    assert words(asleep) == ["Asleep. The next call wakes it"]
+    assert status_texts(asleep) == ["Asleep. The next call wakes it"]
     pinned = deployed(ADD, pinned=True, needs_router=True)
-    assert words(pinned) == ["unreachable: no router; pinned at 3"]
-    assert words(pinned, status=RouterStatus()) == ["pinned at 3"]
+    assert status_texts(pinned) == ["unreachable: no router; pinned at 3"]
+    assert status_texts(pinned, status=RouterStatus()) == ["pinned at 3"]
     assert LiveStatus(pinned, outdated=True).status_text() == "pinned at 3; outdated"
     direct = RouterStatus.from_json({"functions": {"add": {"routed": False, "replicas": []}}})
-    assert words(ADD, status=direct) == ["called directly"]
+    assert status_texts(ADD, status=direct) == ["called directly"]
     direct.functions["add"].replicas = [ReplicaStatus()]
-    assert words(ADD, status=direct) == ["ok"]
+    assert status_texts(ADD, status=direct) == ["ok"]
 
 
 @pytest.mark.parametrize(
@@ -80,7 +84,9 @@ def test_the_column_status_says_more_than_one_thing():
         ([{"version": "new", "protocol": 0}], True),
     ],
 )
-def test_replicas_tell_whether_their_runtime_is_outdated(monkeypatch, replicas, outdated):
+def test_a_runtime_is_outdated_if_any_replica_has_an_old_version_or_protocol(
+    monkeypatch, replicas, outdated
+):
     monkeypatch.setattr(runtime, "current_version", lambda *_: "new")
-    known = [ReplicaStatus.from_json(each) for each in replicas]
-    assert runtime.is_outdated(known) is outdated
+    statuses = [ReplicaStatus.from_json(replica) for replica in replicas]
+    assert runtime.is_outdated(statuses) is outdated

@@ -43,10 +43,10 @@ def project(tmp_path, monkeypatch):
     Path("funker.yaml").write_text(PROJECT)
 
 
-def test_each_deploy_of_a_project_ends_with_its_urls_and_runs(typed, memory, project):
-    memory.address = "127.0.0.1:8080"
+def test_each_deploy_of_a_project_ends_with_its_urls_and_runs(run_cli, fake_backend, project):
+    fake_backend.address = "127.0.0.1:8080"
     for _ in ("created", "unchanged"):
-        code, out, err = typed("deploy")
+        code, out, err = run_cli("deploy")
         *urls, runs = err[err.index("URLs:") :].splitlines()
         assert (code, out) == (0, "web\nhook\nreport\n")
         assert urls == [
@@ -58,12 +58,12 @@ def test_each_deploy_of_a_project_ends_with_its_urls_and_runs(typed, memory, pro
         assert (runs.startswith("Next runs of report: "), runs.count(", ")) == (True, 2)
 
 
-def test_without_a_gateway_a_deploy_still_says_what_is_public(typed, memory, project):
-    err = typed("deploy")[2]
+def test_without_a_gateway_a_deploy_still_lists_what_is_public(run_cli, fake_backend, project):
+    err = run_cli("deploy")[2]
     assert err.count("`funker up --http 8080` serves HTTP") == 1
     assert "web will be public\n  hook will be public at /hook" in err
 
 
-def test_a_single_deploy_ends_with_its_runs(typed, memory):
-    err = typed("deploy", "--image", "add:1", "--schedule", "rate(1 hour)")[2]
+def test_a_single_deploy_ends_with_its_runs(run_cli, fake_backend):
+    err = run_cli("deploy", "--image", "add:1", "--schedule", "rate(1 hour)")[2]
     assert err.splitlines()[-1].startswith("Next runs of add: ")

@@ -14,11 +14,13 @@ from funker.protocol.framing import framed
 from funker.protocol.messages import TEXT, Part, Result
 
 
-def test_what_begins_as_text_may_go_on_as_bytes(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_a_text_stream_may_continue_with_binary_chunks(
+    capfdbinary: pytest.CaptureFixture[bytes],
+) -> None:
     call = request("pdf", b"{}", "application/json", deadline=5)
     reader = StreamReader(Part(id=call.id, content_type=TEXT), lambda _: None)
-    for part in (b"%PDF-1.7\n", b"\xe2\xff\x00"):
-        reader.put(Part(id=call.id, body=framed(part)))
+    for chunk in (b"%PDF-1.7\n", b"\xe2\xff\x00"):
+        reader.put(Part(id=call.id, body=framed(chunk)))
     reader.put(Result(id=call.id))
     print_stream(SimpleNamespace(begin=lambda *_, **__: reader), call, Format.TABLE)  # type: ignore[arg-type]
     assert capfdbinary.readouterr().out == b"%PDF-1.7\n\xe2\xff\x00"

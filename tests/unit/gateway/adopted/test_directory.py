@@ -86,7 +86,7 @@ def test_the_service_sees_the_proxy_s_headers_unchanged():
 
 
 @pytest.mark.parametrize(("host", "path"), [("wiki.localhost", "/"), ("a", "/function/wiki")])
-def test_the_public_port_knows_nothing_of_an_adopted_service(host, path):
+def test_the_public_port_does_not_serve_an_adopted_service(host, path):
     cache = FunctionCache()
     cache.update({"wiki": FunctionStatus(http={"port": 80}, adopted={"kind": "web"})})
     function = cache.function_for(cache.target(head(host=host).headers, path))

@@ -17,19 +17,21 @@ NAMES = {
 }
 
 
-def needed(name: str, found: set[str]) -> set[str]:
+def imported_modules(name: str, modules: set[str]) -> set[str]:
     """Return the modules that the browser needs before it runs this one."""
-    if name not in found:
-        found.add(name)
+    if name not in modules:
+        modules.add(name)
         if not name.startswith("vendor/"):
             for other in re.findall(r'^import .* from "(.+?)";', (FILES / name).read_text(), re.M):
-                needed(NAMES.get(other) or posixpath.normpath(f"{name}/../{other}"), found)
-    return found
+                imported_modules(
+                    NAMES.get(other) or posixpath.normpath(f"{name}/../{other}"), modules
+                )
+    return modules
 
 
-def test_the_browser_hears_at_once_of_all_modules_that_the_first_picture_needs() -> None:
+def test_the_index_preloads_all_modules_of_the_first_render() -> None:
     preloaded = re.findall(r'rel="modulepreload" href="/page/(.+?)"', INDEX)
-    assert {*preloaded} == needed("app.js", set()) - {"app.js"}
+    assert {*preloaded} == imported_modules("app.js", set()) - {"app.js"}
 
 
 @pytest.mark.parametrize(
@@ -41,8 +43,10 @@ def test_the_browser_hears_at_once_of_all_modules_that_the_first_picture_needs()
         ("[::1]:80", "'self'"),
     ],
 )
-def test_scripts_come_only_from_the_page(host: str, scripts: str) -> None:
-    rules = dict(each.strip().split(" ", 1) for each in policy(host).split(";"))
+def test_the_content_security_policy_allows_only_the_dashboard_s_scripts(
+    host: str, scripts: str
+) -> None:
+    rules = dict(directive.strip().split(" ", 1) for directive in policy(host).split(";"))
     assert rules["default-src"] == "'none'"
     own, digest = rules["script-src"].split(" ")
     assert own == scripts

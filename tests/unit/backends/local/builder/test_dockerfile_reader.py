@@ -50,7 +50,7 @@ def test_without_an_entrypoint_the_runtime_runs_the_command(rest: str, program: 
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         (HEAD + 'RUN apt-get install cowsay\nCMD ["python3", "a.py"]', "Dockerfile:3: .*RUN apt"),
         ("FROM node\nCMD node", "Dockerfile:1: .*FROM node"),
@@ -64,8 +64,8 @@ def test_without_an_entrypoint_the_runtime_runs_the_command(rest: str, program: 
     ],
 )
 def test_an_instruction_that_needs_an_engine_is_an_error_with_the_line(
-    text: str, told: str
+    text: str, message: str
 ) -> None:
-    with pytest.raises(DockerfileTooMuch, match=told) as refused:
+    with pytest.raises(DockerfileTooMuch, match=message) as raised:
         command(text, location="Dockerfile")
-    assert refused.value.hint
+    assert raised.value.hint

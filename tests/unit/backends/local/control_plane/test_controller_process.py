@@ -34,7 +34,9 @@ def test_another_service_becomes_another_process(
 def test_processes_ignore_the_users_own_variables_for_calls(tmp_path: Path) -> None:
     shell = {"PATH": "/bin", "FUNKER_ROUTER": "elsewhere:1", "FUNKER_LOG": "json"}
     state = StateDirectory(tmp_path)
-    router, reconciler, *_ = (each._environment for each in controller_processes(state, shell))
+    router, reconciler, *_ = (
+        process._environment for process in controller_processes(state, shell)
+    )
     assert (router["PATH"], router["FUNKER_LOG"]) == ("/bin", "json")
     assert router["FUNKER_ROUTER"] == router["FUNKER_LISTEN"] == state.router_endpoint
     assert "FUNKER_LISTEN" not in reconciler

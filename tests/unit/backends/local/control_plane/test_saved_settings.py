@@ -11,7 +11,7 @@ from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
 
-SAID = UpOptions(
+OPTIONS = UpOptions(
     http="127.0.0.1:9000", settings={"FUNKER_REMOTE_DEPLOY": "1", "FUNKER_LOG": "json"}
 )
 
@@ -24,8 +24,8 @@ def state(tmp_path: Path) -> StateDirectory:
 
 
 def test_stored_options_are_read_again(state: StateDirectory) -> None:
-    saved_settings.write(state, SAID)
-    assert saved_settings.read(state, None) == SAID
+    saved_settings.write(state, OPTIONS)
+    assert saved_settings.read(state, None) == OPTIONS
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_the_address_of_an_earlier_release_is_found(
 
 
 def test_fields_of_a_later_release_stay(state: StateDirectory) -> None:
-    saved_settings.write(state, SAID)
+    saved_settings.write(state, OPTIONS)
     fields = json.loads(state.options.read_text())
     state.options.write_text(json.dumps({**fields, "colour": "red"}))
     saved_settings.write(state, saved_settings.read(state, None).with_variables({}))
@@ -62,6 +62,6 @@ def test_fields_of_a_later_release_stay(state: StateDirectory) -> None:
 
 def test_the_agent_gets_only_the_stored_variables() -> None:
     shell = {"PATH": "/bin", "FUNKER_LOG": "", "FUNKER_STORE": "postgresql://elsewhere"}
-    environment = SAID.environment(shell)
+    environment = OPTIONS.environment(shell)
     assert (environment["PATH"], environment["FUNKER_LOG"]) == ("/bin", "json")
     assert "FUNKER_STORE" not in environment

@@ -112,7 +112,7 @@ def test_an_unfinished_update_locks_the_replica_count(state, replicas, expected)
         ("remove", "running", ""),
     ],
 )
-def test_a_service_that_the_swarm_has_given_up_on_is_failing(desired, state, problem):
+def test_a_service_whose_tasks_are_no_longer_restarted_is_failing(desired, state, problem):
     created = "2026-01-01T00:00:00Z"
     status = {"State": state, "Err": "exit 1", "Timestamp": created}
     tasks = [RUNNING | {"CreatedAt": created, "DesiredState": desired, "Status": status}]

@@ -29,8 +29,8 @@ IDS = ResourceIds(
     },
 )
 FILES = ("compose.yaml", "compose.publish.yaml", "compose.http.yaml", "compose.postgresql.yaml")
-#: A router's notes for the next router, in memory.
-HANDOUTS = {
+#: The in-memory volume with the dispatch log, which the next router reads.
+DISPATCH_LOG_MOUNT = {
     "Type": "volume",
     "Source": "funker_handouts",
     "Target": "/run/funker-handouts",
@@ -52,11 +52,11 @@ def load(*names: str, **variables: str) -> dict[str, Any]:
 
 
 def specs(*names: str, **variables: str) -> dict[str, dict[str, Any]]:
-    made = compose.service_specs(load(*names, **variables), "funker", IDS)
-    return {spec["Name"]: spec for spec in made}
+    services = compose.service_specs(load(*names, **variables), "funker", IDS)
+    return {spec["Name"]: spec for spec in services}
 
 
-def test_the_router_s_service_is_what_docker_s_own_command_writes() -> None:
+def test_the_router_spec_equals_that_of_docker_stack_deploy() -> None:
     assert specs("compose.yaml", FUNKER_IMAGE="sha256:abc")["funker_router"] == {
         "Name": "funker_router",
         "Labels": {
@@ -100,7 +100,7 @@ def test_the_router_s_service_is_what_docker_s_own_command_writes() -> None:
                         },
                     }
                 ],
-                "Mounts": [HANDOUTS],
+                "Mounts": [DISPATCH_LOG_MOUNT],
             },
             "Resources": {"Limits": {"MemoryBytes": 2 * 1024**3}},
             "RestartPolicy": {"Condition": "any", "Delay": 0},
@@ -128,10 +128,10 @@ def test_all_components_have_the_functions_log_limit_or_none_has(files: tuple[st
 
 
 def test_the_reconciler_alone_has_the_docker_socket_and_is_on_a_manager() -> None:
-    made = specs("compose.yaml", FUNKER_DOCKER_SOCKET="/run/other.sock")
-    mounts = {name: _container(spec).get("Mounts") for name, spec in made.items()}
+    services = specs("compose.yaml", FUNKER_DOCKER_SOCKET="/run/other.sock")
+    mounts = {name: _container(spec).get("Mounts") for name, spec in services.items()}
     assert mounts == {
-        "funker_router": [HANDOUTS],
+        "funker_router": [DISPATCH_LOG_MOUNT],
         "funker_reconciler": [
             {"Type": "bind", "Source": "/run/other.sock", "Target": "/var/run/docker.sock"}
         ],
@@ -144,13 +144,13 @@ def test_the_reconciler_alone_has_the_docker_socket_and_is_on_a_manager() -> Non
             }
         ],
         "funker_gateway": None,
-        "funker_anchor": [HANDOUTS],
+        "funker_anchor": [DISPATCH_LOG_MOUNT],
     }
-    placement = made["funker_reconciler"]["TaskTemplate"]["Placement"]
+    placement = services["funker_reconciler"]["TaskTemplate"]["Placement"]
     assert placement["Constraints"] == ["node.role==manager", "node.platform.os==linux"]
 
 
-def test_each_part_has_only_its_own_key() -> None:
+def test_each_component_has_only_its_own_key() -> None:
     secrets = {
         name: [secret["SecretName"] for secret in _container(spec)["Secrets"]]
         for name, spec in specs("compose.yaml").items()
@@ -173,30 +173,30 @@ def test_nothing_is_published_without_the_other_files() -> None:
 
 
 def test_the_other_files_publish_router_and_gateway_on_their_nodes() -> None:
-    made = specs(*FILES, FUNKER_PUBLISH="7000", FUNKER_HTTP="80")
+    services = specs(*FILES, FUNKER_PUBLISH="7000", FUNKER_HTTP="80")
     for name, inside, outside in (("router", 5571, 7000), ("gateway", 8080, 80)):
         port = {"Protocol": "tcp", "TargetPort": inside, "PublishedPort": outside}
-        assert made.pop(f"funker_{name}")["EndpointSpec"] == {
+        assert services.pop(f"funker_{name}")["EndpointSpec"] == {
             "Mode": "dnsrr",
             "Ports": [{**port, "PublishMode": "host"}],
         }
-    assert all("Ports" not in spec["EndpointSpec"] for spec in made.values())
+    assert all("Ports" not in spec["EndpointSpec"] for spec in services.values())
 
 
 def test_jobs_in_postgresql_get_the_url_as_a_secret_and_can_have_several_processes() -> None:
-    made = specs("compose.yaml", "compose.postgresql.yaml", FUNKER_JOBS_REPLICAS="3")
-    jobs = made["funker_jobs"]
+    services = specs("compose.yaml", "compose.postgresql.yaml", FUNKER_JOBS_REPLICAS="3")
+    jobs = services["funker_jobs"]
     assert "FUNKER_STORE_FILE=/run/secrets/funker-store" in _container(jobs)["Env"]
     names = [secret["SecretName"] for secret in _container(jobs)["Secrets"]]
     assert names == ["funker-router-key", "funker-store"]
     assert jobs["Mode"] == {"Replicated": {"Replicas": 3}}
 
 
-def test_a_placement_moves_all_parts_except_the_jobs_which_stay_with_their_disk() -> None:
-    made = specs("compose.yaml", FUNKER_PLACEMENT="node.id==abc")
-    jobs = made.pop("funker_jobs")["TaskTemplate"]["Placement"]["Constraints"]
+def test_a_placement_moves_all_components_except_the_job_service() -> None:
+    services = specs("compose.yaml", FUNKER_PLACEMENT="node.id==abc")
+    jobs = services.pop("funker_jobs")["TaskTemplate"]["Placement"]["Constraints"]
     assert jobs == [jobs_node.CONSTRAINT, "node.platform.os==linux"]
-    for spec in made.values():
+    for spec in services.values():
         assert "node.id==abc" in spec["TaskTemplate"]["Placement"]["Constraints"]
 
 
@@ -252,7 +252,7 @@ def test_the_dockerfile_installs_the_package_s_dependencies() -> None:
         *extras["postgresql"],
         *extras["tracing"],
     ]
-    declared = {re.split("[><=]", each)[0] for each in wanted}
+    declared = {re.split("[><=]", requirement)[0] for requirement in wanted}
     (words,) = re.findall(r"constraints\.txt \\\s+([a-z][^&]+)", packaged.text("Dockerfile"))
     assert set(re.sub(r"[\\']", "", words).split()) == declared
 
@@ -268,41 +268,43 @@ def _container(spec: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_caddy_alone_has_open_ports_and_shares_a_key_with_the_gateway() -> None:
-    made = specs("compose.yaml", "compose.https.yaml", FUNKER_EMAIL="ada@example.com")
-    ports = {name: spec["EndpointSpec"].get("Ports") for name, spec in made.items()}
+    services = specs("compose.yaml", "compose.https.yaml", FUNKER_EMAIL="ada@example.com")
+    ports = {name: spec["EndpointSpec"].get("Ports") for name, spec in services.items()}
     assert [port["PublishedPort"] for port in ports.pop("funker_caddy")] == [80, 443]
     assert not any(ports.values())
     holders = [
         name
-        for name, spec in made.items()
+        for name, spec in services.items()
         if "funker-caddy-key" in str(_container(spec)["Secrets"])
     ]
     assert holders == ["funker_gateway", "funker_caddy"]
-    caddy = _container(made["funker_caddy"])
+    caddy = _container(services["funker_caddy"])
     assert "FUNKER_EMAIL=ada@example.com" in caddy["Env"]
     assert caddy["CapabilityAdd"] == ["CAP_NET_BIND_SERVICE"]
     assert "$$" not in caddy["Command"][-1]
 
 
-def test_jobs_outlive_the_stack() -> None:
+def test_only_the_dispatch_log_volume_is_a_tmpfs() -> None:
     assert compose.tmpfs_volume_names(load("compose.yaml"), "funker") == ["funker_handouts"]
 
 
-def test_the_registry_is_on_a_network_without_functions_and_its_doors_are_on_every_node() -> None:
+def test_the_registry_has_its_own_network_and_a_proxy_on_every_node() -> None:
     identities = ResourceIds(networks={"registry": "net2"}, secrets={})
-    made = compose.service_specs(load("compose.registry.yaml"), "funker", identities)
-    registry, door = made
-    for spec in made:
-        assert [each["Target"] for each in spec["TaskTemplate"]["Networks"]] == ["net2"]
+    registry_specs = compose.service_specs(load("compose.registry.yaml"), "funker", identities)
+    registry, proxy = registry_specs
+    for spec in registry_specs:
+        assert [attachment["Target"] for attachment in spec["TaskTemplate"]["Networks"]] == ["net2"]
     assert registry["TaskTemplate"]["Placement"]["Constraints"] == [
         "node.role==manager",
         "node.labels.funker.avoid.registry!=true",
     ]
-    assert [each["Source"] for each in _container(registry)["Mounts"]] == ["funker_registry"]
-    assert "Command" not in _container(registry), "the image knows what it is"
+    assert [attachment["Source"] for attachment in _container(registry)["Mounts"]] == [
+        "funker_registry"
+    ]
+    assert "Command" not in _container(registry), "the image has its own command"
     assert "Ports" not in registry["EndpointSpec"]
-    assert door["Mode"] == {"Global": {}}
-    assert [port["PublishedPort"] for port in door["EndpointSpec"]["Ports"]] == [5000]
+    assert proxy["Mode"] == {"Global": {}}
+    assert [port["PublishedPort"] for port in proxy["EndpointSpec"]["Ports"]] == [5000]
 
 
 def test_the_gateway_s_listeners_have_different_ports_with_https():

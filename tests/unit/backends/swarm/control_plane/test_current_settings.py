@@ -18,7 +18,7 @@ from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT
 ANYWHERE = "node.platform.os==linux"
 
 
-def a_part(
+def component_service(
     name: str, port: int = 0, image: str = "reg/funker@sha256:1", at=(ANYWHERE,), **env: str
 ) -> dict[str, Any]:
     container = {
@@ -33,7 +33,7 @@ def a_part(
 
 
 def test_caddy_s_service_has_the_settings_of_https() -> None:
-    caddy = a_part(
+    caddy = component_service(
         "caddy",
         443,
         "caddy@sha256:1",
@@ -41,7 +41,7 @@ def test_caddy_s_service_has_the_settings_of_https() -> None:
         FUNKER_EMAIL="ada@example.com",
         FUNKER_HTTPS_PORT="443",
     )
-    assert chosen(a_part("gateway"), caddy) == {
+    assert non_default_settings(component_service("gateway"), caddy) == {
         "FUNKER_HTTPS": "1",
         "FUNKER_EMAIL": "ada@example.com",
         "FUNKER_CADDY_IMAGE": "caddy@sha256:1",
@@ -50,23 +50,25 @@ def test_caddy_s_service_has_the_settings_of_https() -> None:
 
 
 def test_defaults_count_as_no_settings() -> None:
-    first = a_part("reconciler", FUNKER_REMOTE_DEPLOY="0", FUNKER_BASE="")
-    assert chosen(a_part("gateway"), first) == {}
+    first = component_service("reconciler", FUNKER_REMOTE_DEPLOY="0", FUNKER_BASE="")
+    assert non_default_settings(component_service("gateway"), first) == {}
 
 
 def test_a_service_reports_defaults_and_a_missing_service_reports_nothing() -> None:
-    said = read_settings([a_part("gateway")])
-    assert said == {"FUNKER_HTTP": "", "FUNKER_HTTPS": ""}
+    settings = read_settings([component_service("gateway")])
+    assert settings == {"FUNKER_HTTP": "", "FUNKER_HTTPS": ""}
 
 
 def test_the_image_of_early_releases_names_the_registry() -> None:
     pushed = "10.0.0.1:5000/team/funker-controller@sha256:1"
     assert (
-        read_settings([a_part("reconciler", image=pushed)])["FUNKER_REGISTRY"]
+        read_settings([component_service("reconciler", image=pushed)])["FUNKER_REGISTRY"]
         == "10.0.0.1:5000/team"
     )
     for other in ("sha256:1", "reg/own@sha256:1"):
-        assert read_settings([a_part("reconciler", image=other)])["FUNKER_REGISTRY"] == ""
+        assert (
+            read_settings([component_service("reconciler", image=other)])["FUNKER_REGISTRY"] == ""
+        )
 
 
 @pytest.mark.parametrize(
@@ -80,8 +82,8 @@ def test_the_image_of_early_releases_names_the_registry() -> None:
     ],
 )
 def test_the_user_s_placement_stays(image: str, constraint: str, placement: str) -> None:
-    said = read_settings([a_part("router", image=image, at=[constraint])])
-    assert said["FUNKER_PLACEMENT"] == placement
+    settings = read_settings([component_service("router", image=image, at=[constraint])])
+    assert settings["FUNKER_PLACEMENT"] == placement
 
 
 @pytest.mark.parametrize(
@@ -98,29 +100,39 @@ def test_the_user_s_placement_stays(image: str, constraint: str, placement: str)
 def test_the_user_s_placement_of_the_jobs_stays(
     constraints: list[str], env: dict[str, str], placement: str
 ) -> None:
-    said = read_settings([a_part("jobs", at=constraints, **env)])
-    assert said["FUNKER_JOBS_PLACEMENT"] == placement
+    settings = read_settings([component_service("jobs", at=constraints, **env)])
+    assert settings["FUNKER_JOBS_PLACEMENT"] == placement
 
 
-def test_the_reconciler_tells_if_the_swarm_s_own_registry_is_in_use() -> None:
-    own, address = a_part("registry"), "127.0.0.1:5000"
+def test_the_reconciler_s_variables_show_whether_the_built_in_registry_is_in_use() -> None:
+    builtin_registry, address = component_service("registry"), "127.0.0.1:5000"
     in_use, other = {"FUNKER_WITH_REGISTRY": "1"}, {"FUNKER_REGISTRY": "reg"}
-    assert chosen(own, a_part("reconciler", FUNKER_REGISTRY=address)) == in_use
+    assert (
+        non_default_settings(
+            builtin_registry, component_service("reconciler", FUNKER_REGISTRY=address)
+        )
+        == in_use
+    )
     # `funker down` keeps the registry for functions with images there.
-    assert chosen(own) == in_use
-    assert chosen(own, a_part("reconciler", FUNKER_REGISTRY="reg")) == other
+    assert non_default_settings(builtin_registry) == in_use
+    assert (
+        non_default_settings(
+            builtin_registry, component_service("reconciler", FUNKER_REGISTRY="reg")
+        )
+        == other
+    )
     # A user's own registry may have the same address.
-    theirs = a_part("reconciler", FUNKER_REGISTRY=address)
-    assert chosen(theirs) == {"FUNKER_REGISTRY": address}
+    theirs = component_service("reconciler", FUNKER_REGISTRY=address)
+    assert non_default_settings(theirs) == {"FUNKER_REGISTRY": address}
 
 
-def test_only_a_gateway_that_nobody_scaled_gets_the_chosen_number_of_replicas() -> None:
+def test_a_gateway_that_was_not_scaled_manually_gets_the_configured_replica_count() -> None:
     two = a_spec("funker", replicas=2, **{"funker.gateways": "2"})
     one = a_spec("funker", **{"funker.gateways": "1"})
     assert with_operator_changes(one, two) == one
 
 
-def chosen(*services: dict[str, Any]) -> dict[str, str]:
+def non_default_settings(*services: dict[str, Any]) -> dict[str, str]:
     """Return the settings without defaults."""
     return without_defaults(read_settings(services))
 
@@ -134,16 +146,16 @@ def a_spec(*networks: str, replicas: int = 1, **labels: str) -> dict[str, Any]:
 
 
 def test_settings_that_an_operator_gave_the_gateway_stay() -> None:
-    operated = a_spec("web", "funker", replicas=3, image="old", traefik="true")
-    kept = with_operator_changes(a_spec("funker", image="new"), operated)
-    assert kept == a_spec("web", "funker", replicas=3, image="new", traefik="true")
+    customized = a_spec("web", "funker", replicas=3, image="old", traefik="true")
+    merged = with_operator_changes(a_spec("funker", image="new"), customized)
+    assert merged == a_spec("web", "funker", replicas=3, image="new", traefik="true")
     assert with_operator_changes(a_spec("funker"), a_spec("funker", replicas=0)) == a_spec("funker")
     assert with_operator_changes(a_spec("funker", "more"), a_spec("funker")) == a_spec(
         "funker", "more"
     )
 
 
-def test_up_leaves_only_the_networks_that_it_has_joined_and_ends_a_hand_back():
+def test_up_leaves_only_the_networks_that_it_has_joined_and_removes_the_release_all_label():
     labels = {proxy_networks.LABEL: "proxy", RELEASE_ALL_LABEL: "true"}
     current = a_spec("funker", "proxy", "by-hand", **labels)
     assert with_operator_changes(a_spec("funker"), current) == a_spec("funker", "by-hand")

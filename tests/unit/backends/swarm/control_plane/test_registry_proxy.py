@@ -23,7 +23,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 
 @pytest.fixture
 def registry() -> Iterator[tuple[str, int]]:
-    """The address of a server that answers «hello» and its input."""
+    """The address of a server that responds with «hello» and its input."""
 
     class Echo(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -35,9 +35,11 @@ def registry() -> Iterator[tuple[str, int]]:
         server.shutdown()
 
 
-@pytest.mark.parametrize(("gateway", "answer"), [("127.0.0.1", b"hello you\n"), ("127.0.0.2", b"")])
-def test_the_registry_s_forwarder_answers_only_its_own_node(
-    registry: tuple[str, int], gateway: str, answer: bytes, tmp_path: Path
+@pytest.mark.parametrize(
+    ("gateway", "expected"), [("127.0.0.1", b"hello you\n"), ("127.0.0.2", b"")]
+)
+def test_the_registry_proxy_serves_only_its_own_node(
+    registry: tuple[str, int], gateway: str, expected: bytes, tmp_path: Path
 ) -> None:
     """Runs the program from the stack file, with addresses of this machine."""
     stack = compose.load([packaged.text("compose.registry.yaml")], {})
@@ -55,21 +57,21 @@ def test_the_registry_s_forwarder_answers_only_its_own_node(
         program = program.replace(old, new)
     with subprocess.Popen([sys.executable, "-c", program]) as process:
         try:
-            with connected(port) as connection:
+            with connect_when_listening(port) as connection:
                 connection.sendall(b"you\n")
-                heard = b"".join(iter(functools.partial(connection.recv, 99), b""))
+                received = b"".join(iter(functools.partial(connection.recv, 99), b""))
         except ConnectionError:
-            heard = b""
+            received = b""
         finally:
             process.terminate()
-    assert heard == answer
+    assert received == expected
 
 
-def connected(port: int) -> socket.socket:
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+def connect_when_listening(port: int) -> socket.socket:
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         try:
             return socket.create_connection(("127.0.0.1", port), timeout=WAIT_TIMEOUT_S)
         except ConnectionRefusedError:
-            assert time.monotonic() < give_up
+            assert time.monotonic() < deadline
             time.sleep(0.02)  # no event tells when the forwarder listens

@@ -33,16 +33,16 @@ def nodes(**states: str) -> list[dict[str, Any]]:
     ]
 
 
-def tasks(text: str, part: str = "gateway", gateways: str = "") -> list[dict[str, Any]]:
+def tasks(text: str, component: str = "gateway", gateways: str = "") -> list[dict[str, Any]]:
     """Parse words like `old:a:running`: image, node and state. The node is also the task's ID."""
-    found = []
+    parsed = []
     for word in text.split():
         image, node, state = word.split(":")
-        found.append(
+        parsed.append(
             {
                 "ID": node,
                 "NodeID": node or None,
-                "Spec": specs(image, FUNKER_GATEWAYS=gateways)[part]["TaskTemplate"],
+                "Spec": specs(image, FUNKER_GATEWAYS=gateways)[component]["TaskTemplate"],
                 "DesiredState": "shutdown" if state in ("stopping", "failed") else "running",
                 "Status": {
                     "State": "running" if state == "stopping" else state,
@@ -50,20 +50,24 @@ def tasks(text: str, part: str = "gateway", gateways: str = "") -> list[dict[str
                 },
             }
         )
-    return found
+    return parsed
 
 
-def test_every_component_has_a_place_in_the_order_and_those_that_stay_have_the_constraint() -> None:
+def test_every_component_is_in_the_update_order_and_held_components_have_the_constraint() -> None:
     registry = compose.load([packaged.text("compose.registry.yaml")], {})
-    parts = {**specs(), **compose.specs_by_component(registry, "funker")}
-    assert sorted(parts) == sorted(ORDER)
+    components = {**specs(), **compose.specs_by_component(registry, "funker")}
+    assert sorted(components) == sorted(ORDER)
     assert ORDER[-1] == "gateway"
-    held = [name for name in parts if node_hold.constraint(name) in constraints_of(parts[name])]
+    held = [
+        name
+        for name in components
+        if node_hold.constraint(name) in constraints_of(components[name])
+    ]
     assert sorted(held) == sorted(node_hold.COMPONENTS)
 
 
 @pytest.mark.parametrize(
-    ("running", "variables", "taken", "chosen"),
+    ("running", "variables", "occupied", "expected"),
     [
         ("old:b:running", {}, "", "b"),
         ("old:a:failed old:b:running", {}, "", "b"),
@@ -76,14 +80,14 @@ def test_every_component_has_a_place_in_the_order_and_those_that_stay_have_the_c
     ],
 )
 def test_replicas_stay_on_their_nodes_if_they_can(
-    running: str, variables: dict[str, str], taken: str, chosen: str
+    running: str, variables: dict[str, str], occupied: str, expected: str
 ) -> None:
     spec = specs(**variables)["gateway"]
-    assert node_hold.choose(spec, tasks(running), nodes(), set(taken)) == set(chosen)
+    assert node_hold.choose(spec, tasks(running), nodes(), set(occupied)) == set(expected)
 
 
 @pytest.mark.parametrize(
-    ("now", "probed", "verdict"),
+    ("current_tasks", "probed", "verdict"),
     [
         ("old:a:stopping new::pending old:b:running", "", "wait"),
         ("new:a:starting old:b:running", "", "wait"),
@@ -96,10 +100,12 @@ def test_replicas_stay_on_their_nodes_if_they_can(
         ("new::pending old:b:running", "", "no node"),
     ],
 )
-def test_the_second_gateway_stops_only_when_the_first_answers(
-    now: str, probed: str, verdict: str
+def test_the_second_gateway_stops_only_when_the_first_passes_its_probe(
+    current_tasks: str, probed: str, verdict: str
 ) -> None:
-    state = progress(specs(FUNKER_GATEWAYS="2")["gateway"], tasks(now, gateways="2"), nodes())
+    state = progress(
+        specs(FUNKER_GATEWAYS="2")["gateway"], tasks(current_tasks, gateways="2"), nodes()
+    )
     verdicts = {
         "next": state.may_replace_next(set(probed)),
         "complete": state.is_complete(set(probed)),
@@ -117,9 +123,9 @@ def test_a_replica_without_a_node_does_not_block_the_update_of_the_others() -> N
 
 
 def test_the_anchor_of_a_paused_node_is_not_waited_for() -> None:
-    now = tasks("new:a:running new:b:running old:c:running", "anchor")
-    assert not progress(specs()["anchor"], now, nodes()).is_complete({"a", "b"})
-    assert progress(specs()["anchor"], now, nodes(c="pause")).is_complete({"a", "b"})
+    current_tasks = tasks("new:a:running new:b:running old:c:running", "anchor")
+    assert not progress(specs()["anchor"], current_tasks, nodes()).is_complete({"a", "b"})
+    assert progress(specs()["anchor"], current_tasks, nodes(c="pause")).is_complete({"a", "b"})
 
 
 def test_a_replica_on_a_node_that_a_new_placement_excludes_is_waited_for() -> None:

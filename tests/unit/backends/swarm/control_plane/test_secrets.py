@@ -57,28 +57,28 @@ class Engine:
         del self._stored["config"][id]
 
     def names(self) -> set[str]:
-        return {each["Spec"]["Name"] for kind in self._stored.values() for each in kind.values()}
+        return {item["Spec"]["Name"] for kind in self._stored.values() for item in kind.values()}
 
     def _create(self, kind: str, spec: dict[str, Any]) -> dict[str, Any]:
-        if spec["Name"] in {each["Spec"]["Name"] for each in self._stored[kind].values()}:
+        if spec["Name"] in {item["Spec"]["Name"] for item in self._stored[kind].values()}:
             raise docker.errors.APIError("", response=Conflict())
         number = next(self._numbers)
-        made = {
+        created = {
             "ID": f"id{number}",
             "Version": {"Index": number},
             "CreatedAt": "2026-01-31T12:00:00.123456789Z",
             "Spec": spec,
         }
-        self._stored[kind][made["ID"]] = made
-        return made
+        self._stored[kind][created["ID"]] = created
+        return created
 
     def _list(self, kind: str, filters: Mapping[str, str] | None) -> list[dict[str, Any]]:
         label, _, value = (filters or {"label": ""})["label"].partition("=")
         return [
-            each
-            for each in self._stored[kind].values()
-            if not label or value in ("", each["Spec"]["Labels"].get(label))
-            if not label or label in each["Spec"]["Labels"]
+            item
+            for item in self._stored[kind].values()
+            if not label or value in ("", item["Spec"]["Labels"].get(label))
+            if not label or label in item["Spec"]["Labels"]
         ]
 
 
@@ -166,8 +166,8 @@ def test_the_next_replacement_completes_one_that_was_killed(
 def test_deployers_have_only_secrets_with_their_own_value(engine) -> None:
     engine.create_secret("old", b"one", {"funker.secret": "true"})  # by an earlier release
     function_secrets.put(engine, "token", b"one", replace=False)
-    for of_deployers in (True, False, True):
-        function_secrets.put(engine, "token", b"two", replace=True, deployer_owned=of_deployers)
+    for deployer_owned in (True, False, True):
+        function_secrets.put(engine, "token", b"two", replace=True, deployer_owned=deployer_owned)
         assert function_secrets.names(engine, deployer_owned=False) == ["old", "token"]
-        found = function_secrets.names(engine, deployer_owned=True)
-        assert found == (["token"] if of_deployers else [])
+        names = function_secrets.names(engine, deployer_owned=True)
+        assert names == (["token"] if deployer_owned else [])

@@ -48,13 +48,13 @@ def test_without_any_config_it_is_the_local_socket(tmp_path: Path) -> None:
     assert endpoint(None, {"DOCKER_CONFIG": str(tmp_path)}).host is None
 
 
-@pytest.mark.parametrize("how", ["flag", "variable", "config"])
-def test_an_unknown_context_is_an_error_however_it_is_named(config: Path, how: str) -> None:
+@pytest.mark.parametrize("source", ["flag", "variable", "config"])
+def test_an_unknown_context_is_an_error_however_it_is_named(config: Path, source: str) -> None:
     environ = {"DOCKER_CONFIG": str(config)}
-    flag = "pord" if how == "flag" else None
-    if how == "variable":
+    flag = "pord" if source == "flag" else None
+    if source == "variable":
         environ["DOCKER_CONTEXT"] = "pord"
-    if how == "config":
+    if source == "config":
         (config / "config.json").write_text('{"currentContext": "pord"}')
     with pytest.raises(UnknownContext, match="pord") as caught:
         endpoint(flag, environ)
@@ -75,15 +75,15 @@ def test_a_context_s_certificates_are_used(config: Path) -> None:
     identity = hashlib.sha256(b"tls").hexdigest()
     home = config / "contexts" / "tls" / identity / "docker"
     home.mkdir(parents=True)
-    for part in ("ca", "cert", "key"):
-        (home / f"{part}.pem").write_text(part)
+    for name in ("ca", "cert", "key"):
+        (home / f"{name}.pem").write_text(name)
     tls = endpoint("tls", {"DOCKER_CONFIG": str(config)}).tls
     assert tls is not None
     assert tls.cert == (str(home / "cert.pem"), str(home / "key.pem"))
     assert tls.verify is False
 
 
-def test_an_error_without_an_engine_says_how_to_start_one(
+def test_the_error_without_an_engine_has_a_hint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/no.sock")

@@ -41,7 +41,7 @@ LINE = (
     f"2026-12-20T11:34:58.125773383Z com.docker.swarm.node.id={NODE},"
     f"com.docker.swarm.service.id=7s9brbncrtg2sqqtv0ug533zp,com.docker.swarm.task.id={TASK} hello\n"
 )
-COMPLAINT = (
+LOG_WARNING = (
     "Error grabbing logs: rpc error: code = Unknown desc = warning: incomplete log stream. some "
     "logs could not be retrieved for the following reasons: node ujlb1i8h01ceh63wn9d0ih33x is not "
     "available"
@@ -52,8 +52,8 @@ Recorded = Callable[[dict[str, Any]], Engine]
 
 @pytest.fixture
 def recorded() -> Iterator[Recorded]:
-    """An engine that gives these answers by path, and 404 to all else."""
-    answers: dict[str, Any] = {"/version": {"ApiVersion": "1.51"}}
+    """An engine that gives these responses by path, and 404 to all else."""
+    responses: dict[str, Any] = {"/version": {"ApiVersion": "1.51"}}
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -61,9 +61,9 @@ def recorded() -> Iterator[Recorded]:
         def do_GET(self) -> None:
             self.rfile.read(int(self.headers.get("content-length") or 0))
             path = self.path.partition("?")[0].removeprefix("/v1.51").replace("%40", "@")
-            answer = answers.get(path, UNKNOWN)
-            body = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
-            self.send_response(404 if answer is UNKNOWN else 200)
+            response = responses.get(path, UNKNOWN)
+            body = response if isinstance(response, bytes) else json.dumps(response).encode()
+            self.send_response(404 if response is UNKNOWN else 200)
             self.send_header("transfer-encoding", "chunked")  # as streams are
             self.end_headers()
             if body:
@@ -74,17 +74,17 @@ def recorded() -> Iterator[Recorded]:
             self.do_GET()
 
         def log_message(self, *_: object) -> None:
-            """Says nothing."""
+            """Suppress the access log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         Thread(target=server.serve_forever).start()
         engine = Engine(Endpoint(f"tcp://127.0.0.1:{server.server_port}"))
 
-        def answering(more: dict[str, Any]) -> Engine:
-            answers.update(more)
+        def with_responses(more: dict[str, Any]) -> Engine:
+            responses.update(more)
             return engine
 
-        yield answering
+        yield with_responses
         engine.close()
         server.shutdown()
 
@@ -116,8 +116,8 @@ def test_only_a_pushed_image_is_deployed_for_all_nodes(
     assert adopted.image == deployed
 
 
-def test_the_engine_s_complaints_come_after_the_log_s_lines(recorded: Recorded) -> None:
-    frames = [(1, LINE), (3, f"{COMPLAINT}\n")]
+def test_the_engine_s_warnings_follow_the_log_lines(recorded: Recorded) -> None:
+    frames = [(1, LINE), (3, f"{LOG_WARNING}\n")]
     stream = b"".join(
         bytes([kind, 0, 0, 0]) + len(text).to_bytes(4, "big") + text.encode()
         for kind, text in frames
@@ -133,6 +133,6 @@ def test_the_engine_s_complaints_come_after_the_log_s_lines(recorded: Recorded) 
     lines = list(logs.read(engine, service, follow=False, tail=None, since=None))
     assert [(line.replica, line.node, line.stream, line.text) for line in lines] == [
         ("add.1", "node1", "stdout", "hello"),
-        ("", "", "stderr", COMPLAINT),
+        ("", "", "stderr", LOG_WARNING),
     ]
     assert logs.tail(engine, service, 9) == "hello"

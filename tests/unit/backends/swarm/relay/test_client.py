@@ -18,19 +18,19 @@ from funker.rpc.relay import Unpacker, pack
 STDOUT = 1
 
 
-class Answering:
-    """A relay's stream that answers each message with `answer`, and ends after None or a part."""
+class FakeRelayStream:
+    """A relay's stream that replies with `respond(message)`, and ends after None or a chunk."""
 
-    def __init__(self, answer: Callable[[Any], Message | None]) -> None:
-        self._answer = answer
+    def __init__(self, respond: Callable[[Any], Message | None]) -> None:
+        self._respond = respond
         self._unpacker = Unpacker()
         self._blocks: queue.Queue[bytes | None] = queue.Queue()
 
     def write(self, data: bytes) -> None:
         for frames in self._unpacker.feed(data):
-            answer = self._answer(decode(frames))
-            self._blocks.put(None if answer is None else pack(encode(answer)))
-            if isinstance(answer, Part):
+            response = self._respond(decode(frames))
+            self._blocks.put(None if response is None else pack(encode(response)))
+            if isinstance(response, Part):
                 self._blocks.put(None)
 
     def blocks(self) -> Iterator[tuple[int, bytes]]:
@@ -44,47 +44,47 @@ class Answering:
     def remove(self) -> None: ...
 
 
-def asked(answer: Callable[[Any], Message | None]) -> object:
-    relay = RelayClient(Answering(answer))
+def query_through_relay(respond: Callable[[Any], Message | None]) -> object:
+    relay = RelayClient(FakeRelayStream(respond))
     try:
         return relay.query("calls", function="add", limit=2)
     finally:
         relay.close()
 
 
-def test_the_answer_is_the_replys_json() -> None:
-    questions = []
+def test_a_query_returns_the_json_of_the_reply() -> None:
+    queries = []
 
-    def answer(question: Query) -> Reply:
-        questions.append(question)
-        return Reply(number=question.number, body=b'[{"id": "1"}]')
+    def respond(query: Query) -> Reply:
+        queries.append(query)
+        return Reply(number=query.number, body=b'[{"id": "1"}]')
 
-    assert asked(answer) == [{"id": "1"}]
-    (question,) = questions
-    assert (question.what, question.function, question.limit) == ("calls", "add", 2)
+    assert query_through_relay(respond) == [{"id": "1"}]
+    (query,) = queries
+    assert (query.what, query.function, query.limit) == ("calls", "add", 2)
 
 
-def test_no_router_is_an_error_that_says_how_to_get_one() -> None:
+def test_a_missing_router_is_an_error_with_a_hint() -> None:
     with pytest.raises(NoController, match="nobody there") as caught:
-        asked(lambda question: Reply(number=question.number, error="nobody there"))
+        query_through_relay(lambda query: Reply(number=query.number, error="nobody there"))
     assert "funker up" in caught.value.hint
 
 
-def test_a_relay_that_ends_is_an_error_of_its_own() -> None:
+def test_an_exited_relay_raises_router_unavailable() -> None:
     with pytest.raises(RouterUnavailable, match="it has exited"):
-        asked(lambda _: None)
+        query_through_relay(lambda _: None)
 
 
 def test_a_call_that_was_lost_with_the_relay_is_named() -> None:
-    relay = RelayClient(Answering(lambda _: None))
+    relay = RelayClient(FakeRelayStream(lambda _: None))
     outcome = relay.begin(Call(id="1" * 32, function="add", body=b"{}"))
     relay.close()
     assert isinstance(outcome, Error)
     assert (outcome.code, outcome.id, outcome.function) == ("replica_lost", "1" * 32, "add")
 
 
-def test_a_streamed_answer_that_was_lost_with_the_relay_names_its_call() -> None:
-    relay = RelayClient(Answering(lambda call: Part(id=call.id, body=b"1")))
+def test_a_stream_that_was_lost_with_the_relay_names_its_call() -> None:
+    relay = RelayClient(FakeRelayStream(lambda call: Part(id=call.id, body=b"1")))
     reader = relay.begin(Call(id="1" * 32, function="add", body=b"{}", stream=1000))
     assert isinstance(reader, StreamReader)
     with pytest.raises(ReplicaLost) as caught:

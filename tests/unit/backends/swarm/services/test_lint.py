@@ -16,7 +16,7 @@ from funker.images.dockerfiles.runtime_dockerfile import RELOCATABLE_ENTRYPOINT
 from funker.images.plan import LABEL_RUNTIME
 from funker.spec import FunctionSpec, Secret
 
-OURS = ["id-of-funker"]
+FUNKER_NETWORK_IDS = ["id-of-funker"]
 KEY = {"SecretName": "funker-client-key", "File": {"Name": "funker-client-key"}}
 SECOND = 10**9
 ROLLBACK = {"Order": "start-first", "FailureAction": "rollback"}
@@ -36,7 +36,9 @@ def service(
         "Labels": labels or {},
         "TaskTemplate": {
             "ContainerSpec": {"Secrets": list(secrets), "Env": list(env)},
-            "Networks": [{"Target": each, "Aliases": aliased.get(each, [])} for each in networks],
+            "Networks": [
+                {"Target": network, "Aliases": aliased.get(network, [])} for network in networks
+            ],
         },
     }
 
@@ -58,38 +60,38 @@ def service(
 def test_replicas_join_the_router_with_its_key_on_its_network(
     spec: dict[str, Any], routed: bool
 ) -> None:
-    assert is_routed(spec, OURS) is routed
+    assert is_routed(spec, FUNKER_NETWORK_IDS) is routed
 
 
 def test_old_services_have_their_networks_outside_of_the_task_template() -> None:
     spec = service()
     spec["Networks"] = spec["TaskTemplate"].pop("Networks")
-    assert is_routed(spec, OURS)
+    assert is_routed(spec, FUNKER_NETWORK_IDS)
 
 
 @pytest.mark.parametrize("spec", [service(), service(secrets=(), env=("FUNKER_ROUTER=direct",))])
 def test_services_that_can_join_or_must_not_join_get_no_advice(spec: dict[str, Any]) -> None:
-    assert advise_joining(spec, OURS) == []
+    assert advise_joining(spec, FUNKER_NETWORK_IDS) == []
 
 
 def test_advice_for_a_stack_file_has_lines_for_the_service_and_the_end_of_the_file() -> None:
-    (item,) = advise_joining(service(secrets=(), labels=STACK), OURS)
+    (item,) = advise_joining(service(secrets=(), labels=STACK), FUNKER_NETWORK_IDS)
     assert item.problem == "replicas can't join the router: they lack its key"
     assert item.lines == (
         "secrets: [funker-client-key]\n"
         "# and at the end of the file\n"
         "secrets:\n  funker-client-key:\n    external: true"
     )
-    (both,) = advise_joining(service(secrets=(), networks=(), labels=STACK), OURS)
+    (both,) = advise_joining(service(secrets=(), networks=(), labels=STACK), FUNKER_NETWORK_IDS)
     assert both.problem.endswith("they lack its network and its key")
     assert both.lines.startswith("networks: [funker]\nsecrets: [funker-client-key]\n")
     assert "networks:\n  funker:\n    external: true" in both.lines
 
 
 def test_advice_for_a_service_without_a_stack_is_a_command() -> None:
-    (item,) = advise_joining(service(secrets=()), OURS)
+    (item,) = advise_joining(service(secrets=()), FUNKER_NETWORK_IDS)
     assert item.lines == "docker service update --secret-add funker-client-key add"
-    (both,) = advise_joining(service(secrets=(), networks=("other",)), OURS)
+    (both,) = advise_joining(service(secrets=(), networks=("other",)), FUNKER_NETWORK_IDS)
     assert both.lines == (
         "docker service update --network-add funker --secret-add funker-client-key add"
     )
@@ -102,16 +104,16 @@ def test_aliases_come_from_networks_and_from_the_replicas_variable() -> None:
     assert aliases_of(spec) == {"a", "b", "c"}
 
 
-MINE = Secret(source="mine", target="funker-client-key")
+OWN_KEY = Secret(source="mine", target="funker-client-key")
 
 
 @pytest.mark.parametrize(
-    ("settings", "there", "sources"),
+    ("settings", "existing_secrets", "sources"),
     [
         ({}, ["db", "funker-client-key"], ["funker-client-key"]),
         ({}, ["db"], []),
         ({"env": {"FUNKER_ROUTER": "direct"}}, ["funker-client-key"], []),
-        ({"secrets": [MINE]}, ["mine", "funker-client-key"], ["mine"]),
+        ({"secrets": [OWN_KEY]}, ["mine", "funker-client-key"], ["mine"]),
         (
             {"secrets": [Secret(source="db", target="db")]},
             ["db", "funker-client-key"],
@@ -120,22 +122,22 @@ MINE = Secret(source="mine", target="funker-client-key")
     ],
 )
 def test_a_deployed_function_gets_the_swarm_s_key(
-    settings: dict[str, Any], there: list[str], sources: list[str]
+    settings: dict[str, Any], existing_secrets: list[str], sources: list[str]
 ) -> None:
-    spec = with_key(FunctionSpec(name="add", image="sha256:0", **settings), there)
+    spec = with_key(FunctionSpec(name="add", image="sha256:0", **settings), existing_secrets)
     assert [secret.source for secret in spec.secrets] == sources
     assert all(secret.mode == 0o444 for secret in spec.secrets)
-    assert with_key(spec, there) == spec
+    assert with_key(spec, existing_secrets) == spec
 
 
-def made(**fields) -> dict[str, Any]:
+def deployed_service(**fields) -> dict[str, Any]:
     """Return the service of a function with these settings."""
     spec = FunctionSpec(name="add", image="sha256:" + "a" * 64, **fields)
     return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
 
 
 def test_services_that_deploy_makes_need_no_advice() -> None:
-    assert advise(made(timeout=600)) == []
+    assert advise(deployed_service(timeout=600)) == []
 
 
 def test_docker_s_defaults_get_advice_with_lines_to_paste() -> None:
@@ -145,14 +147,14 @@ def test_docker_s_defaults_get_advice_with_lines_to_paste() -> None:
             "Networks": [{"Target": "n", "Aliases": ["add"]}],
         }
     }
-    given = {item.lines: item for item in advise(bare)}
-    assert given["stop_grace_period: 165s"].serious
-    assert given["deploy:\n  restart_policy:\n    condition: any\n    delay: 0s"].serious
-    assert "deploy:\n  endpoint_mode: dnsrr" in given
-    assert "image: add:1@sha256:..." in given
-    assert any('  FUNKER_FUNCTION: "{{.Service.Name}}"' in lines for lines in given)
-    assert any('  FUNKER_ALIASES: "add"' in lines for lines in given)
-    assert any("start-first" in lines for lines in given)
+    advice_by_lines = {item.lines: item for item in advise(bare)}
+    assert advice_by_lines["stop_grace_period: 165s"].serious
+    assert advice_by_lines["deploy:\n  restart_policy:\n    condition: any\n    delay: 0s"].serious
+    assert "deploy:\n  endpoint_mode: dnsrr" in advice_by_lines
+    assert "image: add:1@sha256:..." in advice_by_lines
+    assert any('  FUNKER_FUNCTION: "{{.Service.Name}}"' in lines for lines in advice_by_lines)
+    assert any('  FUNKER_ALIASES: "add"' in lines for lines in advice_by_lines)
+    assert any("start-first" in lines for lines in advice_by_lines)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +168,7 @@ def test_docker_s_defaults_get_advice_with_lines_to_paste() -> None:
     ],
 )
 def test_advice_on_a_restart_policy_names_the_effect(policy: dict[str, Any], problem: str) -> None:
-    service = made()
+    service = deployed_service()
     service["TaskTemplate"]["RestartPolicy"] = policy
     (item,) = advise(service)
     assert problem in item.problem
@@ -186,18 +188,20 @@ def test_advice_on_a_restart_policy_names_the_effect(policy: dict[str, Any], pro
         ("none", {}, UPDATE_IN_PLACE, ""),
     ],
 )
-def test_a_broken_version_is_rolled_back_where_replicas_stay(
+def test_automatic_rollback_is_advised_for_long_lived_replicas(
     isolation: str, labels: dict[str, str], update: dict[str, Any], advised: str
 ) -> None:
     spec = service(labels=labels, env=(f"FUNKER_ISOLATION={isolation}",))
-    lines = [each.lines for each in advise(spec | {"UpdateConfig": update})]
-    found = [each for each in lines if "update_config" in each]
-    assert len(found) == bool(advised)
-    assert all(advised in each for each in found)
+    lines = [item.lines for item in advise(spec | {"UpdateConfig": update})]
+    update_advice = [item for item in lines if "update_config" in item]
+    assert len(update_advice) == bool(advised)
+    assert all(advised in item for item in update_advice)
 
 
 @pytest.mark.parametrize(("isolation", "advised"), [("container", True), ("none", False)])
-def test_a_health_check_is_for_replicas_that_stay(isolation: str, advised: bool) -> None:
+def test_a_health_check_is_reported_only_for_one_shot_replicas(
+    isolation: str, advised: bool
+) -> None:
     spec = service(env=(f"FUNKER_ISOLATION={isolation}",))
     spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = {"Test": ["CMD", "true"]}
     assert any("health check" in advice.problem for advice in advise(spec)) == advised
@@ -230,8 +234,8 @@ def test_a_web_server_in_a_stack_file_needs_its_port_in_image_and_label(
 ) -> None:
     spec = service(labels=STACK | labels, env=env)
     spec["TaskTemplate"]["ContainerSpec"]["Image"] = "ghcr.io/me/shop:2@sha256:1"
-    advice = [each.lines for each in advise_server(spec, image)]
-    assert [found[: len(line)] for found, line in zip(advice, lines, strict=True)] == lines
+    advice = [item.lines for item in advise_server(spec, image)]
+    assert [reported[: len(line)] for reported, line in zip(advice, lines, strict=True)] == lines
     assert [*advise_server(spec | {"Labels": labels}, image)] == [], "a deploy has made it"
 
 
@@ -289,8 +293,8 @@ SLEEPS = {"funker.scale.min": "0"}
 )
 def test_the_default_maximum_is_reported_if_replicas_share_data(labels, mount, is_reported):
     advice = advise(stack_service(labels, Mounts=[mount]))
-    found = [item.serious for item in advice if "20 replicas write to /data" in item.problem]
-    assert found == ([True] if is_reported else [])
+    reported = [item.serious for item in advice if "20 replicas write to /data" in item.problem]
+    assert reported == ([True] if is_reported else [])
 
 
 @pytest.mark.parametrize(
@@ -338,5 +342,5 @@ def test_a_schedule_with_the_fields_of_aws_is_reported(labels, is_reported):
 def test_a_web_app_s_grace_period_covers_its_drain_and_its_stop(grace_s, env, expected):
     spec = service(labels=WEB, env=env)
     spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] = grace_s * 10**9
-    advice = [(each.lines, each.serious) for each in advise(spec) if "grace" in each.lines]
+    advice = [(item.lines, item.serious) for item in advise(spec) if "grace" in item.lines]
     assert advice == expected

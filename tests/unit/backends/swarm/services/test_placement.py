@@ -35,11 +35,11 @@ def node(number: int, **labels: str) -> dict[str, Any]:
     }
 
 
-def test_a_swarm_of_one_binds_nothing() -> None:
+def test_a_single_node_swarm_pins_nothing() -> None:
     assert place(spec(), [node(1)], builder="id1", pinned=False).node == ""
 
 
-def test_a_local_image_binds_its_function_to_its_node_and_says_so() -> None:
+def test_a_local_image_pins_its_function_to_its_node_with_a_warning() -> None:
     placement = place(spec(), [node(1), node(2)], builder="id1", pinned=False)
     assert placement.node == "id1"
     assert "node1 only" in placement.warning
@@ -50,33 +50,33 @@ def test_a_pushed_image_runs_everywhere() -> None:
     assert place(spec(image=DIGEST), [node(1), node(2)], builder="id1", pinned=False).node == ""
 
 
-def test_a_bound_function_stays_bound_when_the_other_nodes_leave() -> None:
+def test_a_pinned_function_stays_pinned_when_the_other_nodes_leave() -> None:
     assert place(spec(), [node(1)], builder="id1", pinned=True).node == "id1"
 
 
-def test_a_local_image_can_t_run_where_it_is_not() -> None:
-    wish = spec(constraints=("node.role==worker",))
+def test_constraints_that_exclude_the_only_node_with_the_image_are_an_error() -> None:
+    requested = spec(constraints=("node.role==worker",))
     with pytest.raises(ImageMissing, match=r"node1 alone.*only run on node2"):
-        place(wish, [node(1), node(2)], builder="id1", pinned=False)
+        place(requested, [node(1), node(2)], builder="id1", pinned=False)
 
 
 @pytest.mark.parametrize(
-    "wish",
+    "requested",
     [
         {"constraints": ("node.labels.disk==ssd",)},
         {"constraints": ("node.hostname!=node1", "node.hostname!=node2")},
         {"platform": "linux/arm64"},
     ],
 )
-def test_a_constraint_that_no_node_meets_is_an_error(wish: dict[str, Any]) -> None:
+def test_a_constraint_that_no_node_meets_is_an_error(requested: dict[str, Any]) -> None:
     with pytest.raises(NoNodeFits, match="no node"):
-        place(spec(**wish), [node(1), node(2)], builder="id1", pinned=False)
+        place(spec(**requested), [node(1), node(2)], builder="id1", pinned=False)
 
 
 def test_architectures_have_several_names() -> None:
     nodes = [node(1, disk="SSD")]
-    wish = spec(platform="linux/amd64", constraints=("node.labels.disk==ssd",))
-    assert place(wish, nodes, builder="id1", pinned=False).node == ""
+    requested = spec(platform="linux/amd64", constraints=("node.labels.disk==ssd",))
+    assert place(requested, nodes, builder="id1", pinned=False).node == ""
 
 
 LEDGER = {"source": "ledger", "target": "/ledger"}
@@ -95,12 +95,12 @@ LEDGER = {"source": "ledger", "target": "/ledger"}
         ({"type": "bind", "source": "/srv", "target": "/srv"}, []),
     ],
 )
-def test_each_node_has_the_data_of_a_local_volume_for_itself(mount, names) -> None:
+def test_only_named_volumes_on_a_node_s_disk_are_node_local(mount, names) -> None:
     assert node_local_volumes([Mount(**mount)]) == names
 
 
 @pytest.mark.parametrize(
-    ("able", "where", "home"),
+    ("eligible", "locations", "suggested_node"),
     [
         ((1, 2), {}, "NODE"),
         ((1, 2), {"volume_node": "node2"}, "node2"),
@@ -111,13 +111,19 @@ def test_each_node_has_the_data_of_a_local_volume_for_itself(mount, names) -> No
         ((2,), {"previous_node": "node2"}, None),
     ],
 )
-def test_a_function_that_can_leave_its_volume_gets_a_warning(able, where, home: str | None) -> None:
-    warning = volume_warning("add", ["ledger"], [node(number) for number in able], **where)
-    assert warning == "" if home is None else f"--constraint node.hostname=={home}`" in warning
-    assert volume_warning("add", [], [node(1), node(2)], **where) == ""
+def test_a_function_that_can_leave_its_volume_gets_a_warning(
+    eligible, locations, suggested_node: str | None
+) -> None:
+    warning = volume_warning("add", ["ledger"], [node(number) for number in eligible], **locations)
+    assert (
+        warning == ""
+        if suggested_node is None
+        else f"--constraint node.hostname=={suggested_node}`" in warning
+    )
+    assert volume_warning("add", [], [node(1), node(2)], **locations) == ""
 
 
-def sized(identity: str, cores: float, **fields) -> dict[str, Any]:
+def node_with_cores(identity: str, cores: float, **fields) -> dict[str, Any]:
     return {
         "ID": identity,
         "Spec": {"Availability": "active", "Labels": {"disk": "ssd"}, **fields},
@@ -130,7 +136,7 @@ def sized(identity: str, cores: float, **fields) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("placed", "number"),
+    ("placement", "number"),
     [
         ({}, 6),
         ({"Constraints": ["node.id==n1"]}, 4),
@@ -142,9 +148,9 @@ def sized(identity: str, cores: float, **fields) -> dict[str, Any]:
     ],
 )
 def test_only_nodes_that_can_run_replicas_count_as_cores(
-    placed: dict[str, Any], number: int
+    placement: dict[str, Any], number: int
 ) -> None:
-    drained = sized("n3", 8, Availability="drain")
-    down = sized("n4", 8) | {"Status": {"State": "down"}}
-    nodes = [sized("n1", 4), sized("n2", 2.5), drained, down]
-    assert cores({"Placement": placed}, nodes) == number
+    drained = node_with_cores("n3", 8, Availability="drain")
+    down = node_with_cores("n4", 8) | {"Status": {"State": "down"}}
+    nodes = [node_with_cores("n1", 4), node_with_cores("n2", 2.5), drained, down]
+    assert cores({"Placement": placement}, nodes) == number

@@ -23,7 +23,7 @@ SWARM = SwarmContext(
 )
 
 
-def read(**fields) -> tuple[FunctionSpec, FunctionSpec]:
+def round_trip(**fields) -> tuple[FunctionSpec, FunctionSpec]:
     """Return a spec, and the spec read back from its service."""
     spec = FunctionSpec(**{"name": "add", "image": ID, "image_name": "add:1", **fields})
     key = Secret(source="key", target="funker-client-key")
@@ -54,9 +54,9 @@ def read(**fields) -> tuple[FunctionSpec, FunctionSpec]:
         {"read_only": False, "user": "app", "cap_add": ["NET_RAW"]},
     ],
 )
-def test_a_spec_comes_back_from_its_service(fields: dict[str, Any]) -> None:
-    spec, found = read(**fields)
-    assert found == spec
+def test_a_spec_survives_the_round_trip_through_its_service(fields: dict[str, Any]) -> None:
+    spec, restored = round_trip(**fields)
+    assert restored == spec
 
 
 def in_stack(variables: dict[str, str], **labels: str) -> dict[str, Any]:
@@ -82,14 +82,14 @@ def in_stack(variables: dict[str, str], **labels: str) -> dict[str, Any]:
 
 
 def test_a_service_of_a_stack_file_has_a_spec() -> None:
-    found = spec_of(in_stack({}), {})
-    assert (found.name, found.image_name, found.labels) == ("shop_add", "add:1", {})
+    restored = spec_of(in_stack({}), {})
+    assert (restored.name, restored.image_name, restored.labels) == ("shop_add", "add:1", {})
 
 
-def test_settings_that_no_deploy_accepts_are_passed_over() -> None:
+def test_invalid_settings_of_a_service_are_skipped() -> None:
     service = in_stack({"FUNKER_TIMEOUT": "soon", "COLOUR": "blue"}, retries="3", idempotent="true")
     with pytest.raises(SpecError, match="soon"):
         spec_of(service, {})
-    found = valid_settings(service)
-    assert (found.name, found.env, found.timeout) == ("shop_add", {"COLOUR": "blue"}, 60)
-    assert found.calls.retries == 3
+    restored = valid_settings(service)
+    assert (restored.name, restored.env, restored.timeout) == ("shop_add", {"COLOUR": "blue"}, 60)
+    assert restored.calls.retries == 3

@@ -21,7 +21,7 @@ def spec(**fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": ID, **fields})
 
 
-def made(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
+def make_service(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
     return service_spec(spec(**fields), swarm or SwarmContext(networks={"funker": "n0"}))
 
 
@@ -30,7 +30,7 @@ def container(service: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_every_service_has_the_settings_that_a_one_shot_function_needs() -> None:
-    service = made(timeout=60)
+    service = make_service(timeout=60)
     template = service["TaskTemplate"]
     assert template["RestartPolicy"] == {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
     assert service["EndpointSpec"] == {"Mode": "dnsrr"}
@@ -45,7 +45,7 @@ def test_every_service_has_the_settings_that_a_one_shot_function_needs() -> None
 
 
 def test_replicas_get_their_names_and_their_node() -> None:
-    service = made(
+    service = make_service(
         env={"COLOUR": "red"},
         timeout="1m30s",
         handler="app:run",
@@ -71,7 +71,7 @@ def test_replicas_get_their_names_and_their_node() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "given"),
+    ("value", "expected"),
     [
         ("{{.Node.Hostname}}-{{ .Task.Slot }}", "{{.Node.Hostname}}-{{ .Task.Slot }}"),
         ('{{index .Service.Labels "team"}}', '{{index .Service.Labels "team"}}'),
@@ -80,14 +80,14 @@ def test_replicas_get_their_names_and_their_node() -> None:
     ],
 )
 def test_in_variables_only_the_swarm_s_own_placeholders_are_replaced(
-    value: str, given: str
+    value: str, expected: str
 ) -> None:
-    assert f"TEXT={given}" in container(made(env={"TEXT": value}))["Env"]
+    assert f"TEXT={expected}" in container(make_service(env={"TEXT": value}))["Env"]
 
 
 def test_labels_and_replicas_leave_the_task_template_alone() -> None:
-    one = made(labels={"team": "a"}, replicas=1, image_name="add:1")
-    other = made(labels={"team": "b"}, replicas=9, image_name="add:2")
+    one = make_service(labels={"team": "a"}, replicas=1, image_name="add:1")
+    other = make_service(labels={"team": "b"}, replicas=9, image_name="add:2")
     assert one["TaskTemplate"] == other["TaskTemplate"]
     assert one["Labels"] == {"funker.function": "true", "funker.image": "add:1", "team": "a"}
     assert other["Mode"] == {"Replicated": {"Replicas": 9}}
@@ -96,10 +96,10 @@ def test_labels_and_replicas_leave_the_task_template_alone() -> None:
 def test_without_a_key_replicas_get_the_names_of_their_environment() -> None:
     names = EnvironmentLabel("shop", "staging", "-staging", ("cart", "price"))
     networks = {"funker": "n0"}
-    alone = container(made(labels=names.label()))
-    routed = container(made(SwarmContext(networks=networks, key="k"), labels=names.label()))
-    (told,) = {*alone["Env"]} - {*routed["Env"]}
-    environ = dict([told.split("=", 1)])
+    direct = container(make_service(labels=names.label()))
+    routed = container(make_service(SwarmContext(networks=networks, key="k"), labels=names.label()))
+    (variable,) = {*direct["Env"]} - {*routed["Env"]}
+    environ = dict([variable.split("=", 1)])
     assert [name_in_environment(name, environ) for name in ("price", "mail")] == [
         "price-staging",
         "mail",
@@ -111,22 +111,22 @@ def test_the_order_of_settings_doesn_t_change_the_template() -> None:
     swarm = SwarmContext(
         networks={"funker": "n0"}, secrets={"a": "1", "b": "2"}, configs={"c": "3", "d": "4"}
     )
-    given: dict[str, Any] = {
+    settings: dict[str, Any] = {
         "secrets": (Secret.parse("a"), Secret.parse("b")),
         "configs": (Config.parse("c"), Config.parse("d")),
         "mounts": (Mount(target="/m"), Mount(target="/n")),
         "constraints": ("node.role==worker", "node.labels.x==y"),
         "env": {"A": "1", "B": "2"},
     }
-    turned = {
+    reordered = {
         key: dict(reversed(value.items())) if isinstance(value, dict) else tuple(reversed(value))
-        for key, value in given.items()
+        for key, value in settings.items()
     }
-    assert made(swarm, **given) == made(swarm, **turned)
+    assert make_service(swarm, **settings) == make_service(swarm, **reordered)
 
 
 def test_attachments_and_limits_arrive_as_the_api_spells_them() -> None:
-    service = made(
+    service = make_service(
         swarm=SwarmContext(networks={"funker": "n0"}, secrets={"db": "s1"}, node="node1"),
         secrets=(Secret.parse("source=db,target=pw,uid=10001,mode=0400"),),
         mounts=(Mount.parse("type=tmpfs,target=/scratch,tmpfs-size=1m"),),
@@ -169,9 +169,9 @@ def test_attachments_and_limits_arrive_as_the_api_spells_them() -> None:
 def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
     privileges = ("User", "CapabilityAdd", "CapabilityDrop", "Privileges", "ReadOnly", "Mounts")
 
-    def given(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
-        made_of = container(made(swarm, **fields))
-        return {key: made_of[key] for key in privileges if key in made_of}
+    def privileges_of(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
+        container_spec = container(make_service(swarm, **fields))
+        return {key: container_spec[key] for key in privileges if key in container_spec}
 
     hardened = {
         "CapabilityDrop": ["ALL"],
@@ -179,24 +179,24 @@ def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
         "ReadOnly": True,
         "Mounts": [{"Type": "tmpfs", "Target": "/tmp"}],
     }
-    assert given() == hardened
-    assert given(user="0:0", read_only=False) == {
+    assert privileges_of() == hardened
+    assert privileges_of(user="0:0", read_only=False) == {
         "User": "0:0",
         "CapabilityDrop": ["ALL"],
         "Privileges": {"NoNewPrivileges": True},
     }
     # Users other than root get capabilities from a program's file, so new privileges are allowed.
-    added = given(cap_add=["net_raw", "CAP_CHOWN"])
+    added = privileges_of(cap_add=["net_raw", "CAP_CHOWN"])
     assert added["CapabilityAdd"] == ["CAP_CHOWN", "CAP_NET_RAW"]
     assert "Privileges" not in added
-    assert "ReadOnly" not in given(isolation="process", writable=("/srv",))
+    assert "ReadOnly" not in privileges_of(isolation="process", writable=("/srv",))
     old = SwarmContext(networks={"funker": "n0"}, supports_no_new_privileges=False)
-    assert "Privileges" not in given(old)  # or each deploy would find a difference
-    assert "Limits" not in made(limit_pids=0)["TaskTemplate"]["Resources"]
+    assert "Privileges" not in privileges_of(old)  # or each deploy would find a difference
+    assert "Limits" not in make_service(limit_pids=0)["TaskTemplate"]["Resources"]
 
 
 def test_values_that_the_engine_adds_make_no_difference() -> None:
-    service = made()
+    service = make_service()
     stored = copy.deepcopy(service)
     stored["TaskTemplate"] |= {"ForceUpdate": 3, "Runtime": "container"}
     stored["TaskTemplate"]["ContainerSpec"] |= {"Isolation": "default", "Configs": None}

@@ -11,13 +11,13 @@ from funker.spec import FunctionSpec, ScalePolicy
 
 
 def service(mode: str = "Replicated", **labels: str) -> dict[str, Any]:
-    made = service_spec(
+    raw_service = service_spec(
         FunctionSpec(name="add", image="sha256:1"), SwarmContext(networks={"funker": "n0"})
     )
-    made["Labels"] |= labels
-    made["Mode"] = {mode: made["Mode"]["Replicated"]}
+    raw_service["Labels"] |= labels
+    raw_service["Mode"] = {mode: raw_service["Mode"]["Replicated"]}
     times = {"CreatedAt": "2026-01-02T03:04:05.1Z", "UpdatedAt": "2026-01-02T03:04:05.1Z"}
-    return {"ID": "s1", "Spec": made, **times}
+    return {"ID": "s1", "Spec": raw_service, **times}
 
 
 def test_a_list_shows_the_policies_and_what_is_wrong_with_them() -> None:
@@ -49,8 +49,8 @@ def test_the_user_s_settings_are_shown_without_those_that_a_deploy_adds() -> Non
         constraints=("node.role==worker",),
     )
     swarm = SwarmContext(networks={"funker": "n0"}, secrets={"db": "s0", "funker-client-key": "s1"})
-    made = {**service(), "Spec": service_spec(spec, swarm)}
-    function = deployed_function(made)
+    raw_service = {**service(), "Spec": service_spec(spec, swarm)}
+    function = deployed_function(raw_service)
     settings = function.spec
     assert function.labels["funker.function"] == "true"
     assert (function.env, [secret.source for secret in settings.secrets]) == (

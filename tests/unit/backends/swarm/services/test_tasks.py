@@ -60,7 +60,7 @@ def test_a_service_has_a_node_while_it_restarts_or_moves(states, node) -> None:
 
 
 @pytest.mark.parametrize(
-    ("tasks", "number"),
+    ("tasks", "expected"),
     [
         ([], 2),
         ([task(1, "running"), task(2, "running")], 0),
@@ -74,13 +74,13 @@ def test_a_service_has_a_node_while_it_restarts_or_moves(states, node) -> None:
     ],
 )
 def test_a_slot_is_dead_if_the_swarm_wants_none_of_its_tasks(
-    tasks: list[dict[str, Any]], number: int
+    tasks: list[dict[str, Any]], expected: int
 ) -> None:
-    assert dead_slots(spec(2), tasks) == number
+    assert dead_slots(spec(2), tasks) == expected
 
 
 @pytest.mark.parametrize(
-    ("tasks", "number"),
+    ("tasks", "expected"),
     [
         ([], 0),
         ([task(1, "running"), task(2, "running")], 0),
@@ -94,9 +94,9 @@ def test_a_slot_is_dead_if_the_swarm_wants_none_of_its_tasks(
     ],
 )
 def test_replicas_are_surplus_if_the_swarm_stops_none_of_them(
-    tasks: list[dict[str, Any]], number: int
+    tasks: list[dict[str, Any]], expected: int
 ) -> None:
-    assert surplus_replicas(spec(2), tasks) == number
+    assert surplus_replicas(spec(2), tasks) == expected
 
 
 def test_a_global_service_has_no_number_of_replicas() -> None:
@@ -106,14 +106,14 @@ def test_a_global_service_has_no_number_of_replicas() -> None:
     assert surplus_replicas(service, [task(1, "running")]) == 0
 
 
-def test_tasks_that_shall_end_and_still_run_are_leaving() -> None:
-    going = task(1, "running", "remove")
-    tasks = [going, task(2, "running"), task(3, "shutdown", "remove"), task(4, "complete")]
-    assert stopping_tasks(tasks) == [going]
+def test_running_tasks_that_the_swarm_wants_removed_are_stopping() -> None:
+    stopping = task(1, "running", "remove")
+    tasks = [stopping, task(2, "running"), task(3, "shutdown", "remove"), task(4, "complete")]
+    assert stopping_tasks(tasks) == [stopping]
 
 
 @pytest.mark.parametrize(
-    ("tasks", "words"),
+    ("tasks", "reason"),
     [
         ([task(1, "running"), task(2, "starting")], ""),
         (
@@ -142,9 +142,9 @@ def test_tasks_that_shall_end_and_still_run_are_leaving() -> None:
     ],
 )
 def test_the_reason_for_missing_replicas_is_the_swarm_s(
-    tasks: list[dict[str, Any]], words: str
+    tasks: list[dict[str, Any]], reason: str
 ) -> None:
-    assert missing_replicas_reason(spec(2), tasks) == words
+    assert missing_replicas_reason(spec(2), tasks) == reason
 
 
 def slot(*tasks: tuple[str, int, int]) -> list[dict[str, Any]]:
@@ -172,12 +172,12 @@ def slot(*tasks: tuple[str, int, int]) -> list[dict[str, Any]]:
         # After a pause, a new replica may do better.
         (slot(("failed", 0, 2), ("failed", 2, 4), ("starting", 9, 9)), False),
         (slot(("failed", 0, 2), ("failed", 2, 4), ("failed", 9, 11), ("starting", 11, 11)), False),
-        # Replicas that have worked for minutes, or have answered their call.
+        # Replicas that have worked for minutes, or have served their call.
         (slot(("failed", 0, 300), ("failed", 300, 600), ("starting", 600, 600)), False),
         (slot(("failed", 0, 2), ("complete", 2, 4), ("failed", 4, 6)), False),
     ],
 )
-def test_replicas_end_again_and_again_if_one_fails_right_after_the_other(
+def test_failures_in_quick_succession_are_a_crash_loop(
     tasks: list[dict[str, Any]], *, is_ending: bool
 ) -> None:
     assert bool(crash_loop_reason(tasks)) == is_ending
@@ -188,96 +188,106 @@ def test_replicas_end_again_and_again_if_one_fails_right_after_the_other(
 TEMPLATE = {"ContainerSpec": {"Image": "sha256:1"}, "RestartPolicy": {"Condition": "any"}}
 
 
-def new(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool = False):
+def new_task(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool = False):
     template = {**TEMPLATE, "RestartPolicy": {}} if old else TEMPLATE
     status = {"State": state, "Err": error}
     return {"ID": identity, "Slot": slot, "Spec": template, "Status": status}
 
 
-def watch(wanted: int = 2) -> TaskWatch:
+def task_watch(wanted: int = 2) -> TaskWatch:
     return TaskWatch("add", TEMPLATE, desired=wanted)
 
 
-def test_a_slot_that_was_up_once_stays_counted_though_its_replica_answered_a_call() -> None:
-    watched = watch()
-    assert not watched.observe([new("a", "running"), new("b", "starting", slot=2)], now=1)
-    assert not watched.has_served
-    assert watched.observe([new("a", "complete"), new("b", "running", slot=2)], now=2)
-    assert watched.has_served
+def test_a_slot_stays_counted_as_up_after_its_one_shot_replica_has_exited() -> None:
+    watch = task_watch()
+    assert not watch.observe([new_task("a", "running"), new_task("b", "starting", slot=2)], now=1)
+    assert not watch.has_served
+    assert watch.observe([new_task("a", "complete"), new_task("b", "running", slot=2)], now=2)
+    assert watch.has_served
 
 
 def test_tasks_of_another_version_or_of_long_ago_don_t_count() -> None:
-    watched = watch(1)
-    assert not watched.observe([new("old", "running", old=True), new("past", "complete")], now=1)
-    assert watched.observe([new("new", "running")], now=2)
-    assert not watched.has_served
+    watch = task_watch(1)
+    assert not watch.observe(
+        [new_task("old", "running", old=True), new_task("past", "complete")], now=1
+    )
+    assert watch.observe([new_task("new", "running")], now=2)
+    assert not watch.has_served
 
 
 def test_a_deploy_fails_when_the_scheduler_keeps_finding_no_node() -> None:
-    watched = watch(1)
-    stuck = new("a", "pending", error="no suitable node (insufficient resources on 1 node)")
-    assert not watched.observe([stuck], now=1)
+    watch = task_watch(1)
+    stuck = new_task("a", "pending", error="no suitable node (insufficient resources on 1 node)")
+    assert not watch.observe([stuck], now=1)
     with pytest.raises(NoNodeFits, match="insufficient resources") as caught:
-        watched.observe([stuck], now=10)
+        watch.observe([stuck], now=10)
     assert "--reserve-memory" in caught.value.hint
 
 
 def test_a_deploy_waits_for_the_port_of_a_stopping_replica() -> None:
-    watched = watch(1)
-    stuck = new("a", "pending", error="no suitable node (host-mode port already in use on 1 node)")
-    before = {**new("b", "running", old=True), "DesiredState": "shutdown"}
+    watch = task_watch(1)
+    stuck = new_task(
+        "a", "pending", error="no suitable node (host-mode port already in use on 1 node)"
+    )
+    before = {**new_task("b", "running", old=True), "DesiredState": "shutdown"}
     for now in (1, 10):
-        assert not watched.observe([stuck, before], now=now)
-    watched.observe([stuck], now=11)
+        assert not watch.observe([stuck, before], now=now)
+    watch.observe([stuck], now=11)
     with pytest.raises(NoNodeFits, match="port already in use"):
-        watched.observe([stuck], now=20)
+        watch.observe([stuck], now=20)
 
 
 def test_a_missing_local_image_is_an_error_at_once() -> None:
-    watched = watch(1)
-    watched.observe([new("a", "preparing")], now=1)
+    watch = task_watch(1)
+    watch.observe([new_task("a", "preparing")], now=1)
     with pytest.raises(ImageMissing, match="No such image") as caught:
-        watched.observe([new("a", "rejected", error="No such image: sha256:aa")], now=2)
+        watch.observe([new_task("a", "rejected", error="No such image: sha256:aa")], now=2)
     assert "--registry" in caught.value.hint
 
 
 def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds() -> None:
-    refused = [new(name, "rejected", error="No such image: r/add@sha256:aa") for name in "abcd"]
-    watched = watch(1)
-    watched.observe([], now=0)
-    assert not watched.observe(refused, now=1)
-    assert watched.observe([*refused, new("e", "running")], now=3)
-    watched = watch(1)
-    watched.observe([], now=0)
-    assert not watched.observe(refused, now=1)
+    rejected = [
+        new_task(name, "rejected", error="No such image: r/add@sha256:aa") for name in "abcd"
+    ]
+    watch = task_watch(1)
+    watch.observe([], now=0)
+    assert not watch.observe(rejected, now=1)
+    assert watch.observe([*rejected, new_task("e", "running")], now=3)
+    watch = task_watch(1)
+    watch.observe([], now=0)
+    assert not watch.observe(rejected, now=1)
     with pytest.raises(ImageMissing, match="No such image") as caught:
-        watched.observe(refused, now=12)
+        watch.observe(rejected, now=12)
     assert "docker login" in caught.value.hint
 
 
 def test_slow_failures_to_pull_are_tolerated_until_the_swarm_has_no_better_node() -> None:
-    def refused(name):
-        return new(name, "rejected", error="No such image: r/add@sha256:aa") | {"NodeID": "third"}
+    def rejected(name):
+        return new_task(name, "rejected", error="No such image: r/add@sha256:aa") | {
+            "NodeID": "third"
+        }
 
-    watched = watch(1)
-    watched.observe([], now=0)
+    watch = task_watch(1)
+    watch.observe([], now=0)
     for attempt in range(1, 7):
-        assert not watched.observe([refused(str(attempt)), new("next", "preparing")], 15 * attempt)
+        assert not watch.observe(
+            [rejected(str(attempt)), new_task("next", "preparing")], 15 * attempt
+        )
     with pytest.raises(ImageMissing, match="No such image"):
-        watched.observe([refused("7"), new("next", "preparing")], now=105)
+        watch.observe([rejected("7"), new_task("next", "preparing")], now=105)
 
 
-def test_a_deploy_fails_when_replicas_end_again_and_again() -> None:
-    watched = watch(1)
-    watched.observe([], now=0)
-    ended = [new(name, "failed", error="task: non-zero exit (1)") for name in "abc"]
+def test_a_deploy_fails_when_replicas_crash_repeatedly() -> None:
+    watch = task_watch(1)
+    watch.observe([], now=0)
+    ended = [new_task(name, "failed", error="task: non-zero exit (1)") for name in "abc"]
     with pytest.raises(DeployFailed, match="non-zero exit"):
-        watched.observe(ended, now=1)
+        watch.observe(ended, now=1)
 
 
 def test_a_deploy_fails_when_replicas_take_too_long() -> None:
-    watched = watch(2)
-    tasks = [new("a", "running"), new("b", "starting", slot=2)]
-    assert not watched.observe(tasks, now=1000), "each replica may load for long"
+    watch = task_watch(2)
+    tasks = [new_task("a", "running"), new_task("b", "starting", slot=2)]
+    assert not watch.observe(tasks, now=1000), "each replica may load for long"
     with pytest.raises(DeployFailed, match="only 1 of 2 replicas"):
-        watched.observe(tasks, now=2000)
+        watch.observe(tasks, now=2000)

@@ -32,7 +32,7 @@ from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec
-from tests.unit.backends.swarm.pretend_swarm import NODES, PretendSwarm
+from tests.unit.backends.swarm.fake_swarm import NODES, FakeSwarm
 
 FILE = Path(__file__).parents[4] / "vectors" / "temporary_services.json"
 RECORD = json.loads(FILE.read_text("utf-8"))
@@ -45,7 +45,7 @@ def function() -> dict[str, Any]:
     return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
 
 
-def part(name: str, **more) -> dict[str, Any]:
+def component_service(name: str, **more) -> dict[str, Any]:
     """Return a service of the controller."""
     socket = "/var/run/docker.sock"
     return {
@@ -78,15 +78,15 @@ def part(name: str, **more) -> dict[str, Any]:
 def gateway() -> dict[str, Any]:
     port = {"TargetPort": 8080, "PublishedPort": 8080, "Protocol": "tcp", "PublishMode": "host"}
     endpoint = {"Mode": "vip", "Ports": [port]}
-    return part("gateway", Mode={"Replicated": {"Replicas": 2}}, EndpointSpec=endpoint)
+    return component_service("gateway", Mode={"Replicated": {"Replicas": 2}}, EndpointSpec=endpoint)
 
 
-def prune(swarm: PretendSwarm) -> None:
-    swarm.add(part("reconciler"))
+def prune(swarm: FakeSwarm) -> None:
+    swarm.add(component_service("reconciler"))
     assert pruning_job.start(swarm.engine)
 
 
-def read_first_key(swarm: PretendSwarm) -> None:
+def read_first_key(swarm: FakeSwarm) -> None:
     swarm.output = "ROUTER_PUBLIC=abc"
     secret = Item("secret", "funker-client-key", {}, id="secret-0")
     assert migrate_0_1._router_key(swarm.engine, secret, IMAGE) == "abc"
@@ -94,7 +94,7 @@ def read_first_key(swarm: PretendSwarm) -> None:
 
 LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)
 #: What creates the services, by the service's name.
-CASES: dict[str, Callable[[PretendSwarm], object]] = {
+CASES: dict[str, Callable[[FakeSwarm], object]] = {
     "add-trial-0001": lambda swarm: preflight.run_preflight(swarm.engine, function()),
     "funker-reach-0001": lambda swarm: image_distribution.distribute(swarm.engine, function()),
     "funker-pull": lambda swarm: image_distribution.pull_on_nodes(
@@ -102,7 +102,7 @@ CASES: dict[str, Callable[[PretendSwarm], object]] = {
     ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
     "funker-jobs-volumes": lambda swarm: jobs_volumes.inspect_all(
-        swarm.engine, part("jobs"), NODES
+        swarm.engine, component_service("jobs"), NODES
     ),
     "funker-first-keys": read_first_key,
     "funker-prune": prune,
@@ -110,15 +110,15 @@ CASES: dict[str, Callable[[PretendSwarm], object]] = {
 
 
 @pytest.fixture
-def swarm() -> Iterator[PretendSwarm]:
-    with pretended() as swarm:
+def swarm() -> Iterator[FakeSwarm]:
+    with fake_swarm() as swarm:
         yield swarm
 
 
 @contextlib.contextmanager
-def pretended() -> Iterator[PretendSwarm]:
+def fake_swarm() -> Iterator[FakeSwarm]:
     """Yield a swarm on which names end with 0001, and replicas have loaded their handler."""
-    swarm = PretendSwarm()
+    swarm = FakeSwarm()
     with (
         contextlib.closing(swarm),
         mock.patch.object(secrets, "token_hex", return_value="0001"),
@@ -128,7 +128,7 @@ def pretended() -> Iterator[PretendSwarm]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_service_is_the_recorded_one_and_goes(name: str, swarm: PretendSwarm) -> None:
+def test_the_service_matches_its_golden_file_and_is_removed(name: str, swarm: FakeSwarm) -> None:
     CASES[name](swarm)
     assert swarm.changes[0] == RECORD[name]
     if name == "funker-prune":
@@ -140,7 +140,7 @@ def test_the_service_is_the_recorded_one_and_goes(name: str, swarm: PretendSwarm
 @pytest.mark.parametrize(
     "name", ["funker-pull", "funker-port", "funker-jobs-volumes", "funker-first-keys"]
 )
-def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: PretendSwarm) -> None:
+def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: FakeSwarm) -> None:
     swarm.add(RECORD[name])
     CASES[name](swarm)
     assert swarm.changes == [f"removed {name}", RECORD[name], f"removed {name}"]
@@ -149,7 +149,7 @@ def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: PretendS
 @pytest.mark.parametrize("name", ["add-trial-0001", "funker-reach-0001"])
 @pytest.mark.parametrize("remover", ["next deploy", "reconciler"])
 def test_what_a_killed_deploy_has_left_is_removed(
-    name: str, remover: str, swarm: PretendSwarm
+    name: str, remover: str, swarm: FakeSwarm
 ) -> None:
     swarm.add(RECORD[name])
     if remover == "reconciler":
@@ -162,7 +162,7 @@ def test_what_a_killed_deploy_has_left_is_removed(
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("labels", [function()["Labels"], {}], ids=["function", "other service"])
 def test_a_user_s_service_with_the_same_name_stays(
-    name: str, labels: dict[str, str], swarm: PretendSwarm
+    name: str, labels: dict[str, str], swarm: FakeSwarm
 ) -> None:
     swarm.add(function() | {"Name": name, "Labels": labels})
     CASES[name](swarm)
@@ -171,54 +171,54 @@ def test_a_user_s_service_with_the_same_name_stays(
     assert (created["Name"], removed) == (f"{name}-2", f"removed {name}-2")
 
 
-def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: PretendSwarm) -> None:
+def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: FakeSwarm) -> None:
     swarm.engine.api.create_config("funker-prune-version-1", b"{}", {VERSION_LABEL: "funker-prune"})
     assert pruning_job.remove_if_finished(swarm.engine)
     assert swarm.configs
 
 
-def test_only_one_job_removes_images(swarm: PretendSwarm) -> None:
+def test_only_one_job_removes_images(swarm: FakeSwarm) -> None:
     prune(swarm)
     assert not pruning_job.start(swarm.engine)
-    swarm.troubles = {"node-2": ("running", "")}
+    swarm.task_overrides = {"node-2": ("running", "")}
     for service in swarm.services.values():
         service["CreatedAt"] = datetime.now(UTC).isoformat()
     assert not pruning_job.remove_if_finished(swarm.engine)
 
 
-def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> None:
-    swarm.troubles = {"node-2": ("failed", "address already in use")}
+def test_a_port_in_use_is_an_error_that_names_the_node(swarm: FakeSwarm) -> None:
+    swarm.task_overrides = {"node-2": ("failed", "address already in use")}
     with pytest.raises(ControllerFailed, match="the port 8080 is taken on two"):
         service_writer.check_port(swarm.engine, gateway())
     assert not swarm.services
 
 
-def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None:
-    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+def test_nodes_that_cannot_pull_the_image_are_named(swarm: FakeSwarm) -> None:
+    swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     (warning,) = image_distribution.distribute(swarm.engine, function())
     assert "no replica can run on two" in warning
     assert not swarm.services
 
 
-def test_a_deploy_leaves_a_slow_node_to_the_reconciler(swarm: PretendSwarm) -> None:
-    swarm.troubles = {"node-2": ("preparing", "")}
+def test_a_deploy_leaves_a_slow_node_to_the_reconciler(swarm: FakeSwarm) -> None:
+    swarm.task_overrides = {"node-2": ("preparing", "")}
     (warning,) = image_distribution.distribute(swarm.engine, function(), timeout_s=0)
     assert "the image hasn't arrived on two yet" in warning
     assert [has_image(node, IMAGE) for node in swarm.nodes] == [True, False]
 
 
-def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: PretendSwarm) -> None:
-    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: FakeSwarm) -> None:
+    swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
     with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
         image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
     assert not swarm.services
 
 
-def test_the_jobs_volumes_are_read_on_each_node(swarm: PretendSwarm) -> None:
+def test_the_jobs_volumes_are_read_on_each_node(swarm: FakeSwarm) -> None:
     swarm.output = '{"jobs": 3, "open": 1, "changed": 5.0}'
-    found = jobs_volumes.inspect_all(swarm.engine, part("jobs"), NODES)
-    assert found == {
+    volumes = jobs_volumes.inspect_all(swarm.engine, component_service("jobs"), NODES)
+    assert volumes == {
         node: JobsVolume(node=node, jobs=3, open=1, changed=5.0) for node in ("node-1", "node-2")
     }
 
@@ -226,7 +226,7 @@ def test_the_jobs_volumes_are_read_on_each_node(swarm: PretendSwarm) -> None:
 if __name__ == "__main__":
     record = {}
     for name, create in CASES.items():
-        with pretended() as swarm:
+        with fake_swarm() as swarm:
             create(swarm)
             record[name] = swarm.changes[0]
     FILE.write_text(f"{json.dumps(record, indent=1)}\n", "utf-8")

@@ -7,7 +7,7 @@ import pytest
 from funker.backends.swarm.services import node_images
 from funker.backends.swarm.storage.prefetcher import ImagePrefetcher, retry_delay_s
 from funker.protocol.status import HealthReport
-from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 IMAGE = "registry.example/add@sha256:" + "a" * 64
 ADD = {"Spec": {"Name": "add", "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}}}
@@ -15,7 +15,7 @@ ADD = {"Spec": {"Name": "add", "TaskTemplate": {"ContainerSpec": {"Image": IMAGE
 
 @pytest.fixture
 def swarm():
-    with contextlib.closing(PretendSwarm()) as swarm:
+    with contextlib.closing(FakeSwarm()) as swarm:
         yield swarm
 
 
@@ -47,7 +47,7 @@ def test_an_image_is_pulled_again_on_a_node_that_has_lost_it(swarm):
 
 
 def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swarm):
-    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     prefetcher = prefetcher_of(swarm)
     for now in (0, 14, 15, 44):
         prefetcher.prefetch(now)
@@ -55,7 +55,7 @@ def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swar
     prefetcher.prefetch(45)
     assert prefetcher.health_reports() == [HealthReport("pull", why="two")]
 
-    swarm.troubles = {}
+    swarm.task_overrides = {}
     prefetcher.prefetch(105)
     prefetcher.prefetch(106)
     assert prefetcher.health_reports() == []

@@ -29,9 +29,9 @@ def typed(name, handler):
 
 
 def described(*functions):
-    found = document(functions)
-    paths = {path.removeprefix("/function/"): item for path, item in found["paths"].items()}
-    return paths, found["components"]["schemas"]
+    openapi = document(functions)
+    paths = {path.removeprefix("/function/"): item for path, item in openapi["paths"].items()}
+    return paths, openapi["components"]["schemas"]
 
 
 def reference(name):
@@ -91,15 +91,15 @@ def test_a_query_has_the_parameters_that_fit():
 
 
 def test_the_classes_of_a_plain_handler_have_names_too():
-    place = {"type": "object", "properties": {"city": {"type": "string"}}}
-    signature = Signature("", (Parameter("to", "Place | None"),), types={"Place": place})
+    place_schema = {"type": "object", "properties": {"city": {"type": "string"}}}
+    signature = Signature("", (Parameter("to", "Place | None"),), types={"Place": place_schema})
     paths, schemas = described(Function("f", signature.label()[LABEL], is_public=True))
     assert body_of(paths["f"])["properties"]["to"]["anyOf"][0] == reference("Place")
-    assert schemas["Place"] == {**place, "title": "Place"}
+    assert schemas["Place"] == {**place_schema, "title": "Place"}
     assert paths["f"]["post"]["security"] == []
 
 
-def test_operations_have_ids_that_generators_can_tell_apart():
+def test_operation_ids_are_unique_after_normalization():
     def handle(): ...
 
     paths, _ = described(*(typed(name, handle) for name in ("a", "a-get", "a_get")))

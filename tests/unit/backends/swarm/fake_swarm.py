@@ -39,7 +39,7 @@ NODES = [
 ]
 
 
-class PretendSwarm:
+class FakeSwarm:
     """Stores services and configs. `engine` is a connection to the first node."""
 
     def __init__(self) -> None:
@@ -50,11 +50,11 @@ class PretendSwarm:
         #: What clients have created and removed, in order. A created service is JSON.
         self.changes: list[Any] = []
         #: The state and the error of all tasks on a node, by the node's ID.
-        self.troubles: dict[str, tuple[str, str]] = {}
+        self.task_overrides: dict[str, tuple[str, str]] = {}
         #: The line that each task prints.
         self.output = ""
         self._numbers = itertools.count(1)
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler(self.answer))
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler_class(self.handle_request))
         Thread(target=self._server.serve_forever).start()
         address = f"tcp://127.0.0.1:{self._server.server_port}"
         self.engine = Engine(Endpoint(address))
@@ -75,8 +75,8 @@ class PretendSwarm:
             "Spec": dict(spec),
         }
 
-    def answer(self, method: str, path: str, filters: Mapping[str, Any], body):
-        """Return JSON, bytes, or the status of an error. None: there is no such thing."""
+    def handle_request(self, method: str, path: str, filters: Mapping[str, Any], body):
+        """Return JSON, bytes, or the status of an error. None means 404."""
         match method, path.strip("/").split("/"):
             case "GET", ["version"]:
                 return {"ApiVersion": API}
@@ -90,11 +90,11 @@ class PretendSwarm:
                 next(node for node in self.nodes if node["ID"] == identity)["Spec"] = body
                 return b""
             case "GET", ["services"]:
-                return [each for each in self.services.values() if _fits(each, filters)]
+                return [item for item in self.services.values() if _matches_filters(item, filters)]
             case "GET", ["services", name]:
                 return self._find(name)
             case "GET", ["services", name, "logs"]:
-                return b"".join(self._lines(name))
+                return b"".join(self._log_frames(name))
             case "POST", ["services", "create"]:
                 self.changes.append(body)
                 self.add(body)
@@ -104,15 +104,15 @@ class PretendSwarm:
                 del self.services[service["ID"]]
                 return b""
             case "GET", ["tasks"]:
-                wanted = [self._find(name) for name in filters.get("service", ())]
-                if None in wanted:
+                services = [self._find(name) for name in filters.get("service", ())]
+                if None in services:
                     return None
-                return [task for each in wanted if each for task in self._tasks(each)]
+                return [task for item in services if item for task in self._tasks(item)]
             case "GET", ["tasks", identity]:
-                tasks = (task for each in self.services.values() for task in self._tasks(each))
+                tasks = (task for item in self.services.values() for task in self._tasks(item))
                 return next((task for task in tasks if task["ID"] == identity), None)
             case "GET", ["configs"]:
-                return [each for each in self.configs.values() if _fits(each, filters)]
+                return [item for item in self.configs.values() if _matches_filters(item, filters)]
             case "POST", ["configs", "create"]:
                 if body["Name"] in {config["Spec"]["Name"] for config in self.configs.values()}:
                     return HTTPStatus.CONFLICT
@@ -130,20 +130,23 @@ class PretendSwarm:
         return None
 
     def _find(self, name: str) -> dict[str, Any] | None:
-        found = (s for s in self.services.values() if name in (s["ID"], s["Spec"]["Name"]))
-        return next(found, None)
+        matches = (s for s in self.services.values() if name in (s["ID"], s["Spec"]["Name"]))
+        return next(matches, None)
 
     def _tasks(self, service: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
         spec = service["Spec"]
         placement = spec["TaskTemplate"].get("Placement") or {}
         text = " ".join(placement.get("Constraints") or [])
-        only, others = re.findall(r"node\.id==(\S+)", text), re.findall(r"node\.id!=(\S+)", text)
-        nodes = [node["ID"] for node in NODES if node["ID"] not in others]
-        nodes = [node for node in nodes if node in (only or nodes)]
+        required_nodes, excluded_nodes = (
+            re.findall(r"node\.id==(\S+)", text),
+            re.findall(r"node\.id!=(\S+)", text),
+        )
+        nodes = [node["ID"] for node in NODES if node["ID"] not in excluded_nodes]
+        nodes = [node for node in nodes if node in (required_nodes or nodes)]
         replicated = spec["Mode"].get("Replicated")
         for slot, node in enumerate(nodes[: replicated["Replicas"]] if replicated else nodes, 1):
-            usual = ("complete" if "GlobalJob" in spec["Mode"] else "running", "")
-            state, problem = self.troubles.get(node, usual)
+            default_status = ("complete" if "GlobalJob" in spec["Mode"] else "running", "")
+            state, problem = self.task_overrides.get(node, default_status)
             yield {
                 "ID": f"task-{service['ID']}-{node}",
                 "ServiceID": service["ID"],
@@ -155,40 +158,40 @@ class PretendSwarm:
                 "Status": {"State": state, "Err": problem, "Timestamp": CREATED},
             }
 
-    def _lines(self, name: str) -> Iterator[bytes]:
+    def _log_frames(self, name: str) -> Iterator[bytes]:
         service = self._find(name)
         assert service is not None
         for task in self._tasks(service):
-            about = {"node": task["NodeID"], "task": task["ID"]}
-            details = ",".join(f"com.docker.swarm.{name}.id={id}" for name, id in about.items())
+            ids = {"node": task["NodeID"], "task": task["ID"]}
+            details = ",".join(f"com.docker.swarm.{name}.id={id}" for name, id in ids.items())
             line = f"{CREATED} {details} {self.output}\n".encode()
             yield bytes([1, 0, 0, 0]) + len(line).to_bytes(4, "big") + line
 
 
-def _fits(item: Mapping[str, Any], filters: Mapping[str, Any]) -> bool:
-    """Return whether an item has the name's beginning and the label."""
+def _matches_filters(item: Mapping[str, Any], filters: Mapping[str, Any]) -> bool:
+    """Return whether an item has the name prefix and the label."""
     names, labels = filters.get("name", [""]), filters.get("label", [""])
-    own = {**(item["Spec"].get("Labels") or {})}
-    pairs = {*own, *(f"{name}={value}" for name, value in own.items()), ""}
+    item_labels = {**(item["Spec"].get("Labels") or {})}
+    pairs = {*item_labels, *(f"{name}={value}" for name, value in item_labels.items()), ""}
     return item["Spec"]["Name"].startswith(tuple(names)) and bool(pairs & {*labels})
 
 
-def _handler(answer: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
+def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
         disable_nagle_algorithm = True  # or each response takes 40 ms
 
         def do_GET(self) -> None:
-            sent = self.rfile.read(int(self.headers.get("content-length") or 0))
+            request_body = self.rfile.read(int(self.headers.get("content-length") or 0))
             url = urlsplit(self.path)
             filters = json.loads(parse_qs(url.query).get("filters", ["{}"])[0])
             path = unquote(url.path).removeprefix(f"/v{API}")
-            found = answer(self.command, path, filters, json.loads(sent or "null"))
+            result = handle_request(self.command, path, filters, json.loads(request_body or "null"))
             status = HTTPStatus.OK
-            if found is None or isinstance(found, HTTPStatus):
-                status = found or HTTPStatus.NOT_FOUND
-                found = {"message": status.phrase}
-            body = found if isinstance(found, bytes) else json.dumps(found).encode()
+            if result is None or isinstance(result, HTTPStatus):
+                status = result or HTTPStatus.NOT_FOUND
+                result = {"message": status.phrase}
+            body = result if isinstance(result, bytes) else json.dumps(result).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
             self.end_headers()
@@ -201,6 +204,6 @@ def _handler(answer: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
             self.do_GET()
 
         def log_message(self, *_: object) -> None:
-            """Says nothing."""
+            """Suppress the access log."""
 
     return Handler
