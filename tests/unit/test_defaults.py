@@ -26,7 +26,7 @@ from funker_runtime import settings
 COMPOSE = (Path(__file__).parents[2] / "compose.yaml").read_text()
 REPLICA = settings.read_settings({})
 ROUTER = router_settings.settings({"FUNKER_INSECURE": "1"}).limits
-KEPT = retention.Retention.read({})
+RETENTION = retention.Retention.read({})
 #: The module that documents a variable, the variable, and the default in the code.
 VARIABLES: list[tuple[ModuleType, str, float]] = [
     (settings, "FUNKER_TIMEOUT", REPLICA.timeout),
@@ -39,9 +39,9 @@ VARIABLES: list[tuple[ModuleType, str, float]] = [
     (router_settings, "FUNKER_QUEUE_LIMIT", ROUTER.queue),
     (router_settings, "FUNKER_QUEUE_BYTES", ROUTER.queued_bytes),
     (gateway, "FUNKER_HTTP_TIMEOUT", DEFAULT_CALL_DEADLINE_S),
-    (retention, "FUNKER_JOBS_KEEP", KEPT.done_s),
-    (retention, "FUNKER_JOBS_KEEP_SIZE", KEPT.done_bytes),
-    (retention, "FUNKER_JOBS_KEEP_DEAD", KEPT.dead_s),
+    (retention, "FUNKER_JOBS_KEEP", RETENTION.done_s),
+    (retention, "FUNKER_JOBS_KEEP_SIZE", RETENTION.done_bytes),
+    (retention, "FUNKER_JOBS_KEEP_DEAD", RETENTION.dead_s),
     (unused_images, "FUNKER_IMAGES_KEEP", unused_images.retention_s({})),
 ]
 
@@ -70,19 +70,20 @@ def test_a_variables_documented_default_is_the_one_that_holds(
 
 def options() -> dict[str, str]:
     """Return the options of `deploy` with a default in their help texts."""
-    found = {
-        name: re.search(r"\(default: ([\d.]+\w*)\)", each.help) for name, each in SETTINGS.items()
+    matches = {
+        name: re.search(r"\(default: ([\d.]+\w*)\)", setting.help)
+        for name, setting in SETTINGS.items()
     }
-    return {name: match[1] for name, match in found.items() if match}
+    return {name: match[1] for name, match in matches.items() if match}
 
 
 @pytest.mark.parametrize("option", sorted(options()))
 def test_the_help_of_an_option_has_the_specs_default(option: str) -> None:
-    found: Any = FunctionConfig(name="f", source=".", scale=ScalePolicy())
-    for part in field_of(option).split("."):
-        found = getattr(found, part)
+    default: Any = FunctionConfig(name="f", source=".", scale=ScalePolicy())
+    for attribute in field_of(option).split("."):
+        default = getattr(default, attribute)
     # The replica decides settings without a value in the spec.
-    used = getattr(REPLICA, option) if found is None else found
+    used = getattr(REPLICA, option) if default is None else default
     assert value(options()[option], option) == used
 
 
@@ -92,5 +93,5 @@ def test_compose_yaml_leaves_defaults_to_the_processes_that_read_the_variables()
     assert [name for name, default in passed_on if default] == []
 
 
-def test_who_comes_first_makes_the_same_network() -> None:
+def test_compose_yaml_has_the_same_default_subnet_as_the_code() -> None:
     assert f"${{FUNKER_SUBNET:-{DEFAULT_SUBNET}}}" in COMPOSE

@@ -12,8 +12,8 @@ from funker.reconciler.api import fleet_function
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
-#: Requests of the page that are for nobody else.
-OF_THE_PAGE = {"me", "invite", "invite_to_app", "tools"}
+#: Requests that only the dashboard sends.
+DASHBOARD_ONLY_REQUESTS = {"me", "invite", "invite_to_app", "tools"}
 
 
 def linked_files(document: Path) -> set[Path]:
@@ -40,10 +40,10 @@ def test_the_protocol_page_has_each_field_of_each_message() -> None:
     text = (ROOT / "docs/internals/protocol.md").read_text(encoding="utf-8")
     row = r"^\| ([A-Z]+) \| [^|]+ \|(?: `([^`]+)`)? \|([^|]*)\|"
     rows = re.findall(row, text, re.MULTILINE)
-    told = {
+    documented = {
         kind: (fields.split(", ") if fields else [], body != " ") for kind, fields, body in rows
     }
-    assert told == {
+    assert documented == {
         name.decode(): ([*kind._validators], kind._carries_body) for name, kind in KINDS.items()
     }
 
@@ -51,6 +51,8 @@ def test_the_protocol_page_has_each_field_of_each_message() -> None:
 def test_the_page_on_the_controllers_functions_has_each_request() -> None:
     text = (ROOT / "docs/reference/controller-functions.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (`[^|]+`) \|", text, re.MULTILINE)
-    told = {word for row in rows for word in re.findall(r"`(\w+)`", row)} - {"do"}
+    documented = {word for row in rows for word in re.findall(r"`(\w+)`", row)} - {"do"}
     modules = (fleet_function, dashboard_function, jobs_function)
-    assert told == {do for module in modules for do in module.REQUESTS} - OF_THE_PAGE
+    assert (
+        documented == {do for module in modules for do in module.REQUESTS} - DASHBOARD_ONLY_REQUESTS
+    )

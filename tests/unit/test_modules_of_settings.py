@@ -12,7 +12,7 @@ import funker
 import funker_runtime
 from funker.spec.settings_table import SETTINGS, Setting
 
-MOST = 5
+MAX_MODULES = 5
 #: Words that mean other things, too. Only the setting's option, variable and label count.
 OTHER_MEANINGS = {
     "cap_add": "Compose's files have this key",
@@ -25,20 +25,20 @@ OTHER_MEANINGS = {
 
 @cache
 def words() -> dict[str, set[str]]:
-    """By module, the names and the whole texts in its code."""
-    found: dict[str, set[str]] = {}
+    """By module, the names and the string literals in its code."""
+    by_module: dict[str, set[str]] = {}
     for package in (funker, funker_runtime):
         for file in Path(str(package.__file__)).parent.rglob("*.py"):
             if file.name == "controller_settings.py":
                 continue  # the controller has settings of its own with some of these names
             nodes = [*ast.walk(ast.parse(file.read_text("utf-8")))]
-            found[str(file)] = {
+            by_module[str(file)] = {
                 str(getattr(node, attribute))
                 for node in nodes
                 for attribute in ("id", "attr", "arg", "name", "value")
                 if isinstance(getattr(node, attribute, None), str)
             }
-    return found
+    return by_module
 
 
 def names(setting: Setting) -> set[str]:
@@ -51,4 +51,7 @@ def names(setting: Setting) -> set[str]:
 @pytest.mark.parametrize("option", SETTINGS)
 def test_few_modules_name_a_setting(option: str) -> None:
     own = names(SETTINGS[option])
-    assert len([module for module, its in words().items() if own & its]) <= MOST
+    assert (
+        len([module for module, module_words in words().items() if own & module_words])
+        <= MAX_MODULES
+    )

@@ -100,12 +100,12 @@ def upper_bounds(source: str) -> list[int]:
 
 
 def test_no_test_bounds_a_duration_from_above() -> None:
-    found = [
+    violations = [
         f"{path.relative_to(TESTS)}:{line}"
         for path in sorted(TESTS.rglob("*.py"))
         for line in upper_bounds(path.read_text(encoding="utf-8"))
     ]
-    assert found == [], __doc__
+    assert violations == [], __doc__
 
 
 @pytest.mark.parametrize(
@@ -129,5 +129,7 @@ def test_no_test_bounds_a_duration_from_above() -> None:
         ("assert attempts <= 2 * (time.monotonic() - started)", False),
     ],
 )
-def test_the_scan_tells_upper_bounds_from_other_comparisons(code: str, is_refused: bool) -> None:
+def test_the_scan_distinguishes_upper_bounds_from_other_comparisons(
+    code: str, is_refused: bool
+) -> None:
     assert bool(upper_bounds(code)) is is_refused

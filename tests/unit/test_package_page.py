@@ -13,16 +13,14 @@ SOURCE = "https://git.example.com/owner/name"
 
 
 def addresses(markdown):
-    found = []
+    urls = []
 
     class Collector(HTMLParser):
         def handle_starttag(self, tag, attributes):
-            found.extend(
-                (tag, url) for name, url in attributes if name in ("href", "src", "srcset")
-            )
+            urls.extend((tag, url) for name, url in attributes if name in ("href", "src", "srcset"))
 
     Collector().feed(MarkdownIt().enable("table").render(markdown))
-    return found
+    return urls
 
 
 def test_each_relative_address_of_the_readme_leads_to_its_file_in_the_tag():

@@ -11,42 +11,42 @@ from funker.progress_log import progress_handler, progress_prefix, report_progre
 
 
 def test_steps_of_all_threads_are_shown() -> None:
-    told: list[str] = []
+    messages: list[str] = []
     report_progress("before")
-    with progress_handler(told.append):
+    with progress_handler(messages.append):
         report_progress("building 100 % of add")
         thread = threading.Thread(target=report_progress, args=["pulling add"])
         thread.start()
         thread.join()
     report_progress("after")
-    assert told == ["building 100 % of add", "pulling add"]
+    assert messages == ["building 100 % of add", "pulling add"]
 
 
 def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps() -> None:
-    told: list[str] = []
-    both = threading.Barrier(2, timeout=60)
+    messages: list[str] = []
+    barrier = threading.Barrier(2, timeout=60)
 
     def deploy(name: str) -> None:
         with progress_prefix(name):
-            both.wait()
+            barrier.wait()
             report_progress("  step 1/2: FROM python")
             report_progress(f"{name}: 1 of 1 replicas up")
-            both.wait()
+            barrier.wait()
 
-    with progress_handler(told.append):
+    with progress_handler(messages.append):
         threads = [threading.Thread(target=deploy, args=[name]) for name in ("add", "mail")]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
         report_progress("done")
-    assert sorted(told[:-1]) == [
+    assert sorted(messages[:-1]) == [
         "add: 1 of 1 replicas up",
         "add: step 1/2: FROM python",
         "mail: 1 of 1 replicas up",
         "mail: step 1/2: FROM python",
     ]
-    assert told[-1] == "done"
+    assert messages[-1] == "done"
 
 
 def test_a_process_with_a_log_logs_the_steps(caplog: pytest.LogCaptureFixture) -> None:

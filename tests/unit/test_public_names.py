@@ -19,14 +19,14 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 #: What may be slow to import, or isn't in a caller's image.
 HEAVY = ["zmq", "asyncio", "concurrent.futures", "dataclasses", "inspect", "logging", "ctypes",
          "hmac", "pathlib", "subprocess"]  # fmt: skip
-NOT_THERE = ["docker", "pydantic", "typer", "rich", "ruamel", "requests"]
+NOT_IN_IMAGE = ["docker", "pydantic", "typer", "rich", "ruamel", "requests"]
 
 
 def loaded_by(statement: str, names: list[str]) -> list[str]:
     """Which of these modules a fresh interpreter has loaded after the statement."""
     script = f"{statement}\nimport sys; print(*sys.modules)"
     environ = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-S", "-c", script],
         capture_output=True,
         text=True,
@@ -34,8 +34,8 @@ def loaded_by(statement: str, names: list[str]) -> list[str]:
         check=True,
         timeout=60,
     )
-    found = done.stdout.split()
-    return [name for name in names if name in found]
+    loaded = process.stdout.split()
+    return [name for name in names if name in loaded]
 
 
 def names_declared_for_type_checkers() -> set[str]:
@@ -79,25 +79,25 @@ def test_public_names_equal_documented_names() -> None:
     assert sorted(used - set(funker.__all__)) == [], "documented, but not public"
 
 
-def test_importing_funker_loads_nothing_that_costs() -> None:
-    assert loaded_by("import funker", [*HEAVY, *NOT_THERE, "json"]) == []
+def test_importing_funker_loads_no_heavy_module() -> None:
+    assert loaded_by("import funker", [*HEAVY, *NOT_IN_IMAGE, "json"]) == []
 
 
 def test_importing_the_client_costs_no_more_than_zmq_and_json() -> None:
     allowed = loaded_by("import zmq, json, socket, random", HEAVY)
     assert "zmq" in allowed
-    assert loaded_by("import funker.client.functions", [*HEAVY, *NOT_THERE]) == allowed
+    assert loaded_by("import funker.client.functions", [*HEAVY, *NOT_IN_IMAGE]) == allowed
 
 
 def test_making_a_handle_costs_no_more_than_importing_the_client() -> None:
     allowed = loaded_by("import zmq, json, socket, random", HEAVY)
-    assert loaded_by("import funker; funker.function('add')", [*HEAVY, *NOT_THERE]) == allowed
+    assert loaded_by("import funker; funker.function('add')", [*HEAVY, *NOT_IN_IMAGE]) == allowed
 
 
-def test_a_replicas_front_loads_nothing_that_costs() -> None:
+def test_a_replicas_main_process_loads_no_heavy_module() -> None:
     allowed = loaded_by("import zmq, json, socket, random", HEAVY)
-    assert loaded_by("import funker_runtime.main_loop", [*HEAVY, *NOT_THERE]) == allowed
+    assert loaded_by("import funker_runtime.main_loop", [*HEAVY, *NOT_IN_IMAGE]) == allowed
 
 
 def test_a_replicas_worker_is_forked_before_zmq_is_loaded() -> None:
-    assert loaded_by("import funker_runtime", [*HEAVY, *NOT_THERE]) == []
+    assert loaded_by("import funker_runtime", [*HEAVY, *NOT_IN_IMAGE]) == []

@@ -9,12 +9,12 @@ from reference_pages.rows import Row, rows
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_a_page_is_what_the_code_gives(name: str) -> None:
+def test_each_reference_page_is_up_to_date(name: str) -> None:
     if not is_current(name):
         pytest.fail(f"docs/reference/{name} isn't what the code gives now: run scripts/reference")
 
 
-def test_a_table_in_a_docstring() -> None:
+def test_a_table_in_a_docstring_is_parsed_into_rows() -> None:
     text = """Settings.
 
     FUNKER_LISTEN   where it listens,
@@ -38,7 +38,9 @@ def test_a_table_in_a_docstring() -> None:
         ("one for each CPU", "", "one for each CPU"),
     ],
 )
-def test_a_default_is_the_code_s(stated: str, known: str, shown: str) -> None:
+def test_a_documented_default_is_shown_if_it_matches_the_code(
+    stated: str, known: str, shown: str
+) -> None:
     row = Row(("FUNKER_X",), "a setting", stated)
     assert list(variables.lines(row, {"FUNKER_X": known}, "m")) == [
         ("FUNKER_X", "A setting.", shown)

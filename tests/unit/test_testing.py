@@ -38,26 +38,26 @@ def test_names_that_can_t_be_keywords_work() -> None:
 
 def test_coroutines_and_map_use_the_callables_too() -> None:
     with functions(add=add) as calls:
-        answers = list(funker.function("add").map({"x": x, "y": 1} for x in range(3)))
-    assert answers == [1, 2, 3]
+        results = list(funker.function("add").map({"x": x, "y": 1} for x in range(3)))
+    assert results == [1, 2, 3]
     assert len(calls) == 3
 
 
 @pytest.mark.parametrize(
-    ("handler", "kwargs", "answer"),
+    ("handler", "kwargs", "expected"),
     [
         (lambda text: text.upper(), {"text": "a"}, "A"),
         (lambda: b"\x00", {}, b"\x00"),
         (later, {"x": 1}, {"x": 1}),
         (lambda: None, {}, None),
-        (lambda: (1, 2), {}, [1, 2]),  # as after a journey over the wire
+        (lambda: (1, 2), {}, [1, 2]),  # as after a JSON round trip
     ],
 )
 def test_values_are_converted_as_by_a_real_function(
-    handler, kwargs: dict[str, Any], answer
+    handler, kwargs: dict[str, Any], expected
 ) -> None:
     with functions(f=handler):
-        assert funker.call("f", **kwargs) == answer
+        assert funker.call("f", **kwargs) == expected
 
 
 async def test_an_async_callable_works_within_a_running_loop() -> None:
@@ -87,7 +87,7 @@ def test_an_exception_of_a_callable_arrives_with_its_type_and_traceback() -> Non
     assert (caught.value.function, caught.value.retry_safe) == ("div", False)
 
 
-def test_an_answer_that_can_t_be_sent_is_a_function_error() -> None:
+def test_an_unserializable_result_is_a_function_error() -> None:
     with functions(f=lambda: object()), pytest.raises(funker.FunctionError):
         funker.call("f")
 
@@ -98,7 +98,7 @@ def test_an_unknown_name_gets_a_suggestion() -> None:
     assert caught.value.hint == "Did you mean add?"
 
 
-def test_an_error_in_place_of_a_callable_ends_its_calls() -> None:
+def test_an_error_given_as_the_handler_is_raised_by_its_calls() -> None:
     busy = funker.QueueFull("too many calls", hint="Call more slowly.")
     with functions(add=busy), pytest.raises(funker.QueueFull, match="too many") as caught:
         funker.call("add", x=1, y=2)
@@ -122,7 +122,7 @@ def test_a_handler_for_http_is_called_as_in_a_replica() -> None:
         assert funker.call("order", id=3, more=True) == ["POST", 3]
 
 
-def test_a_job_starts_again_after_each_step_and_does_not_wait() -> None:
+def test_a_job_is_replayed_after_each_step_and_skips_its_waits() -> None:
     starts, charges = [], []
 
     def handle(order):
@@ -212,7 +212,9 @@ def test_a_submitted_job_runs_once_when_its_result_is_requested() -> None:
         assert (submitted.status()["state"], calls) == ("waiting", [])
         assert submitted.result() == funker.Job("sum").result() == 3
     assert calls == ADDED
-    assert [each.options for each in calls.sent.jobs] == [{"delay": 60, "idempotency_key": "sum"}]
+    assert [sent_job.options for sent_job in calls.sent.jobs] == [
+        {"delay": 60, "idempotency_key": "sum"}
+    ]
 
 
 def test_failed_cancelled_and_unknown_jobs_raise_their_errors() -> None:
@@ -243,7 +245,7 @@ def test_a_child_process_finds_no_router(monkeypatch: pytest.MonkeyPatch) -> Non
     assert os.environ["FUNKER_ROUTER"] == "127.0.0.1:9"
 
 
-def test_a_job_may_answer_with_the_content_type_of_a_pause() -> None:
+def test_a_job_may_return_the_content_type_of_a_pause() -> None:
     def handle():
         funker.step("charge", int)
         return funker.Response(b"charge", headers={"content-type": "text/vnd.funker.pause"})

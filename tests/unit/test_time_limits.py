@@ -53,32 +53,32 @@ from funker_runtime.handlers.web import periodic_check, server_handler
 from funker_runtime.isolation import no_isolation, shared_process_starter, worker_events
 from funker_runtime.settings import read_settings
 
-CLONE = Path(__file__).parents[2]
-CADDY = (CLONE / "compose.https.yaml").read_text("utf-8")
-STACKS = (CLONE / "docs/guides/stacks.md").read_text("utf-8")
-SERVICES = YAML(typ="safe").load(CLONE / "compose.yaml")["services"]
+ROOT = Path(__file__).parents[2]
+CADDY = (ROOT / "compose.https.yaml").read_text("utf-8")
+STACKS = (ROOT / "docs/guides/stacks.md").read_text("utf-8")
+SERVICES = YAML(typ="safe").load(ROOT / "compose.yaml")["services"]
 
 
-def killed(service: str) -> float:
+def stop_grace_period(service: str) -> float:
     """After how long Docker kills a process of the controller."""
     return parse_duration(SERVICES[service]["stop_grace_period"])
 
 
-def written(setting: str, text: str) -> float:
+def shortest_duration(setting: str, text: str) -> float:
     """The shortest time after these words."""
-    return min(parse_duration(each) for each in re.findall(rf"{setting} (\d+[sm])\b", text))
+    return min(parse_duration(value) for value in re.findall(rf"{setting} (\d+[sm])\b", text))
 
 
 #: To connect again after a broken connection: a caller, and a replica.
-CALLER_CONNECTS = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
-REPLICA_CONNECTS = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
+CALLER_RECONNECT_S = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
+REPLICA_RECONNECT_S = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
 #: Of other programs. Caddy closes idle connections, nginx silent ones, and web servers unused ones.
-CADDY_IDLE, NGINX_SILENT, SERVER_UNUSED = 120, 60, 2
+CADDY_IDLE_TIMEOUT_S, NGINX_READ_TIMEOUT_S, SERVER_KEEP_ALIVE_S = 120, 60, 2
 #: A web app with the defaults, as its backend and its replicas see it.
 DEPLOYED_APP = FunctionSettings(port=80, isolation="none")
 RUNNING_APP = read_settings(environment(DEPLOYED_APP) | {"FUNKER_ROUTER": "direct"})
 #: By how much the clocks of a router and a caller may differ.
-CLOCKS = 1.05
+CLOCK_DRIFT_FACTOR = 1.05
 
 #: The first time is shorter than the second.
 ORDER: dict[str, list[tuple[float, float, str]]] = {
@@ -86,39 +86,39 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (2 * router_session.IDLE_PING_INTERVAL_S, router_session.MAX_ECHO_AGE_S,
             "the PINGs of an idle caller are fresh enough for the next call"),
         (router_session.MAX_ECHO_AGE_S, liveness.ATTACHMENT_TTL_S,
-            "a caller sends another PING before the router stops handing out its calls"),
-        (CLOCKS * (liveness.ATTACHMENT_TTL_S + liveness.MAX_SEND_DELAY_S),
+            "a caller sends another PING before the router stops dispatching its calls"),
+        (CLOCK_DRIFT_FACTOR * (liveness.ATTACHMENT_TTL_S + liveness.MAX_SEND_DELAY_S),
          router_session.FAILOVER_DELAY_S,
             "a router sends no call that its caller gives to another router"),
         (router_server.MAX_BATCH_S, liveness.MAX_SEND_DELAY_S,
             "a router sends calls between two batches of messages"),
     ],
-    "routers, callers and replicas know who is there": [
+    "routers, callers and replicas detect failed peers": [
         (2 * heartbeat.PING_INTERVAL_S, liveness.SUSPECT_AFTER_S,
             "a replica stays in service if one of its PINGs comes late"),
         (2 * heartbeat.PING_INTERVAL_S, heartbeat.SILENCE_TIMEOUT_S,
             "a client stays connected if one PONG comes late"),
         (liveness.SWEEP_INTERVAL_S, liveness.PROBE_INTERVAL_S,
-            "a router looks at its peers more often than it asks them"),
+            "a router sweeps its peers more often than it probes them"),
         (liveness.PROBE_INTERVAL_S, liveness.SUSPECT_AFTER_S,
-            "a router asks a silent replica before it suspects the replica"),
+            "a router probes a silent replica before it suspects the replica"),
         (liveness.SUSPECT_AFTER_S, liveness.LOST_AFTER_S,
             "a suspect replica may come back"),
-        (CALLER_CONNECTS, liveness.CALLER_RECONNECT_GRACE_S,
+        (CALLER_RECONNECT_S, liveness.CALLER_RECONNECT_GRACE_S,
             "a caller may connect again"),
-        (heartbeat.SILENCE_TIMEOUT_S + REPLICA_CONNECTS, liveness.REPLICA_RECONNECT_GRACE_S,
+        (heartbeat.SILENCE_TIMEOUT_S + REPLICA_RECONNECT_S, liveness.REPLICA_RECONNECT_GRACE_S,
             "a replica notices a broken connection, and connects again"),
         (connection.HEARTBEAT_INTERVAL_MS, connection.HEARTBEAT_TIMEOUT_MS,
-            "ZeroMQ asks before it closes a silent connection"),
+            "ZeroMQ pings before it closes a silent connection"),
         (connection.ABORTED_HANDSHAKE_BACKOFF_MS / 1000, router_session.ABORTED_HANDSHAKE_WINDOW_S,
             "a client that was slowed down still counts broken handshakes"),
     ],
     "another router takes over": [
         (standby.STANDBY_PROBE_INTERVAL_S + standby._CONNECT_TIMEOUT_S,
          takeover.MAX_SILENCE_PER_PROBE_S,
-            "the whole time between two looks counts"),
+            "the whole time between two probes counts"),
         (takeover.MAX_SILENCE_PER_PROBE_S, takeover.UNREACHABLE_TIMEOUT_S,
-            "a single look proves no silence"),
+            "a single probe proves no silence"),
         (takeover.MAX_SILENCE_PER_PROBE_S, takeover.TAKEOVER_STAGGER_S,
             "a standby sees that the one before it serves"),
         (takeover.UNREACHABLE_TIMEOUT_S + takeover.TAKEOVER_STAGGER_S,
@@ -127,26 +127,26 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (heartbeat.SILENCE_TIMEOUT_S, router_session.ROUTER_WAIT_S,
             "a caller looks for another router before it calls without one"),
         (standby._QUERY_RETRY_INTERVAL_S, takeover.HUNG_TIMEOUT_S,
-            "a router that hangs was asked more than once"),
+            "a router that hangs was queried more than once"),
         (loop.SNAPSHOT_INTERVAL_S + router_link.REPLY_TIMEOUT_S, takeover.STALE_CATALOGUE_MARGIN_S,
-            "the reconciler keeps speaking to the better router"),
+            "the reconciler keeps reporting to the better router"),
         (loop.SNAPSHOT_INTERVAL_S, defaults.CATALOGUE_OVERDUE_S,
             "no list of functions is overdue before the next one comes"),
     ],
     "the next router finds each call": [
         (dispatch_log_remote.FETCH_TIMEOUT_S + dispatch_log_remote.FETCH_INTERVAL_S,
          recovery.RECOVERY_WAIT_S,
-            "the notes of other nodes arrive before a call runs again"),
+            "the dispatch logs of other nodes arrive before a call runs again"),
         (recovery.MIN_RECOVERY_WAIT_S, recovery.RECOVERY_WAIT_S,
             "a router's first seconds count as waiting"),
         (recovery.RECOVERY_WAIT_S, recovery.REPLACED_REPLICA_WAIT_S,
-            "idempotent calls run again before other calls are given up"),
+            "idempotent calls run again before other calls fail as lost"),
         (recovery.REPLACED_REPLICA_WAIT_S, liveness.LOST_AFTER_S,
-            "a missing replica is given up sooner if another one has its place"),
-        (heartbeat.SILENCE_TIMEOUT_S + CALLER_CONNECTS, heartbeat.RESEND_WINDOW_S,
-            "a replica stays until callers have asked the next router"),
-        (heartbeat.SILENCE_TIMEOUT_S + CALLER_CONNECTS, recovery.FORWARDED_OUTCOME_RETENTION_S,
-            "a caller may ask again for an answer that was passed on"),
+            "a missing replica counts as lost sooner if it was replaced"),
+        (heartbeat.SILENCE_TIMEOUT_S + CALLER_RECONNECT_S, heartbeat.RESEND_WINDOW_S,
+            "a replica stays until callers have queried the next router"),
+        (heartbeat.SILENCE_TIMEOUT_S + CALLER_RECONNECT_S, recovery.FORWARDED_OUTCOME_RETENTION_S,
+            "a caller may query again for a forwarded outcome"),
         (connection.HEARTBEAT_TIMEOUT_MS / 1000 + liveness.REPLICA_RECONNECT_GRACE_S,
          OUTCOME_RETENTION_S,
             "an outcome outlasts a dead connection that nobody has noticed"),
@@ -157,23 +157,23 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (OUTCOME_RETENTION_S, router_session.STREAM_RECONNECT_TIMEOUT_S,
             "a caller waits for the rest of a stream as long as the replica keeps it"),
         (runner.CALL_RETENTION_S, liveness.MAX_DETACHED_S,
-            "calls of jobs go on as long as the jobs' process asks for"),
+            "calls of jobs go on as long as the job service requests"),
         (2 * lease.LEASE_RENEWAL_INTERVAL_S, lease.LOCAL_LEASE_TTL_S,
             "one late renewal loses no lease of jobs"),
         (lease.LOCAL_LEASE_TTL_S, store.LEASE_TTL_S,
-            "a jobs' process leaves its calls before another one takes them over"),
+            "a job service drops its calls before another one takes them over"),
     ],
     "direct calls": [
         (slot.HEARTBEAT_INTERVAL_S, direct_call.HEARTBEAT_TIMEOUT_S,
             "a working replica isn't silent"),
         (direct.CONNECT_TIMEOUT_MS / 1000, direct_call.PROBE_TIMEOUT_S,
-            "after connecting there is time for the first answer"),
+            "after connecting there is time for the first reply"),
         (direct_call.RECONNECT_TIMEOUT_S, slot.RECONNECT_GRACE_S,
-            "a replica waits while its caller asks for the outcome"),
+            "a replica waits while its caller queries the outcome"),
         (direct_call.PROBE_TIMEOUT_S, idle_peers.IDLE_PEER_TTL_S,
-            "a replica that leaves tells all callers that may still send a call"),
+            "a draining replica notifies all callers that may still send a call"),
         (direct_call.OWN_STACK_WAIT_S, direct_call.NAME_TIMEOUT_S,
-            "another stack's function may answer before a name is unknown"),
+            "another stack's function may reply before a name is unknown"),
     ],
     "a call ends at its deadline": [
         (log.MAX_STALL_S, worker_events.OUTPUT_TIMEOUT_S,
@@ -189,7 +189,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (direct_call.GRACE_PERIOD_S, base.CANCEL_TIMEOUT_S,
             "the outcome of a cancelled call reaches its thread"),
         (direct_call.GRACE_PERIOD_S, call.CANCEL_TIMEOUT_S,
-            "`funker call` hears of it after Ctrl-C"),
+            "`funker call` gets it after Ctrl-C"),
     ],
     "a replica ends": [
         (server_handler.STOP_GRACE_S, slot.WORKER_EXIT_TIMEOUT_S,
@@ -203,7 +203,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a web server has its stop timeout even after the longest drain"),
         (replica.ROUTER_WAIT_S + main_loop.LINGER_MS / 1000 + worker_events.OUTPUT_TIMEOUT_S,
             service_reader._DEFAULT_GRACE_PERIOD_S,
-            "a replica has left before Docker kills it"),
+            "a replica has exited before Docker kills it"),
         (replica.KILLED_EXIT_DELAY_S, defaults.LOAD_FAILURE_DELAY_S,
             "a replica that was killed is replaced sooner than a broken one"),
     ],
@@ -212,52 +212,52 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "replicas that recover together with the preflight aren't restarted"),
     ],
     "the controller ends": [
-        (router_server.SHUTDOWN_GRACE_S + router_server.LINGER_MS / 1000, killed("router"),
-            "the router passes its last answers on"),
-        (loop.SHUTDOWN_TIMEOUT_S, killed("reconciler"),
-            "the reconciler answers its last calls"),
-        (collector.FINAL_FETCH_TIMEOUT_S + 2 * jobs_server.SHUTDOWN_TIMEOUT_S, killed("jobs"),
-            "the jobs' process answers its last calls and releases its lease"),
+        (router_server.SHUTDOWN_GRACE_S + router_server.LINGER_MS / 1000, stop_grace_period("router"),
+            "the router forwards its last outcomes"),
+        (loop.SHUTDOWN_TIMEOUT_S, stop_grace_period("reconciler"),
+            "the reconciler finishes its last calls"),
+        (collector.FINAL_FETCH_TIMEOUT_S + 2 * jobs_server.SHUTDOWN_TIMEOUT_S, stop_grace_period("jobs"),
+            "the job service finishes its last calls and releases its lease"),
         (listener.SHUTDOWN_DELAY_S + listener.GRACEFUL_SHUTDOWN_TIMEOUT_S
          + listener.FORCED_SHUTDOWN_TIMEOUT_S + leases.CLOSE_TIMEOUT_S,
-            min(killed("gateway"), forked_module.GRACE_PERIOD_S),
+            min(stop_grace_period("gateway"), forked_module.GRACE_PERIOD_S),
             "the gateway finishes its requests, with and without Docker"),
-        (written("grace_period", CADDY), written("stop_grace_period:", CADDY),
+        (shortest_duration("grace_period", CADDY), shortest_duration("stop_grace_period:", CADDY),
             "Caddy finishes its requests"),
-        (killed("gateway"), written("lb_try_duration", CADDY),
+        (stop_grace_period("gateway"), shortest_duration("lb_try_duration", CADDY),
             "new requests wait in Caddy for the next gateway"),
     ],
     "what has stopped is noticed": [
         (watchdog.REPORT_INTERVAL_S, loop.JOB_SERVICE_REPORT_TIMEOUT_S,
-            "the reconciler looks for no jobs' process that reports"),
+            "the reconciler doesn't diagnose a job service that reports"),
         (watchdog.REPORT_INTERVAL_S, health_reports.REPORT_TTL_S,
             "a report counts until the next one"),
         (watchdog.CHECK_INTERVAL_S + watchdog.REPORT_INTERVAL_S,
          function_conditions.DOWN_THRESHOLD_S,
-            "one slow look is no trouble"),
+            "one slow check isn't an outage"),
         (loop.POLL_INTERVAL_S, deadlocks.STUCK_AFTER_S,
             "the autoscaler may start replicas before calls count as stuck"),
     ],
-    "questions get answers": [
+    "queries get replies": [
         (base.LONG_POLL_S, long_polls.MAX_LONG_POLL_S,
-            "a router holds a question for as long as its client asks for"),
+            "a router holds a long poll for as long as its client requests"),
         (jobs.LONG_POLL_S, job_requests.MAX_LONG_POLL_S,
-            "so does the jobs' process"),
+            "so does the job service"),
         (job_requests.MAX_LONG_POLL_S, defaults.DEFAULT_CALL_DEADLINE_S,
             "a request for a job's result ends before the gateway gives up"),
         (2 * outbox.SETTLE_INTERVAL_S, call_requests.MAX_RECORD_DELAY_S,
-            "the page waits until a new call is stored"),
+            "the dashboard waits until a new call is stored"),
         (loop.POLL_INTERVAL_S + router_link.REPLY_TIMEOUT_S, keys._CONTROLLER_TIMEOUT_S,
             "a command waits until the router knows a new key"),
         (background_deploys.IMAGE_WAIT_S, builtin_calls.CALL_TIMEOUT_S,
-            "clients of the gateway hear of a misspelled image"),
+            "clients of the gateway get the error for a misspelled image"),
         (router_session.TAKEOVER_WAIT_S, app.FIRST_LIST_TIMEOUT_S,
             "a request to a new gateway outlasts a router's failover"),
         (cache_refresh.ROUTER_QUERY_TIMEOUT_S, on_demand_tls._READ_TIMEOUT_S,
             "Caddy may ask about a name that is new"),
         (process._START_TIMEOUT_S + router_session.ROUTER_WAIT_S + router_session.QUERY_TIMEOUT_S,
             client._REPLY_TIMEOUT_S,
-            "a relay that finds no router says so"),
+            "a relay that finds no router reports it"),
         (direct_call.GRACE_PERIOD_S, client._OUTCOME_GRACE_S,
             "a relay sends the outcome of an overdue call"),
         (direct_call.GRACE_PERIOD_S + (direct.LINGER_MS + threaded.LINGER_MS) / 1000,
@@ -265,11 +265,11 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a relay cancels its calls before it is removed"),
     ],
     "HTTP connections": [
-        (CADDY_IDLE, client_connection.KEEP_ALIVE_TIMEOUT_S,
+        (CADDY_IDLE_TIMEOUT_S, client_connection.KEEP_ALIVE_TIMEOUT_S,
             "Caddy sends no request over a connection that the gateway closes"),
-        (streaming.HEARTBEAT_INTERVAL_S, NGINX_SILENT,
-            "nginx sees that an answer goes on"),
-        (server_handler.KEEP_ALIVE_TIMEOUT_S, SERVER_UNUSED,
+        (streaming.HEARTBEAT_INTERVAL_S, NGINX_READ_TIMEOUT_S,
+            "nginx sees that a response is still streaming"),
+        (server_handler.KEEP_ALIVE_TIMEOUT_S, SERVER_KEEP_ALIVE_S,
             "no request meets a web server that closes its connection"),
         (client_connection.WRITE_TIMEOUT_S, OUTCOME_RETENTION_S,
             "the gateway drops a client that doesn't read, and not the replica"),
@@ -281,15 +281,15 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a replica that ends while it loads counts as failed"),
         (tasks._MAX_LOAD_TIME_S, tasks.PROGRESS_TIMEOUT_S,
             "a deploy waits for a handler that loads slowly"),
-        (defaults.DEFAULT_LOAD_TIMEOUT_S, written("start_period:", STACKS),
+        (defaults.DEFAULT_LOAD_TIMEOUT_S, shortest_duration("start_period:", STACKS),
             "so does Docker in a stack"),
-        (defaults.LOAD_FAILURE_DELAY_S, written("monitor:", STACKS),
+        (defaults.LOAD_FAILURE_DELAY_S, shortest_duration("monitor:", STACKS),
             "Docker sees a broken version end during a stack's update"),
-        (loop.POLL_INTERVAL_S + connection.KEY_REJECTED_BACKOFF_MAX_S + REPLICA_CONNECTS,
+        (loop.POLL_INTERVAL_S + connection.KEY_REJECTED_BACKOFF_MAX_S + REPLICA_RECONNECT_S,
          rollout._REGISTRATION_TIMEOUT_S,
             "a new replica registers before a local deploy ends"),
         (tasks.PROGRESS_TIMEOUT_S, remote._DEPLOY_TIMEOUT_S,
-            "a deploy by key says why it failed"),
+            "a deploy by key reports why it failed"),
         (tasks.PROGRESS_TIMEOUT_S, fleet._UNUSED_KEY_MIN_AGE_S,
             "a function's key stays until the function is there"),
         (remote._DEPLOY_TIMEOUT_S,
@@ -300,8 +300,8 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (heartbeat.MAX_SILENCE_TIMEOUT_S, key_grace_period.RECONNECT_WINDOW_S,
             "they reach a new router with this key"),
         (heartbeat.MAX_SILENCE_TIMEOUT_S, apply_up.JOBS_READY_TIMEOUT_S,
-            "`funker up` waits until the jobs' process has found the router"),
-        (killed("gateway") + heartbeat.MAX_SILENCE_TIMEOUT_S, component_update.REPLICA_TIMEOUT_S,
+            "`funker up` waits until the job service has found the router"),
+        (stop_grace_period("gateway") + heartbeat.MAX_SILENCE_TIMEOUT_S, component_update.REPLICA_TIMEOUT_S,
             "and until an old replica has stopped, and the new one has found the router"),
         (component_update.REPLICA_TIMEOUT_S, component_update.REPLICA_DELAY_S,
             "`funker up` rolls a broken replica back before the swarm stops the next one"),
@@ -312,8 +312,8 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
 @pytest.mark.parametrize(
     ("shorter", "longer"),
     [
-        pytest.param(shorter, longer, id=f"{about}: {reason}")
-        for about, rows in ORDER.items()
+        pytest.param(shorter, longer, id=f"{group}: {reason}")
+        for group, rows in ORDER.items()
         for shorter, longer, reason in rows
     ],
 )

@@ -124,7 +124,7 @@ def as_file(options):
 
 
 def outcomes(directory, options):
-    """Return the config, or the error's exit code, for flags, the project file and the function's file."""
+    """Return the config, or the error's exit code, for each source of the options."""
     settings = as_file(options)
     (directory / "f").mkdir()
     own, project_file = directory / "f" / "funker.yaml", directory / "project.yaml"

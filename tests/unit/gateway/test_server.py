@@ -15,7 +15,7 @@ from funker.protocol.errors import FunkerError
 from tests.ports import free_port
 
 
-def test_answers_are_sent_without_nagle_s_delay() -> None:
+def test_the_listener_is_a_tcp_socket_and_a_port_in_use_is_an_error() -> None:
     port = free_port()
     with open_listener(f"127.0.0.1:{port}") as listener:
         assert listener.proto == socket.IPPROTO_TCP  # otherwise asyncio leaves Nagle's algorithm on

@@ -93,8 +93,8 @@ def test_a_context_is_the_same_bytes_wherever_and_whenever_it_is_written(
     write_function: WriteFunction,
 ) -> None:
     contexts = []
-    for place, mode in (("a", 0o600), ("b", 0o664)):
-        root = write_function("", name=place, files={"lib/x.py": "", "run": "#!"})
+    for name, mode in (("a", 0o600), ("b", 0o664)):
+        root = write_function("", name=name, files={"lib/x.py": "", "run": "#!"})
         (root / "handler.py").chmod(mode)
         (root / "run").chmod(0o700)
         (root / "link").symlink_to("handler.py")
@@ -117,10 +117,10 @@ def test_an_unreachable_engine_is_reported_with_a_hint(
 ) -> None:
     directory = write_function("def handle(): ...", name="add")
     # Port 9 is closed. With a missing socket file, the library would leak the socket.
-    nowhere = DockerClient(base_url="tcp://127.0.0.1:9", version="1.41")
+    unreachable = DockerClient(base_url="tcp://127.0.0.1:9", version="1.41")
 
-    with closing(nowhere), pytest.raises(BuildError, match="can't build add: ") as caught:
-        build(directory, docker=nowhere)
+    with closing(unreachable), pytest.raises(BuildError, match="can't build add: ") as caught:
+        build(directory, docker=unreachable)
 
     assert "DOCKER_HOST" in caught.value.hint
 
@@ -176,11 +176,11 @@ def test_a_dockerfile_that_needs_buildkit_gets_a_hint() -> None:
 
 @given(st.lists(st.sampled_from(["Step 1/2 : RUN a\n", "out\n", "x" * 50, "\n", "Step 2/2 : b\n"])))
 def test_the_log_may_arrive_in_any_pieces(texts: list[str]) -> None:
-    whole, pieces = BuildLog(), BuildLog()
+    at_once, pieces = BuildLog(), BuildLog()
     text = "".join(texts)
 
-    assert feed(whole, {"stream": text}) == feed(pieces, *({"stream": piece} for piece in text))
-    assert whole.failure() == pieces.failure()
+    assert feed(at_once, {"stream": text}) == feed(pieces, *({"stream": piece} for piece in text))
+    assert at_once.failure() == pieces.failure()
 
 
 def test_only_the_end_of_a_long_output_is_kept() -> None:

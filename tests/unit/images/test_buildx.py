@@ -67,7 +67,7 @@ def test_secrets_are_redacted(secret, printed):
     assert log.failure().endswith("***")
 
 
-def test_a_failure_of_buildx_itself_is_quoted_with_a_way_out():
+def test_a_failure_of_buildx_itself_is_quoted_with_a_hint():
     log = BuildxLog()
     feed(log, "unknown flag: --load")
     assert log.failure() == "unknown flag: --load"

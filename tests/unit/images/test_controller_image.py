@@ -25,8 +25,10 @@ def test_the_context_holds_what_the_dockerfile_copies() -> None:
         assert any(path == source or path.startswith(source) for path in files), source
     assert "funker/router/server.py" in files
     assert "runtime/python/funker_runtime/main_loop.py" in files
-    page = {f"funker/dashboard/{path.relative_to(FILES).as_posix()}" for path in FILES.rglob("*.*")}
-    assert page - files.keys() == {"funker/dashboard/vendor/README.md"}
+    dashboard_files = {
+        f"funker/dashboard/{path.relative_to(FILES).as_posix()}" for path in FILES.rglob("*.*")
+    }
+    assert dashboard_files - files.keys() == {"funker/dashboard/vendor/README.md"}
 
 
 def test_the_same_context_gives_the_same_name() -> None:

@@ -14,41 +14,41 @@ from funker.images.builder import Image
 from funker.images.registry import PullError, PushError, pull, push
 
 
-def says(status, layer="a"):
+def progress_message(status, layer="a"):
     return {"status": status, "id": layer}
 
 
-def an_engine(*messages, then):
+def an_engine(*messages, afterwards):
     def pulling(reference, **_):
         yield from messages
-        then()
+        afterwards()
 
     return SimpleNamespace(api=SimpleNamespace(pull=pulling))
 
 
-def breaks():
+def break_connection():
     raise ProtocolError("Connection broken")
 
 
-def test_a_pull_that_the_engine_retries_in_vain_is_given_up():
-    silence = threading.Event()
-    messages = says("Downloading"), says("Retrying in 5 seconds")
+def test_a_pull_without_progress_times_out():
+    released = threading.Event()
+    messages = progress_message("Downloading"), progress_message("Retrying in 5 seconds")
     with pytest.raises(PullError, match=r"no response for 0\.1 s"):
-        pull("shop", docker=an_engine(*messages, then=silence.wait), idle_timeout_s=0.1)
-    silence.set()
+        pull("shop", docker=an_engine(*messages, afterwards=released.wait), idle_timeout_s=0.1)
+    released.set()
 
 
 def test_a_connection_that_breaks_while_the_engine_unpacks_ends_the_pull():
-    messages = says("Downloading"), says("Extracting")
+    messages = progress_message("Downloading"), progress_message("Extracting")
     with pytest.raises(PullError, match="Connection broken"):
-        pull("shop", docker=an_engine(*messages, then=breaks), idle_timeout_s=0.1)
+        pull("shop", docker=an_engine(*messages, afterwards=break_connection), idle_timeout_s=0.1)
 
 
-def test_unpacking_may_take_longer():
+def test_the_idle_timeout_does_not_apply_while_the_engine_unpacks():
     unpacked = threading.Event()
     threading.Timer(0.3, unpacked.set).start()
-    messages = says("Downloading"), says("Extracting")
-    pull("shop", docker=an_engine(*messages, then=unpacked.wait), idle_timeout_s=0.1)
+    messages = progress_message("Downloading"), progress_message("Extracting")
+    pull("shop", docker=an_engine(*messages, afterwards=unpacked.wait), idle_timeout_s=0.1)
     assert unpacked.is_set()
 
 
@@ -57,7 +57,7 @@ def test_pulls_pushes_and_builds_read_both_forms_of_an_error(failure):
     def not_found(_):
         raise NotFound("no such tag")
 
-    engine = an_engine(failure, then=lambda: None)
+    engine = an_engine(failure, afterwards=lambda: None)
     with pytest.raises(PullError, match="denied"):
         pull("shop", docker=engine, idle_timeout_s=30)
 

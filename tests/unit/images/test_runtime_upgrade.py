@@ -28,7 +28,7 @@ def _image(entrypoint: list[str], **config) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("image", "says"),
+    ("image", "expected"),
     [
         (_image(OURS), f"ENTRYPOINT {json.dumps(OURS)}"),
         (_image(EARLIER), f"ENTRYPOINT {json.dumps(OURS)}"),
@@ -38,11 +38,11 @@ def _image(entrypoint: list[str], **config) -> dict[str, Any]:
         (_image([*TINI, "node", "/opt/main.js"]), f"ENTRYPOINT {json.dumps(OURS)}"),
     ],
 )
-def test_renewing_keeps_the_image_s_program(image: dict[str, Any], says: str) -> None:
+def test_renewing_keeps_the_image_s_program(image: dict[str, Any], expected: str) -> None:
     dockerfile = plan_renewed("add", image, FILES).dockerfile.splitlines()
     assert dockerfile[0] == "FROM sha256:ab"
-    (instruction, _, _) = says.partition(" ")
-    assert [line for line in dockerfile if line.startswith(instruction)][-1] == says
+    (instruction, _, _) = expected.partition(" ")
+    assert [line for line in dockerfile if line.startswith(instruction)][-1] == expected
     assert [line for line in dockerfile if line.startswith("USER")][-1] == "USER 10001:10001"
 
 

@@ -57,7 +57,7 @@ def test_a_server_is_known_by_its_port_or_by_the_watchdog_s_name(
         ({"ExposedPorts": {"80/tcp": {}}, **OURS}, None, []),
     ],
 )
-def test_the_image_tells_which_options_may_be_missing(
+def test_missing_options_are_derived_from_the_image_s_config(
     config: dict[str, Any], port: int | None, expected: list[str]
 ) -> None:
     assert [*startup_options(config, port)] == expected
@@ -66,8 +66,8 @@ def test_the_image_tells_which_options_may_be_missing(
 def planned(script: str = "", image: str = "sha256:1", **config):
     runtime = plan_runtime(base_id="sha256:aa", platform="linux/amd64", runtime={"a.py": b""})
     directory = plan_directory(runtime, {"a.py": script.encode()})
-    theirs = {"Id": image, "Config": {**CONFIG, **config}}
-    return plan_image("greet", theirs, directory, ["ENV PORT=80"]), directory
+    original = {"Id": image, "Config": {**CONFIG, **config}}
+    return plan_image("greet", original, directory, ["ENV PORT=80"]), directory
 
 
 def test_the_runtime_starts_the_original_command() -> None:
@@ -96,7 +96,7 @@ SHELL = ["/bin/sh", "-c", "setup && serve"]
 
 
 @pytest.mark.parametrize(
-    ("entrypoint", "cmd", "kept"),
+    ("entrypoint", "cmd", "expected"),
     [
         (["/init", "-v"], ["serve"], ["/init", "-v"]),
         (["/init"], SHELL, ["/init"]),
@@ -108,19 +108,19 @@ SHELL = ["/bin/sh", "-c", "setup && serve"]
         (["/opt/funker/their-own"], None, ["/opt/funker/their-own"]),
     ],
 )
-def test_entrypoint_and_cmd_stay_apart_in_a_build_and_a_rebuild(entrypoint, cmd, kept):
+def test_entrypoint_and_cmd_stay_apart_in_a_build_and_a_rebuild(entrypoint, cmd, expected):
     built = commands_of(Entrypoint=entrypoint, Cmd=cmd)
-    assert built == [[*RELOCATABLE_ENTRYPOINT, *kept], cmd or []]
+    assert built == [[*RELOCATABLE_ENTRYPOINT, *expected], cmd or []]
     assert commands_of(Entrypoint=built[0], Cmd=built[1], **OURS) == built
 
 
 @pytest.mark.parametrize("runtime", [RELOCATABLE_ENTRYPOINT, ["/opt/funker/tini", "--", "ld.so"]])
-def test_a_rebuild_keeps_the_whole_command_of_an_earlier_release_in_cmd(runtime):
+def test_a_rebuild_keeps_the_complete_command_of_an_earlier_release_in_cmd(runtime):
     rebuilt = commands_of(Entrypoint=runtime, Cmd=["/init", "serve"], **OURS)
     assert rebuilt == [RELOCATABLE_ENTRYPOINT, ["/init", "serve"]]
 
 
-def test_an_unprivileged_user_takes_the_place_of_root() -> None:
+def test_an_unprivileged_user_replaces_root() -> None:
     lines = planned(User="root")[0].dockerfile.splitlines()
     added = json.dumps([*RELOCATABLE_PYTHON, "/opt/funker/replica_user.py", "10001"])
     assert lines[3:5] == [f"RUN {added}", "USER 10001:10001"]
@@ -144,7 +144,7 @@ def test_the_user_has_a_name_in_every_image(tmp_path: Path, before: str | None, 
     assert (tmp_path / "tmp").stat().st_mode & 0o7777 == 0o1777
 
 
-def test_the_image_s_name_depends_on_all_its_parts() -> None:
+def test_the_image_s_name_depends_on_all_its_inputs() -> None:
     plans = [planned(), planned("script"), planned(image="sha256:2"), planned(Cmd=["x"])]
     assert len({plan.tag for plan, _ in plans}) == len(plans)
 

@@ -11,7 +11,7 @@ from funker.jobs.queue.store import Store
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])
-def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+def store_location(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     """A value of FUNKER_STORE."""
     if request.param == "sqlite":
         return str(tmp_path / "jobs.db")
@@ -20,7 +20,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.fixture
-def store(place: str) -> Iterator[Store]:
-    made = Store(place)
-    yield made
-    made.close()
+def store(store_location: str) -> Iterator[Store]:
+    opened = Store(store_location)
+    yield opened
+    opened.close()

@@ -19,8 +19,8 @@ def test_an_empty_volume_gets_a_store_only_on_request(
     assert json.loads(capsys.readouterr().out) == {}
     assert not file.exists()
     volume.main(["--new"], file)
-    told = json.loads(capsys.readouterr().out)
-    assert (told["jobs"], told["open"]) == (0, 0)
+    report = json.loads(capsys.readouterr().out)
+    assert (report["jobs"], report["open"]) == (0, 0)
 
 
 def test_jobs_are_counted_in_a_store_that_is_in_use(
@@ -30,8 +30,8 @@ def test_jobs_are_counted_in_a_store_that_is_in_use(
     store = Store(str(file))
     store.add([NewJob(function="add"), NewJob(function="add")], now=1.0)
     volume.main(["--new"], file)
-    told = json.loads(capsys.readouterr().out)
-    assert (told["jobs"], told["open"]) == (2, 2)
+    report = json.loads(capsys.readouterr().out)
+    assert (report["jobs"], report["open"]) == (2, 2)
     store.close()
 
 

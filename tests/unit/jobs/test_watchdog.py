@@ -27,16 +27,16 @@ def test_errors_count_from_the_first_one_until_the_store_works() -> None:
     assert errors.health_report() == HealthReport("store", why="the disk is full", age_s=0.0)
 
 
-def test_only_a_job_that_stays_the_next_one_doesn_t_start() -> None:
+def test_a_job_s_stall_is_measured_while_it_stays_first_in_the_queue() -> None:
     jobs = DueJobs()
 
     def ages(now: float, *due: tuple[str, str]) -> dict[str, float]:
-        found = jobs.observe([DueJob(id, function, 1) for id, function in due], 0, now)
-        return {fact.function: fact.age_s for fact in found}
+        reports = jobs.observe([DueJob(id, function, 1) for id, function in due], 0, now)
+        return {report.function: report.age_s for report in reports}
 
     assert ages(0, ("1", "add"), ("2", "add"), ("3", "echo")) == {"add": 0, "echo": 0}
     assert ages(10, ("2", "add"), ("3", "echo")) == {"add": 0, "echo": 10}
     assert ages(20, ("2", "add")) == {"add": 10}
     assert ages(30, ("2", "add"), ("3", "echo")) == {"add": 20, "echo": 0}
-    (fact,) = jobs.observe([DueJob("2", "add", 1)], 512, 40)
-    assert fact == HealthReport("due", "add", "512 others run or wait", 30)
+    (report,) = jobs.observe([DueJob("2", "add", 1)], 512, 40)
+    assert report == HealthReport("due", "add", "512 others run or wait", 30)

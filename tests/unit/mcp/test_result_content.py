@@ -104,7 +104,7 @@ def test_a_redirect_is_a_link():
 
 def test_data_urls_become_content_of_their_own():
     table = b"a" * MAX_TEXT_FILE_BYTES
-    answer = {
+    value = {
         "a": data_url(PNG),
         "b.csv": data_url(b"a", "text/csv"),
         "c": f"![]({data_url(PNG, 'image/jpeg')})",
@@ -116,7 +116,7 @@ def test_data_urls_become_content_of_their_own():
         "c": "![]((picture 2))",
         "d": f"see (file 2: text/csv, {len(table)} bytes).",
     }
-    assert result_of(json.dumps(answer).replace("/", "\\/").encode()) == {
+    assert result_of(json.dumps(value).replace("/", "\\/").encode()) == {
         "content": [
             text(json.dumps(shown)),
             PNG_CONTENT,
@@ -152,7 +152,7 @@ def test_a_file_over_the_limit_is_replaced_by_a_sentence():
 def test_the_largest_result_fits_in_a_stdio_message():
     third = data_url(b"\xff" * (MAX_ATTACHED_BYTES // 3), "application/zip")
     content = content_of([*[third] * 4, "😀" * MAX_TEXT_LENGTH])
-    assert [part["type"] for part in content] == ["text", *["resource"] * 3]
+    assert [item["type"] for item in content] == ["text", *["resource"] * 3]
     assert "(left out: application/zip" in content[0]["text"]
     assert len(json.dumps(content)) < 10 * 1024 * 1024
 

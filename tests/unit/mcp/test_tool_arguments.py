@@ -49,8 +49,10 @@ def nested(
 
 
 def typed(handler):
-    found = TypedParameters(handler)
-    return Signature("", (), takes_more=found.takes_kwargs, is_typed=True, schema=found.schema)
+    parameters = TypedParameters(handler)
+    return Signature(
+        "", (), takes_more=parameters.takes_kwargs, is_typed=True, schema=parameters.schema
+    )
 
 
 def errors_of(signature, arguments):

@@ -23,8 +23,8 @@ PNG = b"\x89PNG\r\n"
 PNG_URL = "data:image/png;base64,iVBORw0K"
 
 NAMED = Signature(parameters=(Parameter("x", "int"), Parameter("photo", "bytes", required=False)))
-WHOLE_FILE = Signature(parameters=(Parameter("photo", "BinaryIO"),), takes_body=True)
-WHOLE_VALUE = Signature(parameters=(Parameter("rows", "list"),), takes_body=True)
+FILE_AS_BODY = Signature(parameters=(Parameter("photo", "BinaryIO"),), takes_body=True)
+VALUE_AS_BODY = Signature(parameters=(Parameter("rows", "list"),), takes_body=True)
 
 
 def optional_file(annotation: str) -> Signature:
@@ -44,20 +44,20 @@ def text(words: str) -> dict[str, str]:
     [
         (Signature(), {"x": 1}, JSON, b'{"x": 1}'),
         (NAMED, {"x": 1}, JSON, b'{"x": 1}'),
-        (WHOLE_VALUE, {"rows": [1]}, JSON, b"[1]"),
-        (WHOLE_VALUE, {}, JSON, b"{}"),
-        (WHOLE_FILE, {"photo": PNG_URL}, "image/png", PNG),
-        (WHOLE_FILE, {"photo": "data:text/csv;charset=utf-8;base64,YQ=="}, "text/csv", b"a"),
-        (WHOLE_FILE, {"photo": "data:;base64,YQ=="}, BYTES, b"a"),
-        (WHOLE_FILE, {"photo": f"see {PNG_URL}"}, BYTES, f"see {PNG_URL}".encode()),
-        (WHOLE_FILE, {"photo": "data:application/json;base64,e30="}, BYTES, b"{}"),
-        (WHOLE_FILE, {}, JSON, b""),
-        (WHOLE_FILE._replace(is_typed=True), {"photo": PNG_URL}, "image/png", PNG),
+        (VALUE_AS_BODY, {"rows": [1]}, JSON, b"[1]"),
+        (VALUE_AS_BODY, {}, JSON, b"{}"),
+        (FILE_AS_BODY, {"photo": PNG_URL}, "image/png", PNG),
+        (FILE_AS_BODY, {"photo": "data:text/csv;charset=utf-8;base64,YQ=="}, "text/csv", b"a"),
+        (FILE_AS_BODY, {"photo": "data:;base64,YQ=="}, BYTES, b"a"),
+        (FILE_AS_BODY, {"photo": f"see {PNG_URL}"}, BYTES, f"see {PNG_URL}".encode()),
+        (FILE_AS_BODY, {"photo": "data:application/json;base64,e30="}, BYTES, b"{}"),
+        (FILE_AS_BODY, {}, JSON, b""),
+        (FILE_AS_BODY._replace(is_typed=True), {"photo": PNG_URL}, "image/png", PNG),
         (NAMED._replace(is_typed=True), {"photo": "data:,"}, JSON, b'{"photo": "data:,"}'),
         (optional_file("bytes | None"), {"photo": None}, JSON, b'{"photo": null}'),
     ],
 )
-def test_arguments_become_json_or_the_whole_body(signature, arguments, content_type, body):
+def test_arguments_become_json_or_the_raw_body(signature, arguments, content_type, body):
     assert body_for(arguments, signature) == (content_type, body)
 
 
@@ -82,12 +82,12 @@ def test_an_optional_file_is_sent_as_a_file(annotation):
 
 def test_a_file_of_a_typed_handler_has_to_be_a_string():
     with pytest.raises(ValueError, match="string"):
-        body_for({"photo": 1}, WHOLE_FILE._replace(is_typed=True))
+        body_for({"photo": 1}, FILE_AS_BODY._replace(is_typed=True))
 
 
 def test_an_invalid_data_url_is_refused():
     with pytest.raises(ValueError, match="padding"):
-        body_for({"photo": "data:image/png;base64,YQ"}, WHOLE_FILE)
+        body_for({"photo": "data:image/png;base64,YQ"}, FILE_AS_BODY)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_an_invalid_data_url_is_refused():
         ("function_not_found", True, "Trying again won't help."),
     ],
 )
-def test_an_error_tells_the_model_whether_to_retry(code, retry_safe, advice):
+def test_an_error_has_advice_on_whether_to_retry(code, retry_safe, advice):
     result = tool_result(Error(code=code, message="it failed", retry_safe=retry_safe))
     (content,) = result["content"]
     assert result["isError"] is True

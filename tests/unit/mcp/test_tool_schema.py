@@ -52,9 +52,9 @@ def signature(tmp_path, parameters: str, doc: str = "") -> Signature:
 
 
 def tool(tmp_path, parameters: str, doc: str = "") -> dict:
-    found = tool_definition("f", signature(tmp_path, parameters, doc), is_idempotent=False)
-    assert jsonschema_rs.meta.is_valid(found["inputSchema"])
-    return found
+    definition = tool_definition("f", signature(tmp_path, parameters, doc), is_idempotent=False)
+    assert jsonschema_rs.meta.is_valid(definition["inputSchema"])
+    return definition
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_annotations_become_schemas(tmp_path, parameter, schema):
 
 
 @pytest.mark.parametrize(
-    "part",
+    "section",
     [
         "Args:\n        x (int): How\n            many.\n        xs: Others.",
         "Parameters\n    ----------\n    x : int\n        How many.\n    xs\n        Others.",
@@ -93,11 +93,11 @@ def test_annotations_become_schemas(tmp_path, parameter, schema):
         ":param int x: How\n        many.\n    :param xs: Others.",
     ],
 )
-def test_docstrings_describe_parameters(tmp_path, part):
-    found = tool(tmp_path, "x, xs", f"Counts.\n\n    {part}\n    ")
-    properties = found["inputSchema"]["properties"]
-    assert found["description"] == "Counts."
-    assert [each["description"] for each in properties.values()] == ["How many.", "Others."]
+def test_docstrings_describe_parameters(tmp_path, section):
+    definition = tool(tmp_path, "x, xs", f"Counts.\n\n    {section}\n    ")
+    properties = definition["inputSchema"]["properties"]
+    assert definition["description"] == "Counts."
+    assert [field["description"] for field in properties.values()] == ["How many.", "Others."]
 
 
 def test_other_sections_of_a_docstring_stay_in_the_description(tmp_path):
@@ -105,18 +105,18 @@ def test_other_sections_of_a_docstring_stay_in_the_description(tmp_path):
     assert tool(tmp_path, "x", doc)["description"] == "Counts.\n\nReturns\n-------\nint"
 
 
-def checked(found: Signature, arguments: dict) -> tuple[dict, list[str]]:
-    schema = arguments_schema(found)
-    normalized = normalize(arguments, schema, found)
+def checked(parsed: Signature, arguments: dict) -> tuple[dict, list[str]]:
+    schema = arguments_schema(parsed)
+    normalized = normalize(arguments, schema, parsed)
     return normalized, [*validation_errors(normalized, schema)]
 
 
-def test_mistakes_name_their_place_and_what_is_allowed(tmp_path):
-    found = signature(tmp_path, "items: list[Item], n: int = 1, **more")
-    right = {"items": [{"size": "s", "shade": {"colour": "red"}}], "n": None, "other": 1}
-    assert checked(found, right)[1] == []
-    wrong = {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}
-    assert checked(found, wrong)[1] == [
+def test_validation_errors_name_the_path_and_the_constraint(tmp_path):
+    parsed = signature(tmp_path, "items: list[Item], n: int = 1, **more")
+    valid = {"items": [{"size": "s", "shade": {"colour": "red"}}], "n": None, "other": 1}
+    assert checked(parsed, valid)[1] == []
+    invalid = {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}
+    assert checked(parsed, invalid)[1] == [
         "items[0].size is missing",
         "items[0].shade.depth has to be at least -1",
         "n has to be of the type integer, not true",
@@ -169,7 +169,9 @@ def test_constraints_are_checked(tmp_path, parameter, value, error):
         ("x=1", 1.5, {"x": 1.5}),
     ],
 )
-def test_null_means_the_default_and_whole_numbers_are_integers(tmp_path, parameter, sent, received):
+def test_null_means_the_default_and_integral_floats_become_integers(
+    tmp_path, parameter, sent, received
+):
     normalized, errors = checked(signature(tmp_path, parameter), {"x": sent})
     assert (json.dumps(normalized), errors) == (json.dumps(received), [])
 
@@ -191,13 +193,13 @@ def test_ordinary_functions_get_no_warning(tmp_path, parameters):
     ],
 )
 def test_a_schema_that_a_provider_rejects_gets_a_warning(tmp_path, parameters, words):
-    found = signature(tmp_path, parameters)
-    (warning,) = provider_warnings("f", found)
+    parsed = signature(tmp_path, parameters)
+    (warning,) = provider_warnings("f", parsed)
     assert warning.startswith(f"f as an MCP tool: {words}")
-    assert provider_warnings("f", found._replace(tool="off")) == []
+    assert provider_warnings("f", parsed._replace(tool="off")) == []
 
 
 def test_an_invalid_schema_leaves_a_tool_without_parameters():
-    found = Signature("Doc.", schema={"type": "object", "properties": {"x": {"anyOf": 1}}})
-    assert tool_definition("f", found, is_idempotent=False)["inputSchema"]["properties"] == {}
-    assert "isn't valid" in provider_warnings("f", found)[0]
+    parsed = Signature("Doc.", schema={"type": "object", "properties": {"x": {"anyOf": 1}}})
+    assert tool_definition("f", parsed, is_idempotent=False)["inputSchema"]["properties"] == {}
+    assert "isn't valid" in provider_warnings("f", parsed)[0]

@@ -28,16 +28,16 @@ def test_a_short_name_of_several_functions_lists_them() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "meant"), [("ad", "shop_add"), ("Sub", "sub"), ("shopadd", "shop_add")]
+    ("name", "expected"), [("ad", "shop_add"), ("Sub", "sub"), ("shopadd", "shop_add")]
 )
-def test_an_unknown_name_gets_the_nearest_one(name: str, meant: str) -> None:
+def test_an_unknown_name_gets_the_nearest_one(name: str, expected: str) -> None:
     with pytest.raises(FunctionNotFound) as caught:
         resolve_name(name, STACKS)
-    assert caught.value.hint == f"Did you mean {meant}?"
+    assert caught.value.hint == f"Did you mean {expected}?"
     assert caught.value.function == name
 
 
-def test_where_nothing_is_near_the_way_on_is_told() -> None:
+def test_without_a_similar_name_the_hint_suggests_ls_or_deploy() -> None:
     with pytest.raises(FunctionNotFound) as caught:
         resolve_name("zzz", STACKS)
     assert "funker ls" in caught.value.hint
@@ -46,7 +46,7 @@ def test_where_nothing_is_near_the_way_on_is_told() -> None:
     assert "funker deploy" in caught.value.hint
 
 
-def test_funker_s_own_names_are_nobody_s_aliases() -> None:
+def test_built_in_names_cannot_be_aliases() -> None:
     names = FunctionNames({"add": ["funker.fleet", "plus"]})
     assert names.candidates("plus") == ["add"]
     assert names.candidates("funker.fleet") == []
@@ -69,7 +69,7 @@ SIDE_BY_SIDE = FunctionNames(
 
 
 @pytest.mark.parametrize(
-    ("service", "name", "meant"),
+    ("service", "name", "expected"),
     [
         ("shop_front", "price", ["shop_price"]),
         ("desk_front", "price", ["desk_price"]),
@@ -90,9 +90,9 @@ SIDE_BY_SIDE = FunctionNames(
     ],
 )
 def test_a_short_name_means_one_of_the_caller_s_own_stack_first(
-    service: str, name: str, meant: list[str]
+    service: str, name: str, expected: list[str]
 ) -> None:
-    assert SIDE_BY_SIDE.candidates(name, service) == meant
+    assert SIDE_BY_SIDE.candidates(name, service) == expected
 
 
 STAGING = Environment(
@@ -118,7 +118,7 @@ def test_names_of_a_project_mean_the_functions_of_the_caller_s_environment(
 
 
 @pytest.mark.parametrize(
-    ("function", "environment", "hears"),
+    ("function", "environment", "receives"),
     [
         ("cart-staging", "staging", True),
         ("cart-staging", "", False),
@@ -132,16 +132,16 @@ def test_names_of_a_project_mean_the_functions_of_the_caller_s_environment(
         ("bill-eu", "staging", False),
     ],
 )
-def test_events_are_heard_where_they_were_published(
-    function: str, environment: str, hears: bool
+def test_events_reach_only_the_environment_where_they_were_published(
+    function: str, environment: str, receives: bool
 ) -> None:
     """Two projects have a staging here."""
     others = [
         Environment("staging", "-staging", frozenset({"bill"}), frozenset({"bill-staging"})),
         Environment("eu", "-eu", frozenset({"bill"}), frozenset({"bill-eu"})),
     ]
-    found = Environments([STAGING, *others])
-    assert found.receives_events(function, found.named(environment)) is hears
+    environments = Environments([STAGING, *others])
+    assert environments.receives_events(function, environments.named(environment)) is receives
 
 
 def test_events_stay_in_the_preview_of_their_branch() -> None:
@@ -149,7 +149,7 @@ def test_events_stay_in_the_preview_of_their_branch() -> None:
         functions = frozenset({function + suffix})
         return Environment(name, suffix, frozenset({function}), functions, project)
 
-    found = Environments(
+    environments = Environments(
         [
             environment("preview", "shop", "-blue", "cart"),
             environment("preview", "shop", "-red", "cart"),
@@ -159,10 +159,10 @@ def test_events_stay_in_the_preview_of_their_branch() -> None:
     )
     functions = ("cart-blue", "cart-red", "pay-test", "pay-staging", "cart", "pay", "audit")
 
-    def hearing(publisher: str) -> set[str]:
-        reached = found.event_targets(publisher)
-        return {name for name in functions if found.receives_events(name, reached)}
+    def receivers(publisher: str) -> set[str]:
+        reached = environments.event_targets(publisher)
+        return {name for name in functions if environments.receives_events(name, reached)}
 
-    assert hearing("cart-blue") == {"cart-blue", "pay-test", "audit"}
-    assert hearing("cart-red") == {"cart-red", "pay-test", "audit"}
-    assert hearing("cart") == {"cart", "pay", "audit"}
+    assert receivers("cart-blue") == {"cart-blue", "pay-test", "audit"}
+    assert receivers("cart-red") == {"cart-red", "pay-test", "audit"}
+    assert receivers("cart") == {"cart", "pay", "audit"}

@@ -79,7 +79,7 @@ def test_an_error_can_t_add_lines_or_displace_other_problems() -> None:
         (10, "a" * 9 + "…"),
     ],
 )
-def test_a_message_that_is_too_long_loses_whole_lines_and_counts_them(max_chars, expected):
+def test_a_message_that_is_too_long_drops_complete_lines_and_counts_them(max_chars, expected):
     message = messages.Message("", "\n".join(["a" * 20, "b" * 20, "c" * 30]), "failure", changes=3)
     assert messages.fitted(message, max_chars).body == expected
 

@@ -1,4 +1,4 @@
-"""What a controller that was restored from a backup says about the old swarm."""
+"""What a controller that was restored from a backup reports about the old swarm."""
 
 import pytest
 

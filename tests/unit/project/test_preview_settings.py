@@ -31,22 +31,24 @@ def read(tmp_path: Path, environment: str, text: str = SHOP):
 
 def test_a_preview_may_signal_only_its_own_functions(tmp_path):
     text = SHOP.replace("[api, b]", "[funker.jobs, 'funker.signal:api', 'funker.signal:b']")
-    _, _, pay = (each.config for each in read(tmp_path, "preview/42", text).functions)
+    _, _, pay = (function.config for function in read(tmp_path, "preview/42", text).functions)
     assert pay.may_call == ("funker.jobs", "funker.signal:api")
 
 
-def test_a_preview_sleeps_and_keeps_to_itself(tmp_path):
-    found = read(tmp_path, "preview/42")
-    web, api, pay = (each.config for each in found.functions)
+def test_a_preview_scales_to_zero_and_is_isolated_from_production(tmp_path):
+    project = read(tmp_path, "preview/42")
+    web, api, pay = (item.config for item in project.functions)
     assert (web.http_host, api.http_host, pay.http_host) == ("web-42.localhost",) * 2 + ("",)
-    assert [(each.scale.min, each.scale.max) for each in (web, api, pay)] == [
+    assert [(item.scale.min, item.scale.max) for item in (web, api, pay)] == [
         (0, 5),
         (0, 1),
         (0, 5),
     ]
     assert (pay.scale.idle, web.triggers.schedule) == (300, "")
     assert (web.may_call, pay.may_call) == (("api", "pay", "web", "funker.jobs"), ("api",))
-    assert [each.partition(".")[0] for each in found.warnings] == ["pay has production's BANK_URL"]
+    assert [item.partition(".")[0] for item in project.warnings] == [
+        "pay has production's BANK_URL"
+    ]
     assert read(tmp_path, "staging/42").functions[0].name == "web-staging-42"
 
 
@@ -79,10 +81,10 @@ def test_a_missing_branch_never_means_production(tmp_path, environment):
 
 
 def test_an_environment_with_a_slash_in_its_name_is_no_preview(tmp_path):
-    found = read(tmp_path, "eu/test", SHOP + "  eu/test: {suffix: -eu}\n")
-    assert (found.is_preview, found.functions[0].name) == (False, "web-eu")
-    assert full_environment_name("eu/test", found.path) == ""
-    assert full_environment_name("staging/1", found.path) == "shop/staging/1"
+    project = read(tmp_path, "eu/test", SHOP + "  eu/test: {suffix: -eu}\n")
+    assert (project.is_preview, project.functions[0].name) == (False, "web-eu")
+    assert full_environment_name("eu/test", project.path) == ""
+    assert full_environment_name("staging/1", project.path) == "shop/staging/1"
     assert full_environment_name("shop/staging", None) == "shop/staging"
 
 
@@ -92,7 +94,7 @@ def test_each_branch_has_a_name_of_its_own(branch):
     assert slug(branch) != slug(f"{branch}2")
 
 
-def test_an_environment_goes_as_a_whole_after_its_last_deploy():
+def test_all_functions_of_an_environment_expire_together_after_its_last_deploy():
     day = 86_400
     assert expiry_time(14 * day, 10 * day + 1) == expiry_time(14 * day, 11 * day) == 25 * day
     ends = {"web-1": 5, "api-1": 9, "web-2": 0}

@@ -58,7 +58,9 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Pr
     return read
 
 
-def test_of_a_function_the_last_word_counts(project: Callable[..., Project]) -> None:
+def test_flags_override_the_environment_which_overrides_function_and_defaults(
+    project: Callable[..., Project],
+) -> None:
     thumb, resize = project(SHOP).functions
     assert (thumb.name, thumb.config.source, thumb.project) == ("thumb", "functions/thumb", "shop")
     assert thumb.config.timeout == 30
@@ -70,17 +72,19 @@ def test_of_a_function_the_last_word_counts(project: Callable[..., Project]) -> 
     assert (resize.config.image, resize.config.triggers.schedule) == (
         "ghcr.io/me/resize:1.10", "@daily"
     )  # fmt: skip
-    assert resize.config.scale is not None, "who says nothing is scaled"
+    assert resize.config.scale is not None, "autoscaling is the default"
 
-    there = project(SHOP, environment="prod", flags={"timeout": "5s"})
-    assert (there.label, there.context) == ("shop/prod", "far")
-    thumb, resize = there.functions
+    in_environment = project(SHOP, environment="prod", flags={"timeout": "5s"})
+    assert (in_environment.label, in_environment.context) == ("shop/prod", "far")
+    thumb, resize = in_environment.functions
     assert (thumb.name, thumb.config.replicas, thumb.config.scale) == ("thumb-prod", 3, None)
     assert (thumb.config.env["SIZE"], thumb.config.timeout) == ("300", 5)
     assert resize.name == "resize-prod"
 
 
-def test_a_function_s_own_directory_has_a_say(project: Callable[..., Project]) -> None:
+def test_a_function_s_own_file_supplies_settings_that_the_project_can_override(
+    project: Callable[..., Project],
+) -> None:
     own = "timeout: 7s\nmax_body: 1m\nenv_file: more.env\n"
     Path("functions/thumb/funker.yaml").write_text(own)
     Path("functions/thumb/more.env").write_text("A=file\n")
@@ -91,21 +95,21 @@ def test_a_function_s_own_directory_has_a_say(project: Callable[..., Project]) -
     assert read_function({"name": "a", "source": "functions/resize"}, {}).settings == {}
 
 
-def test_a_path_stands_for_all_functions_with_that_source(project: Callable[..., Project]) -> None:
+def test_a_path_selects_all_functions_with_that_source(project: Callable[..., Project]) -> None:
     read = project("functions:\n  a: {source: functions/thumb}\n  b: {source: functions/thumb}\n")
     assert read.names_of(["functions/thumb"]) == ("a", "b")
 
 
-def test_a_project_is_found_from_below(
+def test_a_project_is_found_from_a_subdirectory(
     project: Callable[..., Project], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     project(SHOP)
     monkeypatch.chdir("functions/thumb")
     file = find(Path())
     assert file is not None
-    there = read_project(file, HOME)
-    assert there.names_of(["."]) == there.names_of(["thumb"]) == ("thumb",)
-    assert there.names_of([".", "nothing"]) is None
+    in_environment = read_project(file, HOME)
+    assert in_environment.names_of(["."]) == in_environment.names_of(["thumb"]) == ("thumb",)
+    assert in_environment.names_of([".", "nothing"]) is None
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-8"])
@@ -120,14 +124,14 @@ def test_variables_come_from_the_environment_or_a_file_beside(
 ) -> None:
     Path(".env").write_text('TAG="3" # three\nHOME=file\n')
     text = "functions: {a: {image: 'a:${TAG}', env: {B: $HOME, C: '$$x ${D}'}}}"
-    found = project(text)
-    assert found.functions[0].config.image == "a:3"
-    assert found.functions[0].config.env == {"B": "/home/ann", "C": "$x "}
-    assert found.warnings == ("funker.yaml: the variable D isn't set and counts as empty",)
+    loaded = project(text)
+    assert loaded.functions[0].config.image == "a:3"
+    assert loaded.functions[0].config.env == {"B": "/home/ann", "C": "$x "}
+    assert loaded.warnings == ("funker.yaml: the variable D isn't set and counts as empty",)
 
 
 @pytest.mark.parametrize(
-    ("said", "fields"),
+    ("settings", "fields"),
     [
         ("env: [A: b, C=d=e, {F: g=h, I: }, J]", {"env": {"A": "b", "C": "d=e", "F": "g=h"}}),
         ("env: {A: on, B: 0123, C: 1e3, D: 2026-12-23, E: 1.10, F: 'null', G: '', H: ~}",
@@ -141,22 +145,24 @@ def test_variables_come_from_the_environment_or_a_file_beside(
     ],
 )  # fmt: skip
 def test_a_mapping_may_be_a_list_and_values_stay_as_written(
-    project: Callable[..., Project], said: str, fields: dict[str, Any]
+    project: Callable[..., Project], settings: str, fields: dict[str, Any]
 ) -> None:
     Path(".env").write_text("BESIDE=file\n")
     config = (
-        project(f"functions: {{thumb: {{source: functions/thumb, {said}}}}}").functions[0].config
+        project(f"functions: {{thumb: {{source: functions/thumb, {settings}}}}}")
+        .functions[0]
+        .config
     )
     assert {name: getattr(config, name) for name in fields} == fields
     Path("functions/thumb/funker.yaml").write_text(
-        said.replace(", ulimits", "\nulimits").replace(", labels", "\nlabels")
+        settings.replace(", ulimits", "\nulimits").replace(", labels", "\nlabels")
     )
     Path("functions/thumb/.env").write_text("BESIDE=file\n")
     config = project("functions: {thumb: {source: functions/thumb}}").functions[0].config
     assert {name: getattr(config, name) for name in fields} == fields
 
 
-def test_a_missing_variable_is_told_unless_another_environment_needs_it(
+def test_a_missing_variable_gets_a_warning_unless_only_another_environment_needs_it(
     project: Callable[..., Project],
 ) -> None:
     Path("thumb.env").write_text("A=1\nFILED\nQUOTED='x'\n")
@@ -170,8 +176,8 @@ def test_a_missing_variable_is_told_unless_another_environment_needs_it(
           preview: {suffix: "-${BRANCH}", defaults: {env: {B: $THERE}}}
           staging: {suffix: -staging, defaults: {env: {B: $HERE}}}
     """
-    found = project(text)
-    told = [
+    loaded = project(text)
+    warnings = [
         "thumb.env: the variable FILED isn't set and is left out",
         (
             "thumb.env: QUOTED: quotes, $, # and spaces stay in the value, as in `docker run`. "
@@ -180,14 +186,14 @@ def test_a_missing_variable_is_told_unless_another_environment_needs_it(
         "funker.yaml:5:10: functions.thumb.env: the variable LISTED isn't set and is left out",
         "funker.yaml:5:10: functions.thumb.env: the variable MAPPED isn't set and is left out",
     ]
-    assert [*found.warnings] == told
-    assert found.functions[0].config.env == {"A": "1", "QUOTED": "'x'"}
-    here = "funker.yaml: the variable HERE isn't set and counts as empty"
-    assert [*project(text, environment="staging").warnings] == [here, *told]
+    assert [*loaded.warnings] == warnings
+    assert loaded.functions[0].config.env == {"A": "1", "QUOTED": "'x'"}
+    staging_warning = "funker.yaml: the variable HERE isn't set and counts as empty"
+    assert [*project(text, environment="staging").warnings] == [staging_warning, *warnings]
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "message"),
     [
         ("min: 1", "min: two", '9:18: functions.thumb.scale.min: expected an integer, got "two"'),
         ("min: 1", "minimum: 1", "scale.minimum: no such setting | Did you mean `min`"),
@@ -225,17 +231,19 @@ def test_a_missing_variable_is_told_unless_another_environment_needs_it(
         ('"${LEVEL:-info}"', '"${LEVEL:?say which}"', "defaults.env.LEVEL: LEVEL: say which"),
     ],
 )  # fmt: skip
-def test_a_mistake_is_told_with_its_place_and_what_to_write(
-    project: Callable[..., Project], old: str, new: str, told: str
+def test_an_error_has_the_position_the_setting_and_a_hint(
+    project: Callable[..., Project], old: str, new: str, message: str
 ) -> None:
     assert old in SHOP
     with pytest.raises(FileError) as caught:
         project(SHOP.replace(old, new, 1))
-    assert told in f"{caught.value.message} | {caught.value.hint}"
+    assert message in f"{caught.value.message} | {caught.value.hint}"
     assert caught.value.message.startswith("funker.yaml:")
 
 
-def test_what_isn_t_there_is_told_with_what_is(project: Callable[..., Project]) -> None:
+def test_an_unknown_environment_or_function_gets_a_suggestion(
+    project: Callable[..., Project],
+) -> None:
     with pytest.raises(FileError, match="no environment pord") as caught:
         project(SHOP, environment="pord")
     assert caught.value.hint == "Did you mean prod?"
@@ -246,7 +254,7 @@ def test_what_isn_t_there_is_told_with_what_is(project: Callable[..., Project]) 
         project(SHOP.replace("thumb: {replicas", "tumb: {replicas"), environment="prod")
 
 
-def test_a_small_file_can_t_stand_for_endless_values(tmp_path: Path) -> None:
+def test_yaml_bombs_and_recursive_anchors_are_refused(tmp_path: Path) -> None:
     lines = [f"a{n}: &a{n} [{', '.join(['*a' + str(n - 1)] * 9)}]" for n in range(1, 9)]
     (tmp_path / "bomb.yaml").write_text("a0: &a0 [x]\n" + "\n".join(lines))
     with pytest.raises(FileError, match=f"more than {MAX_VALUES} values"):
@@ -280,13 +288,13 @@ def test_the_reference_has_every_setting_and_is_right(
     for environment in ("", "production", "staging"):
         (function,) = read_project(Path("funker.yaml"), HOME, environment=environment).functions
     assert function.name == "thumbnail-staging"
-    said = Document(Path("funker.yaml")).content["functions"]["thumbnail"]
-    said |= dict.fromkeys(re.findall(r"^    # (\w+): ", text, re.M))
+    documented = Document(Path("funker.yaml")).content["functions"]["thumbnail"]
+    documented |= dict.fromkeys(re.findall(r"^    # (\w+): ", text, re.M))
     for name, field in FunctionConfig.model_fields.items():
         if name not in ("name", "registry", "timeout"):
-            assert name in said, name
+            assert name in documented, name
         inner = getattr(field.annotation, "model_fields", {})
-        assert set(inner) <= set(said[name] if inner else ()), name
+        assert set(inner) <= set(documented[name] if inner else ()), name
 
 
 STAGING = """\
@@ -302,13 +310,16 @@ environments:
 def test_an_environment_has_no_function_that_it_shares_with_production(
     project: Callable[..., Project],
 ) -> None:
-    there = project(STAGING.replace(", SHARED", ""), environment="staging")
-    assert [one.name for one in there.functions] == ["thumb-staging", "resize-staging"]
-    there = project(STAGING.replace("SHARED", "shared: [thumb]"), environment="staging")
-    (resize,) = there.functions
+    in_environment = project(STAGING.replace(", SHARED", ""), environment="staging")
+    assert [function.name for function in in_environment.functions] == [
+        "thumb-staging",
+        "resize-staging",
+    ]
+    in_environment = project(STAGING.replace("SHARED", "shared: [thumb]"), environment="staging")
+    (resize,) = in_environment.functions
     assert resize.name == "resize-staging"
     with pytest.raises(FileError, match="thumb is shared with production"):
-        there.names_of(["thumb"])
+        in_environment.names_of(["thumb"])
 
 
 @pytest.mark.parametrize(
@@ -319,7 +330,7 @@ def test_an_environment_has_no_function_that_it_shares_with_production(
         ("shared: thumb", 'environments.staging.shared: .*got "thumb"'),
     ],
 )
-def test_what_can_t_be_shared_is_told(
+def test_an_invalid_shared_list_is_an_error(
     project: Callable[..., Project], wrong: str, message: str
 ) -> None:
     with pytest.raises(FileError, match=message):

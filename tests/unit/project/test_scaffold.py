@@ -62,7 +62,7 @@ def test_every_directory_that_a_deploy_accepts_is_found(tmp_path, directory, fil
         (["env/pyvenv.cfg", "env/lib/a/handler.py", "notes/README.md"], set()),
     ],
 )
-def test_parts_and_dependencies_of_a_function_are_no_functions(tmp_path, files, sources):
+def test_subdirectories_and_dependencies_of_a_function_are_not_functions(tmp_path, files, sources):
     write(tmp_path, files)
     functions = scaffold_project(tmp_path, {})["functions"]
     assert {entry["source"] for entry in functions.values()} == sources
@@ -92,7 +92,7 @@ def test_a_function_s_own_file_becomes_its_entry_with_comments_and_variables(tmp
     converted = with_own_settings(content, file, dump=as_yaml)
     (entry,) = Document(file, text=converted).content["functions"].values()
     assert entry == {"source": ".", **(Document(file).content or {})}
-    assert all(part in converted for part in re.findall(r"# \w+|\$\{A\}", text))
+    assert all(fragment in converted for fragment in re.findall(r"# \w+|\$\{A\}", text))
 
 
 @pytest.mark.parametrize("text", ['{"timeout": "5s"}', "x-a: &a 5s\ntimeout: *a\n"])

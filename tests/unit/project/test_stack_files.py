@@ -114,7 +114,7 @@ def test_an_env_file_is_read_and_a_missing_one_is_a_warning(read, tmp_path):
 
 @pytest.mark.parametrize("variable", ["${NO}", "$NO", "${NO?Set it}", "${NO:?}"])
 @pytest.mark.parametrize(
-    "known",
+    "replaced",
     [
         "true\n        - t",
         "wiki.example.com",
@@ -125,16 +125,16 @@ def test_an_env_file_is_read_and_a_missing_one_is_a_warning(read, tmp_path):
         "wiki.",
     ],
 )
-def test_an_unset_variable_is_named_and_is_no_obstacle(read, known, variable):
+def test_an_unset_variable_is_named_and_is_no_obstacle(read, replaced, variable):
     head, _, tail = WIKI.partition("    deploy:")
-    suffix = {"wiki.": ".", "true\n        - t": "\n        - t"}.get(known, "")
-    files = read(f"{head}    deploy:{tail.replace(known, variable + suffix, 1)}")
+    suffix = {"wiki.": ".", "true\n        - t": "\n        - t"}.get(replaced, "")
+    files = read(f"{head}    deploy:{tail.replace(replaced, variable + suffix, 1)}")
     assert files.unset_variables == ["NO"]
     assert all(service.can_sleep for service in advise(files.inventory).services)
 
 
 @pytest.mark.parametrize("secret", ["ada:$apr1$SALT$HASH", "pa$SWORD", "${SECRET", "${SEC RET}"])
-def test_parts_of_a_password_are_not_taken_for_names_of_variables(read, secret):
+def test_a_dollar_sign_in_a_password_is_not_reported_as_a_variable(read, secret):
     files = read(stack_of(a=web(environment={"PASSWORD": secret})))
     (warning,) = files.warnings
     assert files.unset_variables == []

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-#: Prints more than may wait, while each look at the clock is a second after the last.
+#: Prints more than may wait, while each reading of the clock is a second after the last.
 PROGRAM = """
 import itertools, time
 from funker_runtime import log

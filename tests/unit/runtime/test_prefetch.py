@@ -21,7 +21,7 @@ from funker_runtime.events import (
 )
 from funker_runtime.replica import MAX_PREFETCHED_CALLS, MAX_WAIT_S, Replica
 from funker_runtime.settings import Settings
-from tests.unit.runtime.test_replica import ANN, FUNCTION, REPLICA, SESSION, Life, a_call
+from tests.unit.runtime.test_replica import ANN, FUNCTION, REPLICA, SESSION, ReplicaHarness, a_call
 
 IDS = [f"{n:032x}" for n in range(40)]
 
@@ -38,25 +38,25 @@ def returned(actions: list[Action]) -> list[str]:
     return [busy.id for busy in sent(actions, Busy)]
 
 
-def connected(**settings: Any) -> tuple[Life, Ready]:
-    life = Life()
+def connected(**settings: Any) -> tuple[ReplicaHarness, Ready]:
+    harness = ReplicaHarness()
     identity = Identity(FUNCTION, (FUNCTION,), REPLICA, SESSION)
-    life.replica = Replica(identity, Settings(**settings), now=life.now)
-    life.sees(RouterConnected())
-    (ready,) = sent(life.sees(Loaded()), Ready)
-    return life, ready
+    harness.replica = Replica(identity, Settings(**settings), now=harness.now)
+    harness.handle_event(RouterConnected())
+    (ready,) = sent(harness.handle_event(Loaded()), Ready)
+    return harness, ready
 
 
-def with_calls(count: int) -> Life:
+def with_calls(count: int) -> ReplicaHarness:
     """A replica that runs the first call, and has prefetched the others."""
-    life, _ = connected(isolation="none", slots=1)
-    actions = [action for id in IDS[:count] for action in life.hears(a_call(id), peer=ROUTER)]
+    harness, _ = connected(isolation="none", slots=1)
+    actions = [action for id in IDS[:count] for action in harness.receive(a_call(id), peer=ROUTER)]
     assert actions == [Start(a_call(IDS[0]), 0)]
-    return life
+    return harness
 
 
-def finish(life: Life) -> list[Action]:
-    return life.sees(Returned("application/json", b"3")) + life.sees(Loaded())
+def finish(harness: ReplicaHarness) -> list[Action]:
+    return harness.handle_event(Returned("application/json", b"3")) + harness.handle_event(Loaded())
 
 
 @pytest.mark.parametrize(
@@ -74,27 +74,29 @@ def test_only_a_shared_process_with_one_slot_prefetches(settings, prefetch: int)
 
 
 def test_prefetched_calls_start_one_at_a_time_in_order() -> None:
-    life = with_calls(3)
-    assert [started(finish(life)) for _ in range(3)] == [[IDS[1]], [IDS[2]], []]
+    harness = with_calls(3)
+    assert [started(finish(harness)) for _ in range(3)] == [[IDS[1]], [IDS[2]], []]
 
 
 def test_direct_calls_and_calls_beyond_the_limit_are_rejected_at_once() -> None:
-    assert returned(with_calls(1).hears(a_call(IDS[39]), peer=ANN)) == [IDS[39]]
+    assert returned(with_calls(1).receive(a_call(IDS[39]), peer=ANN)) == [IDS[39]]
     full = with_calls(1 + MAX_PREFETCHED_CALLS)
-    assert returned(full.hears(a_call(IDS[39]), peer=ROUTER)) == [IDS[39]]
+    assert returned(full.receive(a_call(IDS[39]), peer=ROUTER)) == [IDS[39]]
 
 
 def test_calls_behind_a_slow_call_go_back_to_the_router_newest_first() -> None:
-    life = with_calls(3)
-    assert returned(life.waits(0.9 * MAX_WAIT_S)) == []
-    life.hears(a_call(IDS[3]), peer=ROUTER)
-    assert returned(life.waits(0.2 * MAX_WAIT_S)) == [IDS[3], IDS[2], IDS[1]]
-    assert started(finish(life)) == []
+    harness = with_calls(3)
+    assert returned(harness.advance(0.9 * MAX_WAIT_S)) == []
+    harness.receive(a_call(IDS[3]), peer=ROUTER)
+    assert returned(harness.advance(0.2 * MAX_WAIT_S)) == [IDS[3], IDS[2], IDS[1]]
+    assert started(finish(harness)) == []
 
 
 def test_a_crash_fails_only_the_running_call() -> None:
-    life = with_calls(3)
-    actions = life.sees(Died("exited with status 7", "")) + life.waits(1.1 * MAX_WAIT_S)
+    harness = with_calls(3)
+    actions = harness.handle_event(Died("exited with status 7", "")) + harness.advance(
+        1.1 * MAX_WAIT_S
+    )
     assert [(error.id, error.code) for error in sent(actions, Error)] == [
         (IDS[0], "function_crashed")
     ]
@@ -102,13 +104,13 @@ def test_a_crash_fails_only_the_running_call() -> None:
 
 
 def test_a_cancelled_call_never_starts() -> None:
-    life = with_calls(3)
-    (error,) = sent(life.hears(Cancel(id=IDS[1]), peer=ROUTER), Error)
+    harness = with_calls(3)
+    (error,) = sent(harness.receive(Cancel(id=IDS[1]), peer=ROUTER), Error)
     assert (error.id, error.code, error.retry_safe) == (IDS[1], "cancelled", True)
-    assert started(finish(life)) == [IDS[2]]
+    assert started(finish(harness)) == [IDS[2]]
 
 
 def test_a_terminated_replica_returns_its_prefetched_calls() -> None:
-    actions = with_calls(3).sees(Terminate())
+    actions = with_calls(3).handle_event(Terminate())
     assert returned(actions) == [IDS[2], IDS[1]]
     assert [bye.held for bye in sent(actions, Bye)] == [(IDS[0],)]

@@ -17,7 +17,7 @@ def test_limits_are_read() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("memory=1", "expected NAME=NUMBER with a NAME of as, cpu, fsize, nofile, nproc"),
         ("cpu", "got 'cpu'"),
@@ -28,7 +28,7 @@ def test_limits_are_read() -> None:
         ("as=²", "got '²'"),
     ],
 )
-def test_the_error_for_an_unknown_limit_names_it(text: str, why: str) -> None:
+def test_the_error_for_an_unknown_limit_names_it(text: str, reason: str) -> None:
     with pytest.raises(ValueError, match="expected") as refused:
         rlimits.parse(text)
-    assert why in str(refused.value)
+    assert reason in str(refused.value)

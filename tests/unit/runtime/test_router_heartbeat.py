@@ -66,55 +66,55 @@ from funker_runtime.slot import HEARTBEAT_INTERVAL_S, RELEASE_DELAY_S
 SESSION = "5e55" * 8
 ID, OTHER_ID = "1d" * 16, "0d" * 16
 ANN = b"ann"
-JUST = 1e-6
+EPSILON_S = 1e-6
 
 
-class Life:
+class ReplicaHarness:
     """A replica connected to its router, and its clock."""
 
     def __init__(self, state: State = State.IDLE, **settings: Any) -> None:
         self.now = 1000.0
         identity = Identity("add", ("add",), "add.1", SESSION, "n1", "v1")
         self.replica = Replica(identity, Settings(max_body=100, **settings), now=self.now)
-        self.sees(RouterConnected())
+        self.handle_event(RouterConnected())
         if state is State.FAILED:
-            self.sees(LoadFailed("ImportError: no numpy", "Traceback"))
+            self.handle_event(LoadFailed("ImportError: no numpy", "Traceback"))
         elif state is not State.BOOT:
-            self.sees(Loaded())
+            self.handle_event(Loaded())
         if state in (State.RUNNING, State.HOLDING):
-            self.hears(a_call())
-            self.waits(ACCEPT_DELAY_S)
-            self.hears(Ack(id=SESSION))
+            self.receive(a_call())
+            self.advance(ACCEPT_DELAY_S)
+            self.receive(Ack(id=SESSION))
         if state is State.HOLDING:
-            self.sees(Returned("application/json", b"3"))
+            self.handle_event(Returned("application/json", b"3"))
         assert self.replica.state is state
 
-    def sees(self, event: Event) -> list[Action]:
+    def handle_event(self, event: Event) -> list[Action]:
         return self.replica.on(event, self.now)
 
-    def hears(self, message: Message, *, peer: bytes = ROUTER) -> list[Action]:
-        return self.sees(Received(peer, message))
+    def receive(self, message: Message, *, peer: bytes = ROUTER) -> list[Action]:
+        return self.handle_event(Received(peer, message))
 
-    def waits(self, seconds: float) -> list[Action]:
+    def advance(self, seconds: float) -> list[Action]:
         """Let time pass, with each due tick. Return the actions."""
         end, actions = self.now + seconds, []
         while (due := self.replica.wakeup()) <= end:
-            assert due > self.now or not actions, "it doesn't get on"
+            assert due > self.now or not actions, "time doesn't advance"
             self.now = max(due, self.now)
-            step = self.sees(Tick())
+            step = self.handle_event(Tick())
             actions += step
             if any(isinstance(action, Exit) for action in step):
                 return actions
         self.now = end
-        return actions + self.sees(Tick())
+        return actions + self.handle_event(Tick())
 
-    def lives(self, seconds: float) -> list[Action]:
+    def advance_with_pongs(self, seconds: float) -> list[Action]:
         """Let time pass, with a PONG for each PING. Return the other actions."""
         actions: list[Action] = []
         end = self.now + seconds
         while self.now < end:
-            actions += self.waits(min(HEARTBEAT_INTERVAL_S, end - self.now))
-            actions += self.hears(Pong(number=0, epoch="one", stamp=1))
+            actions += self.advance(min(HEARTBEAT_INTERVAL_S, end - self.now))
+            actions += self.receive(Pong(number=0, epoch="one", stamp=1))
         return [a for a in actions if not isinstance(a, Send) or not isinstance(a.message, Ping)]
 
 
@@ -162,127 +162,127 @@ FAILED = Send(
         traceback="Traceback",
     ),
 )
-ANSWER = Send(ROUTER, Result(id=ID, replica="add.1", times={"run": 2}, body=b"3"))
+RESULT = Send(ROUTER, Result(id=ID, replica="add.1", times={"run": 2}, body=b"3"))
 
 
 # Joining
 
 
 def test_a_replica_sends_ready_when_it_has_loaded_and_is_connected() -> None:
-    assert Life(State.BOOT).sees(Loaded()) == [ready()]
+    assert ReplicaHarness(State.BOOT).handle_event(Loaded()) == [ready()]
 
 
 def test_a_connected_replica_sends_ready_after_loading() -> None:
-    life = Life(State.BOOT)
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.sees(Loaded()) == []
-    assert life.sees(RouterConnected()) == [ready(link=2), ping()]
+    harness = ReplicaHarness(State.BOOT)
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.handle_event(Loaded()) == []
+    assert harness.handle_event(RouterConnected()) == [ready(link=2), ping()]
 
 
-def test_a_replica_that_loads_says_nothing_but_ping() -> None:
-    life = Life(State.BOOT)
-    assert life.sees(RouterConnected()) == [ping()]
-    assert life.hears(Pong(number=0, epoch="one", known=False)) == []
+def test_a_loading_replica_sends_only_pings() -> None:
+    harness = ReplicaHarness(State.BOOT)
+    assert harness.handle_event(RouterConnected()) == [ping()]
+    assert harness.receive(Pong(number=0, epoch="one", known=False)) == []
 
 
 @pytest.mark.parametrize("state", [State.RUNNING, State.HOLDING])
 def test_a_replica_with_a_call_reports_the_call_and_no_free_slot(state: State) -> None:
-    life = Life(state)
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.sees(RouterConnected()) == [ready(ID, link=2), bye(ID), ping()]
+    harness = ReplicaHarness(state)
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.handle_event(RouterConnected()) == [ready(ID, link=2), bye(ID), ping()]
 
 
 @pytest.mark.parametrize("state", [State.RUNNING, State.HOLDING])
 def test_the_router_learns_about_a_call_that_it_doesn_t_know(state: State) -> None:
-    life = Life(state)
-    assert life.hears(Pong(number=0, epoch="one", known=False)) == [ready(ID), bye(ID)]
+    harness = ReplicaHarness(state)
+    assert harness.receive(Pong(number=0, epoch="one", known=False)) == [ready(ID), bye(ID)]
 
 
 def test_a_replica_sends_ready_again_to_a_new_or_forgetful_router() -> None:
-    life = Life()
-    assert life.hears(Pong(number=0, epoch="one")) == []
-    assert life.hears(Pong(number=0, epoch="one")) == []
-    assert life.hears(Pong(number=0, epoch="one", known=False)) == [ready()]
-    assert life.hears(Pong(number=0, epoch="two")) == [ready()]
-    assert life.hears(Pong(number=0, epoch="two")) == []
+    harness = ReplicaHarness()
+    assert harness.receive(Pong(number=0, epoch="one")) == []
+    assert harness.receive(Pong(number=0, epoch="one")) == []
+    assert harness.receive(Pong(number=0, epoch="one", known=False)) == [ready()]
+    assert harness.receive(Pong(number=0, epoch="two")) == [ready()]
+    assert harness.receive(Pong(number=0, epoch="two")) == []
 
 
 def test_a_replica_with_a_direct_call_doesnt_join_the_router() -> None:
-    life = Life()
-    life.hears(a_call(), peer=ANN)
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.sees(RouterConnected()) == [ping()]
-    assert life.hears(Pong(number=0, epoch="two", known=False)) == []
+    harness = ReplicaHarness()
+    harness.receive(a_call(), peer=ANN)
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.handle_event(RouterConnected()) == [ping()]
+    assert harness.receive(Pong(number=0, epoch="two", known=False)) == []
 
 
 # Liveness
 
 
 def test_the_router_is_pinged_and_its_stamp_echoed() -> None:
-    life = Life()
-    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping()]
-    life.hears(Pong(number=0, epoch="one", stamp=7))
-    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping(echo=7)]
+    harness = ReplicaHarness()
+    assert harness.advance(HEARTBEAT_INTERVAL_S) == [ping()]
+    harness.receive(Pong(number=0, epoch="one", stamp=7))
+    assert harness.advance(HEARTBEAT_INTERVAL_S) == [ping(echo=7)]
 
 
-def test_a_silent_router_is_dialled_anew_once() -> None:
-    life = Life()
-    assert Reconnect() not in life.waits(SILENCE_TIMEOUT_S - JUST)
-    assert life.waits(JUST) == [Reconnect()]
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(60) == []
-    assert life.sees(RouterConnected()) == [ready(link=2), ping()]
+def test_the_replica_reconnects_once_to_a_silent_router() -> None:
+    harness = ReplicaHarness()
+    assert Reconnect() not in harness.advance(SILENCE_TIMEOUT_S - EPSILON_S)
+    assert harness.advance(EPSILON_S) == [Reconnect()]
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.advance(60) == []
+    assert harness.handle_event(RouterConnected()) == [ready(link=2), ping()]
 
 
-def test_a_router_on_a_busy_machine_gets_to_answer() -> None:
-    life = Life()
-    life.waits(SILENCE_TIMEOUT_S)
-    life.sees(RouterConnected())
-    assert Reconnect() not in life.waits(2 * SILENCE_TIMEOUT_S - JUST)
-    life.hears(Pong(number=0, epoch="one", stamp=7))
-    assert Reconnect() not in life.waits(SILENCE_TIMEOUT_S)
+def test_the_silence_timeout_is_longer_after_a_reconnect() -> None:
+    harness = ReplicaHarness()
+    harness.advance(SILENCE_TIMEOUT_S)
+    harness.handle_event(RouterConnected())
+    assert Reconnect() not in harness.advance(2 * SILENCE_TIMEOUT_S - EPSILON_S)
+    harness.receive(Pong(number=0, epoch="one", stamp=7))
+    assert Reconnect() not in harness.advance(SILENCE_TIMEOUT_S)
 
 
 def test_a_call_from_an_earlier_connection_gets_no_reply() -> None:
-    """The router, or another since then, has been told that the call isn't here."""
-    life = Life()
-    life.sees(PeerDisconnected(ROUTER))
-    life.sees(RouterConnected())
-    assert life.hears(a_call(link=1)) == []
-    assert life.hears(a_call(link=1, resend=True, body=None)) == []
+    """The router, or another since then, already knows that the call isn't here."""
+    harness = ReplicaHarness()
+    harness.handle_event(PeerDisconnected(ROUTER))
+    harness.handle_event(RouterConnected())
+    assert harness.receive(a_call(link=1)) == []
+    assert harness.receive(a_call(link=1, resend=True, body=None)) == []
     busy = Busy(id=ID, session=SESSION)
-    assert life.hears(a_call(link=2, resend=True, body=None)) == [Send(ROUTER, busy)]
-    assert Start(a_call(link=2)) in life.hears(a_call(link=2))
-    assert life.hears(a_call(OTHER_ID, link=1)) == [Send(ROUTER, busy.replace(id=OTHER_ID))], (
-        "it takes nothing more, and no READY would say so"
+    assert harness.receive(a_call(link=2, resend=True, body=None)) == [Send(ROUTER, busy)]
+    assert Start(a_call(link=2)) in harness.receive(a_call(link=2))
+    assert harness.receive(a_call(OTHER_ID, link=1)) == [Send(ROUTER, busy.replace(id=OTHER_ID))], (
+        "it accepts no more calls, and sends no READY that would show it"
     )
 
 
-def test_without_a_link_nothing_is_said() -> None:
-    life = Life()
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(60) == []
-    assert life.replica.wakeup() == float("inf")
+def test_a_disconnected_replica_sends_nothing() -> None:
+    harness = ReplicaHarness()
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.advance(60) == []
+    assert harness.replica.wakeup() == float("inf")
 
 
 # Calls
 
 
-def test_a_call_starts_and_the_router_hears_so_after_a_moment() -> None:
-    life = Life()
-    assert life.hears(a_call()) == [Start(a_call())]
-    assert life.waits(ACCEPT_DELAY_S - JUST) == []
-    assert life.waits(JUST) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
-    assert life.waits(HEARTBEAT_INTERVAL_S / 2) == []
+def test_accept_is_sent_after_a_delay() -> None:
+    harness = ReplicaHarness()
+    assert harness.receive(a_call()) == [Start(a_call())]
+    assert harness.advance(ACCEPT_DELAY_S - EPSILON_S) == []
+    assert harness.advance(EPSILON_S) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
+    assert harness.advance(HEARTBEAT_INTERVAL_S / 2) == []
 
 
-def test_of_a_short_call_the_router_hears_the_outcome_alone() -> None:
-    life = Life()
-    life.hears(a_call())
-    life.waits(ACCEPT_DELAY_S - JUST)
-    answer = Result(id=ID, replica="add.1", times={"run": 2}, body=b"3")
-    assert life.sees(Returned("application/json", b"3")) == [Send(ROUTER, answer)]
-    assert life.waits(RELEASE_DELAY_S) == [Release()]
+def test_a_short_call_sends_its_result_without_an_accept() -> None:
+    harness = ReplicaHarness()
+    harness.receive(a_call())
+    harness.advance(ACCEPT_DELAY_S - EPSILON_S)
+    result = Result(id=ID, replica="add.1", times={"run": 2}, body=b"3")
+    assert harness.handle_event(Returned("application/json", b"3")) == [Send(ROUTER, result)]
+    assert harness.advance(RELEASE_DELAY_S) == [Release()]
 
 
 @pytest.mark.parametrize(
@@ -292,94 +292,96 @@ def test_of_a_short_call_the_router_hears_the_outcome_alone() -> None:
 def test_accept_is_delayed_further_after_a_quick_call_in_a_shared_process(
     isolation: str, previous_s: float, is_delayed: bool
 ) -> None:
-    life = Life(isolation=isolation, slots=1)
-    life.hears(a_call().replace(id=OTHER_ID))
-    life.waits(previous_s)
-    life.sees(Returned("application/json", b"3"))
-    life.sees(Loaded())
-    life.hears(a_call())
+    harness = ReplicaHarness(isolation=isolation, slots=1)
+    harness.receive(a_call().replace(id=OTHER_ID))
+    harness.advance(previous_s)
+    harness.handle_event(Returned("application/json", b"3"))
+    harness.handle_event(Loaded())
+    harness.receive(a_call())
 
     def accepts(seconds: float) -> list[Message]:
-        sent = [action.message for action in life.waits(seconds) if isinstance(action, Send)]
+        sent = [action.message for action in harness.advance(seconds) if isinstance(action, Send)]
         return [message for message in sent if isinstance(message, Accept)]
 
     accept = Accept(id=ID, replica="add.1")
     expected = ([], [accept.replace(delay_ms=100)]) if is_delayed else ([accept], [])
-    assert (accepts(LONG_ACCEPT_DELAY_S - JUST), accepts(2 * JUST)) == expected
+    assert (accepts(LONG_ACCEPT_DELAY_S - EPSILON_S), accepts(2 * EPSILON_S)) == expected
 
 
 def test_a_repeated_call_gets_accept_early() -> None:
-    life = Life()
-    life.hears(a_call())
-    question = a_call(resend=True, body=None)
-    assert life.hears(question) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
+    harness = ReplicaHarness()
+    harness.receive(a_call())
+    query = a_call(resend=True, body=None)
+    assert harness.receive(query) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
 
 
-def test_a_router_that_comes_back_hears_of_a_call_at_once() -> None:
-    life = Life()
-    life.hears(a_call())
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(ACCEPT_DELAY_S) == []
-    assert life.sees(RouterConnected()) == [ready(ID, link=2), bye(ID), ping()]
+def test_a_reconnect_reports_the_running_call_at_once() -> None:
+    harness = ReplicaHarness()
+    harness.receive(a_call())
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.advance(ACCEPT_DELAY_S) == []
+    assert harness.handle_event(RouterConnected()) == [ready(ID, link=2), bye(ID), ping()]
 
 
 def test_a_forgetful_router_learns_about_a_call_at_once() -> None:
-    life = Life()
-    life.hears(a_call())
-    assert life.hears(Pong(number=0, epoch="one", known=False)) == [ready(ID), bye(ID)]
-    assert life.waits(ACCEPT_DELAY_S) == []
+    harness = ReplicaHarness()
+    harness.receive(a_call())
+    assert harness.receive(Pong(number=0, epoch="one", known=False)) == [ready(ID), bye(ID)]
+    assert harness.advance(ACCEPT_DELAY_S) == []
 
 
 def test_a_call_for_another_session_is_not_taken() -> None:
-    life = Life()
-    assert life.hears(a_call(session="0d" * 16)) == [Send(ROUTER, Busy(id=ID, session=SESSION))]
-    assert life.replica.state is State.IDLE
+    harness = ReplicaHarness()
+    assert harness.receive(a_call(session="0d" * 16)) == [
+        Send(ROUTER, Busy(id=ID, session=SESSION))
+    ]
+    assert harness.replica.state is State.IDLE
 
 
-def test_a_question_about_an_unknown_call_starts_nothing() -> None:
-    life = Life()
-    question = a_call(resend=True, body=None)
-    assert life.hears(question) == [Send(ROUTER, Busy(id=ID, session=SESSION))]
-    assert life.replica.state is State.IDLE
+def test_a_query_for_an_unknown_call_starts_nothing() -> None:
+    harness = ReplicaHarness()
+    query = a_call(resend=True, body=None)
+    assert harness.receive(query) == [Send(ROUTER, Busy(id=ID, session=SESSION))]
+    assert harness.replica.state is State.IDLE
 
 
-def test_a_question_is_answered_with_accept_and_then_with_the_outcome() -> None:
-    life = Life(State.RUNNING)
-    question = a_call(resend=True, body=None)
-    assert life.hears(question) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
-    life.sees(Returned("application/json", b"3"))
-    assert life.hears(question) == [ANSWER]
+def test_a_query_gets_accept_and_later_the_outcome() -> None:
+    harness = ReplicaHarness(State.RUNNING)
+    query = a_call(resend=True, body=None)
+    assert harness.receive(query) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
+    harness.handle_event(Returned("application/json", b"3"))
+    assert harness.receive(query) == [RESULT]
 
 
 def test_another_call_is_not_taken_while_one_runs_or_is_held() -> None:
     for state in (State.RUNNING, State.HOLDING):
         busy = Send(ROUTER, Busy(id=OTHER_ID, session=SESSION))
-        assert Life(state).hears(a_call(OTHER_ID)) == [busy]
+        assert ReplicaHarness(state).receive(a_call(OTHER_ID)) == [busy]
 
 
 def test_a_router_that_is_gone_doesnt_stop_the_call() -> None:
-    life = Life(State.RUNNING)
-    life.sees(PeerDisconnected(ROUTER))
-    assert Kill() not in life.waits(30)
-    assert life.replica.state is State.RUNNING
-    assert life.sees(Returned("application/json", b"3"))[0] == Send(
+    harness = ReplicaHarness(State.RUNNING)
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert Kill() not in harness.advance(30)
+    assert harness.replica.state is State.RUNNING
+    assert harness.handle_event(Returned("application/json", b"3"))[0] == Send(
         ROUTER, Result(id=ID, replica="add.1", times={"run": 30_002}, body=b"3")
     )
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.sees(RouterConnected())[0] == ready(ID, link=2)
-    assert life.hears(Ack(id=ID)) == [Release()]
-    assert life.replica.state is State.DRAINING
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.handle_event(RouterConnected())[0] == ready(ID, link=2)
+    assert harness.receive(Ack(id=ID)) == [Release()]
+    assert harness.replica.state is State.DRAINING
 
 
-def test_the_router_hears_no_signs_of_life_but_pings() -> None:
-    life = Life(State.RUNNING)
-    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping()]
+def test_the_router_gets_pings_instead_of_call_heartbeats() -> None:
+    harness = ReplicaHarness(State.RUNNING)
+    assert harness.advance(HEARTBEAT_INTERVAL_S) == [ping()]
 
 
 def test_a_cancelled_call_ends_with_its_error() -> None:
-    life = Life(State.RUNNING)
-    assert life.hears(Cancel(id=ID)) == [Kill()]
-    outcome = life.sees(Died("was killed by SIGKILL", "said"))
+    harness = ReplicaHarness(State.RUNNING)
+    assert harness.receive(Cancel(id=ID)) == [Kill()]
+    outcome = harness.handle_event(Died("was killed by SIGKILL", "said"))
     assert outcome == [
         Send(
             ROUTER,
@@ -395,109 +397,111 @@ def test_a_cancelled_call_ends_with_its_error() -> None:
     ]
 
 
-def test_an_acknowledged_answer_lets_it_leave_when_its_worker_is_dead() -> None:
-    life = Life(State.HOLDING)
-    assert life.hears(Ack(id=ID)) == [Release()]
-    assert life.sees(Died("exited with status 0", "")) == [Exit(0)]
+def test_the_replica_exits_when_the_result_is_acknowledged_and_its_worker_is_dead() -> None:
+    harness = ReplicaHarness(State.HOLDING)
+    assert harness.receive(Ack(id=ID)) == [Release()]
+    assert harness.handle_event(Died("exited with status 0", "")) == [Exit(0)]
 
 
-def test_an_answer_that_nobody_acknowledges_is_held_for_a_while() -> None:
-    life = Life(State.HOLDING)
-    life.sees(Died("exited with status 0", ""))
-    assert life.lives(OUTCOME_RETENTION_S - 2 * JUST) == []
-    assert Exit(0) in life.waits(3 * JUST)
+def test_an_unacknowledged_result_is_held_for_the_retention_time() -> None:
+    harness = ReplicaHarness(State.HOLDING)
+    harness.handle_event(Died("exited with status 0", ""))
+    assert harness.advance_with_pongs(OUTCOME_RETENTION_S - 2 * EPSILON_S) == []
+    assert Exit(0) in harness.advance(3 * EPSILON_S)
 
 
-@pytest.mark.parametrize(("output", "told"), [("hello\n", True), ("", False)])
-def test_the_output_of_a_call_follows_the_answer(output: str, told: bool) -> None:
-    said = Life(State.HOLDING).sees(Died("exited with status 0", output))
-    assert said == ([Send(ROUTER, Output(id=ID, text=output))] if told else [])
+@pytest.mark.parametrize(("output", "is_sent"), [("hello\n", True), ("", False)])
+def test_the_output_of_a_call_follows_the_result(output: str, is_sent: bool) -> None:
+    actions = ReplicaHarness(State.HOLDING).handle_event(Died("exited with status 0", output))
+    assert actions == ([Send(ROUTER, Output(id=ID, text=output))] if is_sent else [])
 
 
 def test_a_direct_callers_output_is_not_for_the_router() -> None:
-    life = Life()
-    life.hears(a_call(), peer=ANN)
-    life.sees(Returned("application/json", b"3"))
-    assert life.sees(Died("exited with status 0", "hello\n")) == []
+    harness = ReplicaHarness()
+    harness.receive(a_call(), peer=ANN)
+    harness.handle_event(Returned("application/json", b"3"))
+    assert harness.handle_event(Died("exited with status 0", "hello\n")) == []
 
 
 def test_a_direct_call_sends_the_router_a_bye() -> None:
-    life = Life()
-    assert bye(ID) in life.hears(a_call(), peer=ANN)
-    assert life.hears(a_call(OTHER_ID)) == [Send(ROUTER, Busy(id=OTHER_ID, session=SESSION))]
+    harness = ReplicaHarness()
+    assert bye(ID) in harness.receive(a_call(), peer=ANN)
+    assert harness.receive(a_call(OTHER_ID)) == [Send(ROUTER, Busy(id=OTHER_ID, session=SESSION))]
 
 
-def test_a_call_from_the_router_sends_a_bye_to_peers_with_an_idle() -> None:
-    life = Life()
-    life.hears(Ping(number=1), peer=ANN)
-    assert life.hears(a_call()) == [Start(a_call()), bye(ID, peer=ANN)]
+def test_a_call_from_the_router_sends_a_bye_to_peers_that_saw_it_idle() -> None:
+    harness = ReplicaHarness()
+    harness.receive(Ping(number=1), peer=ANN)
+    assert harness.receive(a_call()) == [Start(a_call()), bye(ID, peer=ANN)]
 
 
-# Leaving
+# Draining
 
 
-def test_sigterm_says_bye_and_leaves_when_it_is_acknowledged() -> None:
-    life = Life()
-    assert life.sees(Terminate()) == [bye(), Kill()]
-    assert life.hears(a_call()) == [Send(ROUTER, Busy(id=ID, session=SESSION))]
-    assert life.sees(Died("was killed by SIGKILL", "")) == []
-    assert life.hears(Ack(id=SESSION)) == [Exit(0)]
+def test_sigterm_sends_bye_and_exits_when_it_is_acknowledged() -> None:
+    harness = ReplicaHarness()
+    assert harness.handle_event(Terminate()) == [bye(), Kill()]
+    assert harness.receive(a_call()) == [Send(ROUTER, Busy(id=ID, session=SESSION))]
+    assert harness.handle_event(Died("was killed by SIGKILL", "")) == []
+    assert harness.receive(Ack(id=SESSION)) == [Exit(0)]
 
 
 def test_the_replica_waits_briefly_for_other_callers_to_acknowledge_the_bye() -> None:
-    life = Life()
-    life.hears(Ping(number=1), peer=ANN)
-    life.sees(Terminate())
-    life.hears(Ack(id=SESSION))
-    life.sees(Died("was killed by SIGKILL", ""))
-    assert life.waits(BYE_ACK_TIMEOUT_S - JUST) == []
-    assert life.waits(2 * JUST) == [Exit(0)]
+    harness = ReplicaHarness()
+    harness.receive(Ping(number=1), peer=ANN)
+    harness.handle_event(Terminate())
+    harness.receive(Ack(id=SESSION))
+    harness.handle_event(Died("was killed by SIGKILL", ""))
+    assert harness.advance(BYE_ACK_TIMEOUT_S - EPSILON_S) == []
+    assert harness.advance(2 * EPSILON_S) == [Exit(0)]
 
 
 def test_after_sigterm_a_replica_without_a_router_waits_for_the_next_one() -> None:
     """The next router may know of a call that never arrived here. Only this replica knows that the
     call hasn't run."""
-    life = Life()
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.sees(Terminate()) == [Kill()]
-    assert life.sees(Died("was killed by SIGKILL", "")) == []
-    life.waits(5)
-    leaving = ready(link=2).message.replace(free=0)
-    assert life.sees(RouterConnected()) == [Send(ROUTER, leaving), bye(), ping()]
-    assert life.hears(a_call(resend=True, body=None)) == [
+    harness = ReplicaHarness()
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.handle_event(Terminate()) == [Kill()]
+    assert harness.handle_event(Died("was killed by SIGKILL", "")) == []
+    harness.advance(5)
+    draining = ready(link=2).message.replace(free=0)
+    assert harness.handle_event(RouterConnected()) == [Send(ROUTER, draining), bye(), ping()]
+    assert harness.receive(a_call(resend=True, body=None)) == [
         Send(ROUTER, Busy(id=ID, session=SESSION))
     ]
-    assert life.hears(Ack(id=SESSION)) == [Exit(0)]
+    assert harness.receive(Ack(id=SESSION)) == [Exit(0)]
 
 
-def test_new_routers_learn_which_calls_a_leaving_replica_doesnt_have() -> None:
-    life = Life()
-    life.hears(Pong(number=0, epoch="zero", stamp=1))
-    life.sees(PeerDisconnected(ROUTER))
-    life.sees(Terminate(orphaned=True))
-    life.sees(Died("was killed by SIGKILL", ""))
-    life.sees(RouterConnected())
-    assert Exit(0) not in life.hears(Ack(id=SESSION))
-    life.hears(Pong(number=0, epoch="one", stamp=1))
-    assert Exit(0) not in life.hears(Ack(id=SESSION))
-    assert life.hears(Pong(number=0, epoch="one", stamp=2, known=False)) == [], "it has said BYE"
-    assert life.lives(RESEND_WINDOW_S / 2) == []
-    life.sees(PeerDisconnected(ROUTER))
-    assert Exit(0) not in life.waits(2 * RESEND_WINDOW_S), "that router has died too soon"
-    life.sees(RouterConnected())
-    leaving = ready(link=3).message.replace(free=0)
-    assert Send(ROUTER, leaving) in life.hears(Pong(number=0, epoch="two", stamp=1))
+def test_new_routers_learn_which_calls_a_draining_replica_doesnt_have() -> None:
+    harness = ReplicaHarness()
+    harness.receive(Pong(number=0, epoch="zero", stamp=1))
+    harness.handle_event(PeerDisconnected(ROUTER))
+    harness.handle_event(Terminate(orphaned=True))
+    harness.handle_event(Died("was killed by SIGKILL", ""))
+    harness.handle_event(RouterConnected())
+    assert Exit(0) not in harness.receive(Ack(id=SESSION))
+    harness.receive(Pong(number=0, epoch="one", stamp=1))
+    assert Exit(0) not in harness.receive(Ack(id=SESSION))
+    assert harness.receive(Pong(number=0, epoch="one", stamp=2, known=False)) == [], (
+        "it has sent BYE"
+    )
+    assert harness.advance_with_pongs(RESEND_WINDOW_S / 2) == []
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert Exit(0) not in harness.advance(2 * RESEND_WINDOW_S), "that router has died too soon"
+    harness.handle_event(RouterConnected())
+    draining = ready(link=3).message.replace(free=0)
+    assert Send(ROUTER, draining) in harness.receive(Pong(number=0, epoch="two", stamp=1))
 
 
-def test_a_new_router_keeps_a_replica_from_leaving_for_a_few_seconds() -> None:
-    life = Life()
-    life.hears(Pong(number=0, epoch="zero", stamp=1))
-    life.sees(RouterConnected())
-    life.hears(Pong(number=0, epoch="one", stamp=1))
-    life.sees(Terminate())
-    life.sees(Died("was killed by SIGKILL", ""))
-    assert Exit(0) not in life.hears(Ack(id=SESSION))
-    assert life.lives(RESEND_WINDOW_S) == [Exit(0)]
+def test_a_new_router_delays_the_exit_for_the_resend_window() -> None:
+    harness = ReplicaHarness()
+    harness.receive(Pong(number=0, epoch="zero", stamp=1))
+    harness.handle_event(RouterConnected())
+    harness.receive(Pong(number=0, epoch="one", stamp=1))
+    harness.handle_event(Terminate())
+    harness.handle_event(Died("was killed by SIGKILL", ""))
+    assert Exit(0) not in harness.receive(Ack(id=SESSION))
+    assert harness.advance_with_pongs(RESEND_WINDOW_S) == [Exit(0)]
 
 
 @pytest.mark.parametrize(
@@ -505,109 +509,112 @@ def test_a_new_router_keeps_a_replica_from_leaving_for_a_few_seconds() -> None:
     [(Terminate(), ROUTER_WAIT_S), (Terminate(orphaned=True), OUTCOME_RETENTION_S)],
 )
 def test_the_next_router_is_awaited_for_some_seconds(end: Terminate, seconds: float) -> None:
-    life = Life()
-    life.sees(end)  # which the silent router doesn't acknowledge
-    life.sees(Died("was killed by SIGKILL", ""))
-    assert Exit(0) not in life.waits(seconds - JUST)
-    assert Exit(0) in life.waits(2 * JUST)
+    harness = ReplicaHarness()
+    harness.handle_event(end)  # which the silent router doesn't acknowledge
+    harness.handle_event(Died("was killed by SIGKILL", ""))
+    assert Exit(0) not in harness.advance(seconds - EPSILON_S)
+    assert Exit(0) in harness.advance(2 * EPSILON_S)
 
 
-def test_leaving_doesnt_wait_for_a_router_after_a_long_outage() -> None:
-    life = Life()
-    life.sees(PeerDisconnected(ROUTER))
-    life.waits(OUTCOME_RETENTION_S)
-    assert life.sees(Terminate()) == [Kill()]
-    assert life.sees(Died("was killed by SIGKILL", "")) == [Exit(0)]
+def test_draining_doesnt_wait_for_a_router_after_a_long_outage() -> None:
+    harness = ReplicaHarness()
+    harness.handle_event(PeerDisconnected(ROUTER))
+    harness.advance(OUTCOME_RETENTION_S)
+    assert harness.handle_event(Terminate()) == [Kill()]
+    assert harness.handle_event(Died("was killed by SIGKILL", "")) == [Exit(0)]
 
 
 def test_sigterm_during_a_call_sends_nothing_to_the_caller() -> None:
-    life = Life(State.RUNNING)
-    assert life.sees(Terminate()) == []
-    assert life.sees(Returned("application/json", b"3")) == [ANSWER]
+    harness = ReplicaHarness(State.RUNNING)
+    assert harness.handle_event(Terminate()) == []
+    assert harness.handle_event(Returned("application/json", b"3")) == [RESULT]
 
 
-def test_a_replica_that_leaves_doesnt_join_again() -> None:
-    life = Life()
-    life.sees(Terminate())
-    life.hears(Ack(id=SESSION))
-    assert life.hears(Pong(number=0, epoch="two", known=False)) == []
+def test_a_draining_replica_doesnt_join_again() -> None:
+    harness = ReplicaHarness()
+    harness.handle_event(Terminate())
+    harness.receive(Ack(id=SESSION))
+    assert harness.receive(Pong(number=0, epoch="two", known=False)) == []
 
 
 # Failing
 
 
 def test_a_failed_replica_reports_to_the_router() -> None:
-    life = Life(State.BOOT)
-    assert life.sees(LoadFailed("ImportError: no numpy", "Traceback")) == [FAILED]
-    assert life.sees(RouterConnected()) == [FAILED, ping()]
+    harness = ReplicaHarness(State.BOOT)
+    assert harness.handle_event(LoadFailed("ImportError: no numpy", "Traceback")) == [FAILED]
+    assert harness.handle_event(RouterConnected()) == [FAILED, ping()]
 
 
-def test_a_replica_killed_while_loading_reports_the_kill_and_exits_when_the_router_says() -> None:
-    life = Life(State.BOOT)
-    (told,) = life.sees(Died("was killed by SIGKILL", "", killed=True))
-    assert isinstance(told, Send)
-    assert isinstance(told.message, Failed)
-    assert told.message.killed
-    life.hears(Ack(id=SESSION, wait_ms=0))
-    assert life.sees(Tick()) == [Exit(1)]
+def test_a_replica_killed_while_loading_reports_the_kill_and_exits_on_the_ack() -> None:
+    harness = ReplicaHarness(State.BOOT)
+    (sent,) = harness.handle_event(Died("was killed by SIGKILL", "", killed=True))
+    assert isinstance(sent, Send)
+    assert isinstance(sent.message, Failed)
+    assert sent.message.killed
+    harness.receive(Ack(id=SESSION, wait_ms=0))
+    assert harness.handle_event(Tick()) == [Exit(1)]
 
 
-def test_a_loaded_replica_reports_the_crash_and_says_bye_after_a_kill() -> None:
-    _, *told = Life().sees(Died("was killed by SIGKILL", "", killed=True))
+def test_a_loaded_replica_reports_the_crash_and_sends_bye_after_a_kill() -> None:
+    _, *sent = ReplicaHarness().handle_event(Died("was killed by SIGKILL", "", killed=True))
     crashed = Crashed(function="add", replica="add.1", how="was killed by SIGKILL")
-    assert told == [Send(ROUTER, crashed), bye()]
+    assert sent == [Send(ROUTER, crashed), bye()]
 
 
 def test_the_error_of_a_router_that_does_not_know_crashes_is_ignored() -> None:
-    life = Life()
-    assert life.hears(Error(code="protocol_error", message="unknown kind b'CRASHED'")) == []
-    assert life.replica.state is State.IDLE
+    harness = ReplicaHarness()
+    assert harness.receive(Error(code="protocol_error", message="unknown kind b'CRASHED'")) == []
+    assert harness.replica.state is State.IDLE
 
 
-def test_a_failed_replica_waits_as_long_as_the_router_says() -> None:
-    life = Life(State.FAILED)
-    life.hears(Ack(id=SESSION, wait_ms=20_000))
-    assert Exit(1) not in life.waits(20 - JUST)
-    assert Exit(1) in life.waits(2 * JUST)
+def test_a_failed_replica_exits_after_the_delay_in_the_router_s_ack() -> None:
+    harness = ReplicaHarness(State.FAILED)
+    harness.receive(Ack(id=SESSION, wait_ms=20_000))
+    assert Exit(1) not in harness.advance(20 - EPSILON_S)
+    assert Exit(1) in harness.advance(2 * EPSILON_S)
 
 
 def test_without_a_router_a_failed_replica_waits_its_own_time() -> None:
-    life = Life(State.FAILED)
-    life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(LOAD_FAILURE_DELAY_S - JUST) == []
-    assert life.waits(2 * JUST) == [Exit(1)]
+    harness = ReplicaHarness(State.FAILED)
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert harness.advance(LOAD_FAILURE_DELAY_S - EPSILON_S) == []
+    assert harness.advance(2 * EPSILON_S) == [Exit(1)]
 
 
-def test_an_idle_worker_that_dies_takes_the_readiness_back_first() -> None:
-    actions = Life().sees(Died("exited with status 3", "bye"))
+def test_an_idle_worker_s_death_sends_bye_before_failed() -> None:
+    actions = ReplicaHarness().handle_event(Died("exited with status 3", "bye"))
     assert [type(a.message) for a in actions if isinstance(a, Send)] == [Crashed, Bye, Failed]
 
 
-def visited() -> Life:
-    life = Life(isolation="none")
-    life.hears(a_call(visit=True, upload=True, stream=WINDOW_BYTES))
-    return life
+def with_lease() -> ReplicaHarness:
+    harness = ReplicaHarness(isolation="none")
+    harness.receive(a_call(visit=True, upload=True, stream=WINDOW_BYTES))
+    return harness
 
 
-def test_a_visit_keeps_asking_for_its_end() -> None:
+def test_a_lease_repeats_its_more_request_periodically() -> None:
     again = Send(ROUTER, More(id=ID, seen=0, room=WINDOW_BYTES, again=True))
-    assert visited().lives(2 * OUTCOME_RETENTION_S + 3 * HEARTBEAT_INTERVAL_S) == [again, again]
+    assert with_lease().advance_with_pongs(2 * OUTCOME_RETENTION_S + 3 * HEARTBEAT_INTERVAL_S) == [
+        again,
+        again,
+    ]
 
 
-def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end() -> None:
-    life = visited()
-    life.sees(Terminate())
-    life.sees(PeerDisconnected(ROUTER))
-    assert Kill() not in life.waits(OUTCOME_RETENTION_S - JUST)
-    assert Kill() in life.waits(HEARTBEAT_INTERVAL_S)
-    life.sees(Died("was killed", ""))
-    assert Exit(0) in life.waits(2 * HEARTBEAT_INTERVAL_S + BYE_ACK_TIMEOUT_S)
+def test_a_terminated_replica_without_a_router_ends_its_lease_after_the_retention_time() -> None:
+    harness = with_lease()
+    harness.handle_event(Terminate())
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert Kill() not in harness.advance(OUTCOME_RETENTION_S - EPSILON_S)
+    assert Kill() in harness.advance(HEARTBEAT_INTERVAL_S)
+    harness.handle_event(Died("was killed", ""))
+    assert Exit(0) in harness.advance(2 * HEARTBEAT_INTERVAL_S + BYE_ACK_TIMEOUT_S)
 
 
-def test_a_visit_outlasts_any_outage_of_the_router_and_a_sigterm_with_a_router() -> None:
-    life = visited()
-    life.sees(PeerDisconnected(ROUTER))
-    assert Kill() not in life.waits(3 * OUTCOME_RETENTION_S)
-    life.sees(RouterConnected())
-    life.sees(Terminate())
-    assert Kill() not in life.lives(3 * OUTCOME_RETENTION_S)
+def test_a_lease_survives_a_router_outage_and_a_sigterm_with_a_router() -> None:
+    harness = with_lease()
+    harness.handle_event(PeerDisconnected(ROUTER))
+    assert Kill() not in harness.advance(3 * OUTCOME_RETENTION_S)
+    harness.handle_event(RouterConnected())
+    harness.handle_event(Terminate())
+    assert Kill() not in harness.advance_with_pongs(3 * OUTCOME_RETENTION_S)

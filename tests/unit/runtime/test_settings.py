@@ -22,14 +22,14 @@ NAMES = ["FUNKER_TIMEOUT", "FUNKER_MAX_BODY", "FUNKER_HANDLER", "FUNKER_ISOLATIO
 
 
 @pytest.fixture
-def dns_knows(monkeypatch: pytest.MonkeyPatch) -> Any:
+def set_dns_name(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Set this container's name in the network's DNS."""
 
-    def say(name: str) -> None:
+    def set_name(name: str) -> None:
         monkeypatch.setattr(dns, "wait_for_container_name", lambda: name)
 
-    say("")
-    return say
+    set_name("")
+    return set_name
 
 
 def test_an_empty_environment_gives_the_defaults() -> None:
@@ -119,10 +119,10 @@ def test_containers_are_the_default_and_have_one_slot() -> None:
     assert (read_settings({}).isolation, read_settings({}).slots) == ("container", 1)
 
 
-def test_processes_have_as_many_slots_as_there_are_cpus_or_as_told() -> None:
-    told = read_settings({"FUNKER_ISOLATION": "process"})
-    assert told.isolation == "process"
-    assert 1 <= told.slots <= len(os.sched_getaffinity(0))
+def test_process_slots_default_to_the_cpu_count_and_can_be_set() -> None:
+    settings = read_settings({"FUNKER_ISOLATION": "process"})
+    assert settings.isolation == "process"
+    assert 1 <= settings.slots <= len(os.sched_getaffinity(0))
     assert read_settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "7"}).slots == 7
 
 
@@ -143,7 +143,7 @@ def test_processes_need_linux(monkeypatch: pytest.MonkeyPatch) -> None:
         read_settings({"FUNKER_ISOLATION": "process"})
 
 
-def test_limits_are_understood_or_named() -> None:
+def test_ulimits_are_parsed_and_an_unknown_one_is_named_in_the_error() -> None:
     assert read_settings({"FUNKER_ULIMITS": "as=1000,nofile=20"}).ulimits == {
         "as": 1000,
         "nofile": 20,
@@ -163,24 +163,28 @@ def test_no_environment_gives_anything_but_settings_or_a_setting_error(
     environ: dict[str, str],
 ) -> None:
     try:
-        told = read_settings(environ)
+        settings = read_settings(environ)
     except SettingError:
         return
-    assert told.timeout > 0
-    assert 0 < told.max_body < 2**63
+    assert settings.timeout > 0
+    assert 0 < settings.max_body < 2**63
 
 
 # Identity
 
 
-def test_the_environment_names_the_replica_before_the_dns(dns_knows) -> None:
-    dns_knows("other.1.xyz.net")
-    me = identity({"FUNKER_FUNCTION": "add", "FUNKER_REPLICA": "add.1"}, "default")
-    assert (me.function, me.names, me.replica) == ("add", ("add",), "add.1")
+def test_the_environment_names_the_replica_before_the_dns(set_dns_name) -> None:
+    set_dns_name("other.1.xyz.net")
+    replica_identity = identity({"FUNKER_FUNCTION": "add", "FUNKER_REPLICA": "add.1"}, "default")
+    assert (replica_identity.function, replica_identity.names, replica_identity.replica) == (
+        "add",
+        ("add",),
+        "add.1",
+    )
 
 
 @pytest.mark.parametrize(
-    ("known", "function", "replica"),
+    ("dns_name", "function", "replica"),
     [
         ("shop_add.2.kx3v9.shop_default", "shop_add", "shop_add.2.kx3v9"),
         ("shop_add.2.kx3v9.net.with.dots", "shop_add", "shop_add.2.kx3v9"),
@@ -190,12 +194,12 @@ def test_the_environment_names_the_replica_before_the_dns(dns_knows) -> None:
     ],
 )
 def test_without_a_configured_name_the_dns_names_the_replica(
-    known: str, function: str, replica: str | None, dns_knows
+    dns_name: str, function: str, replica: str | None, set_dns_name
 ) -> None:
-    dns_knows(known)
-    me = identity({}, "default")
-    assert me.function == function
-    assert me.replica == (replica or socket.gethostname())
+    set_dns_name(dns_name)
+    replica_identity = identity({}, "default")
+    assert replica_identity.function == function
+    assert replica_identity.replica == (replica or socket.gethostname())
 
 
 @pytest.mark.parametrize(
@@ -211,13 +215,13 @@ def test_without_a_configured_name_the_dns_names_the_replica(
     ],
 )
 def test_callers_may_use_its_name_its_short_names_and_its_aliases(
-    function: str, aliases: str, names: tuple[str, ...], dns_knows
+    function: str, aliases: str, names: tuple[str, ...], set_dns_name
 ) -> None:
-    me = identity({"FUNKER_FUNCTION": function, "FUNKER_ALIASES": aliases}, "default")
-    assert me.names == names
+    replica_identity = identity({"FUNKER_FUNCTION": function, "FUNKER_ALIASES": aliases}, "default")
+    assert replica_identity.names == names
 
 
-def test_every_life_has_a_session_of_its_own(dns_knows) -> None:
+def test_every_start_has_a_new_session_id(set_dns_name) -> None:
     sessions = {identity({"FUNKER_FUNCTION": "add"}, "").session for _ in range(100)}
     assert len(sessions) == 100
     assert all(len(session) == 32 and int(session, 16) >= 0 for session in sessions)

@@ -14,32 +14,32 @@ from funker_runtime.streams import READ_SIZE, ResultStreams
 
 @pytest.fixture
 def worker():
-    """The worker's end of the answer in slot 3, and the front's streams."""
-    ours, fronts = socket.socketpair()
+    """The worker's end of the stream in slot 3, and the main process's streams."""
+    worker_end, main_end = socket.socketpair()
     streams = ResultStreams(zmq.Poller())
-    streams.begin(3, fronts.detach())
-    yield ours, streams
-    ours.close()
+    streams.begin(3, main_end.detach())
+    yield worker_end, streams
+    worker_end.close()
     streams.close(3)
 
 
-def test_the_front_reads_what_a_dead_worker_has_left(worker, monkeypatch):
+def test_the_main_process_drains_the_data_of_a_dead_worker(worker, monkeypatch):
     monkeypatch.setattr(front_streams, "COALESCE_DELAY_S", 60)
-    ours, streams = worker
+    worker_end, streams = worker
     streams.extend_window(3, 10 * READ_SIZE)
-    ours.sendall(b"first")
+    worker_end.sendall(b"first")
     assert streams.events() == [ResultChunk(b"first", 3)]
     data = b"x" * (READ_SIZE + 10)
-    ours.sendall(data)
-    ours.close()
-    assert streams.events() == [], "the answer rests after a small read"
-    assert b"".join(made.data for made in streams.drain(3)) == data
+    worker_end.sendall(data)
+    worker_end.close()
+    assert streams.events() == [], "reading pauses after a small read, to coalesce chunks"
+    assert b"".join(chunk.data for chunk in streams.drain(3)) == data
     assert list(streams.drain(3)) == []
 
 
-def test_the_front_reads_only_as_far_as_the_caller_has_room(worker):
-    ours, streams = worker
-    ours.sendall(b"abcdef")
+def test_the_main_process_reads_only_up_to_the_caller_s_window(worker):
+    worker_end, streams = worker
+    worker_end.sendall(b"abcdef")
     assert list(streams.drain(3)) == []
     streams.extend_window(3, 4)
     assert list(streams.drain(3)) == [ResultChunk(b"abcd", 3)]

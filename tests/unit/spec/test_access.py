@@ -29,7 +29,7 @@ def allowed(access):
     requests = ("/", "/x", *PATHS, *(f"{path}/x" for path in PATHS))
     return {
         *(path for path in requests if access.public or is_public_path(path, access.paths)),
-        *(site for site in ORIGINS if {site, "*"} & {*access.origins}),
+        *(origin for origin in ORIGINS if {origin, "*"} & {*access.origins}),
         *(["identity"] if access.forwards_identity else []),
         *([] if access.hides_errors else ["errors"]),
     }

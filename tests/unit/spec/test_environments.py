@@ -23,7 +23,7 @@ def test_a_function_that_was_deployed_alone_knows_all_names_of_the_file() -> Non
     assert environments(labels) == [Environment("staging", "-staging", names, functions, "shop")]
 
 
-def test_what_the_file_has_dropped_is_still_a_name_while_production_has_it() -> None:
+def test_a_name_removed_from_the_file_stays_in_the_environment_while_production_has_it() -> None:
     labels = {
         "cart-staging": STAGING.label(),
         "old": {PROJECT_LABEL: "shop"},
@@ -68,16 +68,16 @@ PREVIEW = {PROJECT_LABEL: "shop/preview"}
 def test_environments_with_the_same_label_differ_by_their_suffix(
     function: str, labels: dict[str, str], suffixes: set[str]
 ) -> None:
-    every = ("-blue", "-red", "-a", "-b-a")
-    found = {
-        each
-        for each in every
-        if is_in_environment(function, labels, "shop/preview", each, ("web",))
+    all_suffixes = ("-blue", "-red", "-a", "-b-a")
+    matching = {
+        suffix
+        for suffix in all_suffixes
+        if is_in_environment(function, labels, "shop/preview", suffix, ("web",))
     }
-    assert found == suffixes
+    assert matching == suffixes
 
 
-def test_functions_of_an_earlier_release_are_shared_out_among_previews() -> None:
+def test_functions_of_an_earlier_release_are_assigned_to_previews_by_suffix() -> None:
     labels = {f"web{suffix}": BLUE._replace(suffix=suffix).label() for suffix in ("-a", "-b-a")}
     labels |= {
         "cart-a": PREVIEW,
@@ -85,9 +85,12 @@ def test_functions_of_an_earlier_release_are_shared_out_among_previews() -> None
         "cart-c": PREVIEW,
         "cart": {PROJECT_LABEL: "shop"},
     }
-    found = {each.suffix: (each.functions, each.names) for each in environments(labels)}
+    by_suffix = {
+        environment.suffix: (environment.functions, environment.names)
+        for environment in environments(labels)
+    }
     names = {"web", "cart"}
-    assert found == {
+    assert by_suffix == {
         "-a": ({"web-a", "cart-a"}, names),
         "-b-a": ({"web-b-a", "cart-b-a"}, names),
     }
@@ -98,17 +101,17 @@ def test_projects_without_a_name_are_kept_apart() -> None:
         STAGING._replace(project=""),
         EnvironmentLabel("", "staging", "-staging", ("mail",)),
     )
-    found = environments({"cart-staging": one.label(), "mail-staging": other.label()})
-    assert [{*each.names} for each in found] == [{"cart", "price"}, {"mail"}]
+    parsed = environments({"cart-staging": one.label(), "mail-staging": other.label()})
+    assert [{*environment.names} for environment in parsed] == [{"cart", "price"}, {"mail"}]
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[]", "null", '{"project": 1}', "no JSON"])
-def test_a_label_that_a_hand_has_changed_says_nothing(text: str) -> None:
+def test_a_corrupt_environment_label_is_ignored(text: str) -> None:
     assert environments({"cart-staging": {"io.funker.environment": text}}) == []
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("written", "expected"),
     [
         (DEFAULT_CALL_GRANTS, DEFAULT_CALL_GRANTS),
         (("price",), ("price-staging",)),
@@ -118,14 +121,14 @@ def test_a_label_that_a_hand_has_changed_says_nothing(text: str) -> None:
     ],
 )
 def test_a_function_may_call_those_of_its_environment_that_its_deploy_has_listed(
-    written: tuple[str, ...], meant: tuple[str, ...]
+    written: tuple[str, ...], expected: tuple[str, ...]
 ) -> None:
-    found = environments({"cart-staging": STAGING.label()})
+    parsed = environments({"cart-staging": STAGING.label()})
     others = [Key("cart-staging", "p", call=written), function_key("cart", "p", written)]
     own, *same = with_environment_names(
-        [function_key("cart-staging", "p", written), *others], found
+        [function_key("cart-staging", "p", written), *others], parsed
     )
-    assert (own.call, same) == (meant, others)
+    assert (own.call, same) == (expected, others)
 
 
 def test_a_preview_may_call_only_those_of_its_names_that_it_has_deployed() -> None:

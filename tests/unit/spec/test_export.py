@@ -31,16 +31,16 @@ def config(**fields) -> FunctionConfig:
         {"limit_cpu": 0.5, "read_only": False, "user": "app", "generic_resources": {"gpu": 1}},
     ],
 )
-def test_what_is_written_is_what_was_said(fields: dict[str, Any]) -> None:
+def test_exported_settings_equal_the_input(fields: dict[str, Any]) -> None:
     assert export_settings(config(**fields)) == {"source": "./add", **fields}
 
 
-def test_who_says_nothing_of_replicas_has_them_scaled() -> None:
+def test_a_function_without_a_replica_count_is_autoscaled() -> None:
     assert config().scale == ScalePolicy()
     assert config(replicas=3).scale is None
 
 
-def test_functions_differ_by_each_setting_and_each_entry_of_one() -> None:
+def test_differences_are_listed_per_setting_and_per_mapping_entry() -> None:
     before = export_settings(config(timeout="30s", env={"A": "1", "B": "2"}, secrets=["db"]))
     after = export_settings(
         config(scale={"max": 3}, env={"A": "1", "B": "3"}, secrets=["db", "key"])

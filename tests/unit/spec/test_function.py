@@ -57,7 +57,7 @@ def test_a_config_becomes_a_spec_once_it_has_an_image() -> None:
     )
 
 
-def test_a_config_takes_what_a_file_would_say() -> None:
+def test_a_config_accepts_the_text_forms_of_a_project_file() -> None:
     config = FunctionConfig(
         source="./add",
         timeout="1m",
@@ -75,7 +75,7 @@ def test_a_config_takes_what_a_file_would_say() -> None:
     assert config.ulimits == {"as": 256 << 20, "cpu": 2}
 
 
-def test_the_handler_of_an_image_that_exists_is_told_to_its_replicas() -> None:
+def test_a_config_with_an_existing_image_keeps_its_handler() -> None:
     config = FunctionConfig(name="add", image="add:1", handler="app:run")
     assert config.with_image(ID, name="add").handler == "app:run"
 
@@ -103,7 +103,7 @@ def test_names_of_services_are_accepted(name: str) -> None:
         ("---", "lower-case"),
     ],
 )
-def test_other_names_are_refused_with_one_that_would_do(name: str, hint: str) -> None:
+def test_invalid_names_are_refused_with_a_suggestion(name: str, hint: str) -> None:
     with pytest.raises(SpecError) as caught:
         FunctionSpec(name=name, image=ID)
     assert caught.value.field == "name"
@@ -127,7 +127,7 @@ def test_durations_are_read_as_seconds(text: str | float, seconds: float) -> Non
     assert parse_duration(text) == pytest.approx(seconds)
 
 
-def test_a_time_in_place_of_a_duration_is_refused_with_its_length_in_years() -> None:
+def test_a_timestamp_as_a_duration_is_refused_with_its_length_in_years() -> None:
     with pytest.raises(SpecError, match=r"^delay: 1798000000000 is 56,975 years$") as caught:
         parse_duration("1798000000000", field="delay", max_s=MAX_WAIT_S)
     assert "milliseconds" in caught.value.hint
@@ -143,7 +143,7 @@ def test_a_schedule_with_a_run_in_centuries_is_refused_but_stays_readable() -> N
 @pytest.mark.parametrize(
     "text", ["", "soon", "1m 30s", "-1", "10w", "1s1", "inf", "9" * 400, "nan", True, -1]
 )
-def test_what_is_no_duration_is_refused_with_an_example(text: str | float) -> None:
+def test_an_invalid_duration_is_refused(text: str | float) -> None:
     with pytest.raises(SpecError, match="timeout") as caught:
         parse_duration(text, field="timeout")
     assert caught.value.field == "timeout"
@@ -165,7 +165,7 @@ def test_sizes_are_read_as_bytes(text: str | int, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "much", "-1", "1x", "m", True])
-def test_what_is_no_size_is_refused(text: str) -> None:
+def test_an_invalid_size_is_refused(text: str) -> None:
     with pytest.raises(SpecError, match="limit-memory"):
         parse_size(text, field="limit-memory")
 
@@ -201,7 +201,7 @@ def test_secrets_are_read_in_dockers_spelling(text: str, secret: Secret) -> None
     assert Secret.parse(text) == secret
 
 
-def test_a_config_lands_at_its_name_below_the_root_unless_it_says_where() -> None:
+def test_a_config_s_target_defaults_to_its_name_below_the_root() -> None:
     assert Config.parse("settings").target == "/settings"
     assert Config.parse("source=settings,target=/etc/s.toml").target == "/etc/s.toml"
 
@@ -291,15 +291,15 @@ def test_a_wrong_field_is_named(fields: dict[str, Any], field: str) -> None:
     assert isinstance(caught.value, FunkerError)
 
 
-def test_variables_are_pairs_or_names_of_ones_own() -> None:
-    here = {"HOME": "/root", "LANG": "C"}
-    assert parse_env(["A=1", "B=x=y", "HOME", "NONE"], here) == {
+def test_variables_are_pairs_or_names_taken_from_the_environment() -> None:
+    environ = {"HOME": "/root", "LANG": "C"}
+    assert parse_env(["A=1", "B=x=y", "HOME", "NONE"], environ) == {
         "A": "1",
         "B": "x=y",
         "HOME": "/root",
     }
     with pytest.raises(SpecError, match="env"):
-        parse_env(["=x"], here)
+        parse_env(["=x"], environ)
 
 
 def test_a_file_of_variables_has_comments_and_takes_values_as_they_stand(tmp_path: Path) -> None:

@@ -47,7 +47,7 @@ TRIGGERS = st.builds(
 
 
 @given(scale=st.none() | SCALES, calls=CALLS, triggers=TRIGGERS)
-def test_what_is_written_as_labels_is_read_from_them(
+def test_policies_survive_the_round_trip_through_labels(
     scale: ScalePolicy | None, calls: CallPolicy, triggers: Triggers
 ) -> None:
     labels = write_policies(spec(scale=scale, calls=calls, triggers=triggers))
@@ -55,13 +55,13 @@ def test_what_is_written_as_labels_is_read_from_them(
     assert read_policies({**labels, "team": "blue"}) == expected
 
 
-def test_labels_of_a_later_form_say_what_they_need() -> None:
-    told = read_policies({"funker.format": "2", "funker.retries": "3"})
-    assert "needs a later release" in told.problems[0]
-    assert told.calls.retries == 3
+def test_labels_of_a_later_format_are_read_with_a_problem() -> None:
+    policies = read_policies({"funker.format": "2", "funker.retries": "3"})
+    assert "needs a later release" in policies.problems[0]
+    assert policies.calls.retries == 3
 
 
-def test_the_schedule_of_a_swarm_cronjob_counts_where_ours_says_none() -> None:
+def test_a_swarm_cronjob_schedule_applies_unless_funker_schedule_is_set() -> None:
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@hourly"}
     assert read_policies(labels).triggers == Triggers(schedule="@hourly")
     ours = {**labels, "funker.schedule": "@daily"}
@@ -70,7 +70,7 @@ def test_the_schedule_of_a_swarm_cronjob_counts_where_ours_says_none() -> None:
     assert read_policies(disabled).triggers == Triggers()
 
 
-def test_a_schedule_that_is_none_is_a_problem_with_its_label() -> None:
+def test_an_invalid_schedule_label_is_a_problem() -> None:
     (problem,) = read_policies({"funker.schedule": "sometimes"}).problems
     assert problem.startswith("label funker.schedule: ")
 
@@ -102,8 +102,12 @@ def test_one_label_of_scaling_is_enough_and_the_rest_has_defaults() -> None:
 
 @pytest.mark.parametrize("word", ["true", "True", "1", "yes"])
 def test_a_pinned_function_has_a_policy_that_isn_t_followed(word: str) -> None:
-    told = read_policies({"funker.scale.max": "5", "funker.scale.pinned": word})
-    assert (told.scale, told.pinned, told.active_scale) == (ScalePolicy(max=5), True, None)
+    policies = read_policies({"funker.scale.max": "5", "funker.scale.pinned": word})
+    assert (policies.scale, policies.pinned, policies.active_scale) == (
+        ScalePolicy(max=5),
+        True,
+        None,
+    )
 
 
 def test_a_pin_alone_is_no_policy() -> None:
@@ -111,7 +115,7 @@ def test_a_pin_alone_is_no_policy() -> None:
 
 
 @pytest.mark.parametrize(
-    ("labels", "told"),
+    ("labels", "phrases"),
     [
         ({"funker.scale.min": "two"}, ("label funker.scale.min: ", "expected an integer")),
         ({"funker.scale.min": "5", "funker.scale.max": "2"}, ("funker.scale.min: 5 is more",)),
@@ -131,12 +135,12 @@ def test_a_pin_alone_is_no_policy() -> None:
     ],
 )
 def test_a_wrong_label_is_named_and_counts_as_no_policy(
-    labels: dict[str, str], told: tuple[str, ...]
+    labels: dict[str, str], phrases: tuple[str, ...]
 ) -> None:
     read = read_policies(labels)
     assert (read.scale, read.calls) == (None, CallPolicy())
     (problem,) = read.problems
-    assert all(words in problem for words in told), problem
+    assert all(phrase in problem for phrase in phrases), problem
 
 
 def test_a_wrong_label_of_scaling_leaves_those_of_calls_alone() -> None:
@@ -144,12 +148,12 @@ def test_a_wrong_label_of_scaling_leaves_those_of_calls_alone() -> None:
     assert (read.scale, read.calls.retries, len(read.problems)) == (None, 3, 1)
 
 
-def test_funker_s_own_labels_aren_t_given_by_hand() -> None:
+def test_users_cannot_set_funker_s_own_labels() -> None:
     with pytest.raises(SpecError, match=r"funker\.scale\.min is reserved"):
         spec(labels={"funker.scale.min": "2"})
 
 
-def test_what_labels_say_for_http_is_what_was_written() -> None:
+def test_http_settings_survive_the_round_trip_through_labels() -> None:
     http = {"public": True, "host": "shop.example.com", "path": "/cart"}
     labels = write_policies(spec(public=True, http_host=http["host"], http_path=http["path"]))
     assert labels["funker.http.public"] == "true"
@@ -166,7 +170,7 @@ def test_what_labels_say_for_http_is_what_was_written() -> None:
         ({"http_path": "/cart"}, "http-path"),
     ],
 )
-def test_what_can_t_be_a_url_is_refused(fields: dict[str, str], field: str) -> None:
+def test_an_invalid_http_host_or_path_is_refused(fields: dict[str, str], field: str) -> None:
     with pytest.raises(SpecError) as refused:
         spec(**fields)
     assert refused.value.field == field

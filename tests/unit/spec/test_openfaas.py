@@ -23,7 +23,7 @@ def read(**fields):
     return function, {field: text for text, fields in stack.unsupported.items() for field in fields}
 
 
-def test_what_both_say_is_carried_over() -> None:
+def test_supported_fields_are_translated() -> None:
     function, left_out = read(
         fprocess="python index.py",
         secrets=["api-key"],
@@ -45,18 +45,18 @@ def test_what_both_say_is_carried_over() -> None:
     assert function.labels == {"team": "blue", "note": "hi"}
 
 
-def test_a_small_limit_of_memory_leaves_room_for_the_runtime() -> None:
+def test_a_small_memory_limit_is_raised_by_the_runtime_s_overhead() -> None:
     assert read(limits={"memory": "5Mi"})[0].limit_memory == 29 << 20
 
 
-def test_a_file_may_have_parts_of_its_user_s_own() -> None:
+def test_extension_fields_are_ignored() -> None:
     stack = read_stack(
         {"x-common": {"a": "b"}, "functions": {"a": {"image": "a"}}}, FILES.__getitem__
     )
     assert [function.name for function in stack.functions] == ["a"]
 
 
-def test_files_of_variables_win_and_the_last_of_them_most() -> None:
+def test_environment_files_override_variables_and_later_files_win() -> None:
     function, _ = read(
         environment={"A": "own", "C": None},
         environment_file=["one.yaml", "two.yaml", "none.yaml"],
@@ -107,7 +107,7 @@ def test_the_watchdog_s_time_out_is_the_function_s(
 
 
 @pytest.mark.parametrize(
-    ("fields", "told", "instead"),
+    ("fields", "field", "alternative"),
     [
         ({"lang": "go"}, "lang", "faas-cli build"),
         ({"namespace": "other"}, "namespace", "separate stack"),
@@ -126,15 +126,17 @@ def test_the_watchdog_s_time_out_is_the_function_s(
         ),
     ],
 )
-def test_what_has_no_counterpart_is_told(fields: dict[str, Any], told: str, instead: str) -> None:
+def test_unsupported_fields_are_reported_with_an_alternative(
+    fields: dict[str, Any], field: str, alternative: str
+) -> None:
     function, left_out = read(**fields)
-    assert list(left_out) == [f"greet.{told}"]
-    assert instead in left_out[f"greet.{told}"]
+    assert list(left_out) == [f"greet.{field}"]
+    assert alternative in left_out[f"greet.{field}"]
     assert (function.constraints, function.labels) == ((), {})
 
 
 @pytest.mark.parametrize(
-    ("content", "why"),
+    ("content", "message"),
     [
         ({"services": {}}, "functions: missing"),
         ({"functions": {}}, "functions"),
@@ -148,11 +150,11 @@ def test_what_has_no_counterpart_is_told(fields: dict[str, Any], told: str, inst
         ),
     ],
 )
-def test_mistakes_name_their_field(content: dict[str, Any], why: str) -> None:
-    with pytest.raises(SpecError, match=why):
+def test_mistakes_name_their_field(content: dict[str, Any], message: str) -> None:
+    with pytest.raises(SpecError, match=message):
         read_stack(content, FILES.__getitem__)
 
 
-def test_the_api_says_the_same_of_a_function() -> None:
-    wish = FunctionDeployment(service="a", image="a", requests=Resources(cpu="much"))
-    assert settings_of(wish)["reserve_cpu"] == "much"  # the spec refuses this value later
+def test_an_api_deployment_passes_invalid_values_on_to_the_spec() -> None:
+    deployment = FunctionDeployment(service="a", image="a", requests=Resources(cpu="much"))
+    assert settings_of(deployment)["reserve_cpu"] == "much"  # the spec refuses this value later

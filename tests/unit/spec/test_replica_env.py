@@ -8,12 +8,12 @@ from funker.spec.replica_env import environment
 ID = "sha256:" + "a" * 64
 
 
-def test_a_replica_is_told_its_time_out_and_the_user_s_variables() -> None:
+def test_a_replica_gets_its_timeout_and_the_user_s_variables() -> None:
     spec = FunctionSpec(name="add", image=ID, env={"COLOUR": "red"})
     assert environment(spec) == {"COLOUR": "red", "FUNKER_TIMEOUT": "60"}
 
 
-def test_each_setting_that_isn_t_the_default_is_one_variable_more() -> None:
+def test_each_non_default_setting_adds_one_variable() -> None:
     spec = FunctionSpec(
         name="add",
         image=ID,

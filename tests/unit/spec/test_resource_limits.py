@@ -14,7 +14,7 @@ def test_limits_are_spelled_as_docker_s() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("nofile", "isn't NAME=VALUE"),
         ("core=1", 'no limit "core"'),
@@ -25,7 +25,7 @@ def test_limits_are_spelled_as_docker_s() -> None:
         ("nproc=0", "more than zero"),
     ],
 )
-def test_a_limit_that_can_t_be_read_is_named(text: str, told: str) -> None:
+def test_a_limit_that_can_t_be_read_is_named(text: str, message: str) -> None:
     with pytest.raises(SpecError, match=r"^ulimit") as caught:
         parse_ulimits([text])
-    assert told in caught.value.message
+    assert message in caught.value.message

@@ -38,15 +38,15 @@ SWARM = SwarmContext(
 
 def parsed(options: str) -> FunctionOptions:
     """Parse options like `deploy`, `run` and `dev`."""
-    found: list[FunctionOptions] = []
+    received: list[FunctionOptions] = []
 
-    def command(*, how: FunctionOptions) -> None:
-        found.append(how)
+    def command(*, function_options: FunctionOptions) -> None:
+        received.append(function_options)
 
     app = typer.Typer()
     app.command()(expand_options(command))
     app(shlex.split(options), standalone_mode=False)
-    return found[0]
+    return received[0]
 
 
 def outcome(options: str) -> dict[str, Any]:

@@ -29,19 +29,21 @@ def spec(number: int, **fields) -> FunctionSpec:
 
 def history(*steps: int | str) -> list[Version]:
     """Deploys of these specs; "back" goes back as a command without a number does."""
-    found: list[Version] = []
+    versions: list[Version] = []
     for step in steps:
         if step == "back":
-            target = rollback_target("add", found)
+            target = rollback_target("add", versions)
             assert target.spec is not None
-            found.insert(0, next_version(found, target.spec, DeployInfo(), back_to=target.number))
+            versions.insert(
+                0, next_version(versions, target.spec, DeployInfo(), back_to=target.number)
+            )
         else:
-            found.insert(0, next_version(found, spec(int(step)), DeployInfo()))
-    return found
+            versions.insert(0, next_version(versions, spec(int(step)), DeployInfo()))
+    return versions
 
 
 @pytest.mark.parametrize(
-    ("steps", "then"),
+    ("steps", "expected"),
     [
         ((1, 2), 1),
         ((1, 2, 3, "back"), 1),
@@ -50,11 +52,11 @@ def history(*steps: int | str) -> list[Version]:
         ((1, 2, 2), 1),
     ],
 )
-def test_the_default_is_the_last_good_version(steps, then: int) -> None:
-    assert rollback_target("add", history(*steps)).number == then
+def test_the_default_is_the_last_good_version(steps, expected: int) -> None:
+    assert rollback_target("add", history(*steps)).number == expected
 
 
-def test_any_number_of_bad_releases_can_be_taken_back() -> None:
+def test_any_number_of_bad_releases_can_be_rolled_back() -> None:
     versions = history(1, 2)
     for bad in range(3, 30):
         versions = [next_version(versions, spec(bad), DeployInfo()), *versions][:MAX_VERSIONS]
@@ -87,10 +89,10 @@ def test_without_a_good_version_there_is_an_error(steps) -> None:
 def test_the_newest_version_is_the_one_that_runs(
     runs: FunctionSpec, newest: tuple[int, int, int]
 ) -> None:
-    found = with_running(history(1, 2), runs, 7.0)
-    assert (found[0].number, found[0].repeats, found[0].gives_up) == newest
-    assert len(found) == newest[0]
-    assert is_same(found[0].spec, runs.changed(replicas=1))
+    versions = with_running(history(1, 2), runs, 7.0)
+    assert (versions[0].number, versions[0].repeats, versions[0].gives_up) == newest
+    assert len(versions) == newest[0]
+    assert is_same(versions[0].spec, runs.changed(replicas=1))
 
 
 def test_a_version_is_found_by_its_number() -> None:
@@ -101,7 +103,7 @@ def test_a_version_is_found_by_its_number() -> None:
     assert caught.value.hint == "Available versions: 3, 2, 1."
 
 
-def test_a_version_given_up_is_found_until_the_next_deploy() -> None:
+def test_a_rolled_back_version_is_recognized_until_it_is_deployed_again() -> None:
     versions = history(1, 2, 3, "back", "back")
     assert rolled_back_numbers(versions) == {2, 3, 4}
     for bad in (2, 3):

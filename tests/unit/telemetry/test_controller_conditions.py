@@ -31,20 +31,20 @@ FULL = "the jobs' store is not available: database or disk is full"
         ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=26.0)]}, []),
         ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=31.0)]}, ["registry"]),
         ({"facts": [HealthReport("pull", why="node2, node3")]}, ["pull"]),
-        # These are in the words about the function.
+        # These belong to the function's conditions.
         ({"facts": [HealthReport("due", "add", age_s=31.0)]}, []),
         ({"facts": [HealthReport("from a newer release", age_s=31.0)]}, []),
     ],
 )
-def test_what_is_silent_or_has_stopped_is_a_problem(
+def test_an_unresponsive_or_failing_component_is_a_condition_after_30_seconds(
     fields: dict[str, Any], kinds: list[str]
 ) -> None:
-    found = diagnose_controller(RouterStatus(**fields))
-    assert [each.kind for each in found] == kinds
-    assert all(each.says and each.remedy for each in found)
+    conditions = diagnose_controller(RouterStatus(**fields))
+    assert [condition.kind for condition in conditions] == kinds
+    assert all(condition.says and condition.remedy for condition in conditions)
 
 
-def test_the_error_of_a_store_is_told_in_a_line() -> None:
+def test_a_store_error_is_reported_with_its_first_line() -> None:
     (problem,) = diagnose_controller(
         RouterStatus(facts=[HealthReport("store", why=f"{FULL}\n(more)", age_s=31.0)])
     )

@@ -23,7 +23,7 @@ GIB = 2**30
         (DiskSpace(0, 0), False, False),  # a file system that reports no size
     ],
 )
-def test_the_problem_ends_at_more_free_space_than_it_begins(
+def test_the_nearly_full_threshold_has_hysteresis(
     space: DiskSpace, begins: bool, continues: bool
 ) -> None:
     assert space.is_nearly_full(was_nearly_full=False) == begins

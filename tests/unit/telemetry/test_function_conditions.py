@@ -21,13 +21,16 @@ def recent(errors: int, calls: int, error: str = "KeyError: 'x'", good: int = 0)
     return {"recent": {"errors": errors, "calls": calls, "error": error, "good": good}}
 
 
-def said(status: FunctionStatus, **about) -> tuple[str, str]:
-    found = diagnose_functions({"shop": status}, **about)["shop"]
-    return ("; ".join(each.says for each in found), found[0].level if found else "")
+def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
+    conditions = diagnose_functions({"shop": status}, **context)["shop"]
+    return (
+        "; ".join(condition.says for condition in conditions),
+        conditions[0].level if conditions else "",
+    )
 
 
 @pytest.mark.parametrize(
-    ("fields", "words", "level"),
+    ("fields", "expected", "level"),
     [
         ({}, "", ""),
         ({"failing": "no module x\nmore"}, "Can't start: no module x", "bad"),
@@ -54,7 +57,7 @@ def said(status: FunctionStatus, **about) -> tuple[str, str]:
         (recent(3, 3, "a\t\x1b[2J b\nc"), "Every call fails: a [2J b", "bad"),
         (recent(213, 214), "99 % fail: KeyError: 'x'", "bad"),
         (recent(15, 300), "5 % fail: KeyError: 'x'", "bad"),
-        # A fact about a few calls isn't a judgement, and one error among many calls isn't news.
+        # Errors among a few calls are only a note, and rare errors among many aren't reported.
         (recent(1, 1), "1 of 1 call failed: KeyError: 'x'", "note"),
         (recent(2, 5), "2 of 5 calls failed: KeyError: 'x'", "note"),
         (recent(2, 300), "", ""),
@@ -78,16 +81,16 @@ def said(status: FunctionStatus, **about) -> tuple[str, str]:
         ),
     ],
 )
-def test_a_status_becomes_a_sentence(fields: dict[str, Any], words: str, level: str) -> None:
-    assert said(state(**fields)) == (words, level)
+def test_a_status_becomes_a_sentence(fields: dict[str, Any], expected: str, level: str) -> None:
+    assert diagnosis(state(**fields)) == (expected, level)
 
 
 def test_failed_jobs_are_counted() -> None:
-    assert said(state(), dead_jobs={"shop": 143}) == ("143 failed jobs", "bad")
+    assert diagnosis(state(), dead_jobs={"shop": 143}) == ("143 failed jobs", "bad")
 
 
 @pytest.mark.parametrize(
-    ("fact", "words"),
+    ("report", "expected"),
     [
         (
             HealthReport("schedule", "shop", "shop is stopped", 31.0),
@@ -104,28 +107,28 @@ def test_failed_jobs_are_counted() -> None:
     ],
 )
 def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(
-    fact: HealthReport, words: str
+    report: HealthReport, expected: str
 ) -> None:
-    assert said(state(), reports=[fact]) == (words, "bad" if words else "")
+    assert diagnosis(state(), reports=[report]) == (expected, "bad" if expected else "")
 
 
 @pytest.mark.parametrize(
-    ("circle", "words"),
+    ("cycle", "expected"),
     [
         (["order", "shop"], "shop and order wait for each other (deadlock)"),
         (["order", "price", "shop"], "shop, order and 1 more wait for each other (deadlock)"),
         (["shop"], "shop waits for itself (deadlock)"),
     ],
 )
-def test_functions_that_wait_for_each_other_need_no_more_replicas(
-    circle: list[str], words: str
+def test_a_deadlock_is_reported_instead_of_the_replica_limit(
+    cycle: list[str], expected: str
 ) -> None:
     full = {"queued": 12, "waiting_s": 2.0, "scaling": {"max": 20, "limit": "max"}}
-    assert said(state(circle=circle, **full)) == (words, "bad")
+    assert diagnosis(state(circle=cycle, **full)) == (expected, "bad")
 
 
 @pytest.mark.parametrize(
-    ("its_pace", "words"),
+    ("latency", "expected"),
     [
         (Latency(False), ""),
         (Latency(None), ""),
@@ -138,8 +141,8 @@ def test_functions_that_wait_for_each_other_need_no_more_replicas(
         (Latency(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
     ],
 )
-def test_a_slower_function_is_named_with_the_version(its_pace: Latency, words: str) -> None:
-    assert said(state(), latencies={"shop": its_pace})[0] == words
+def test_a_slower_function_is_named_with_the_version(latency: Latency, expected: str) -> None:
+    assert diagnosis(state(), latencies={"shop": latency})[0] == expected
 
 
 def test_causes_are_named_before_what_they_cause() -> None:
@@ -150,14 +153,17 @@ def test_causes_are_named_before_what_they_cause() -> None:
         "report": state(**recent(15, 300, "ZeroDivisionError")),
     }
     spent = {"": 10, "+queue": 0, "price": 80, "stock": 5}
-    paces = {
+    latencies = {
         "price": Latency(True, slower_since=3, median_ms=1400, baseline_ms=300),
         "checkout": Latency(True, spent=spent),
         "report": Latency(False, spent=spent),
     }
-    found = diagnose_functions(functions, paces)
-    words = {name: [(each.says, each.cause) for each in its] for name, its in found.items()}
-    assert words == {
+    conditions = diagnose_functions(functions, latencies)
+    texts = {
+        name: [(condition.says, condition.cause) for condition in own]
+        for name, own in conditions.items()
+    }
+    assert texts == {
         "price": [("Slow since version 3", "")],
         "stock": [(f"5 % fail: {ERROR}", "")],
         "checkout": [
@@ -179,8 +185,8 @@ def test_a_version_that_began_to_fail_is_named() -> None:
         == 0
     )
     assert compare_latency(now, CallTotals(calls=5), CallTotals(), version=3).failing_since == 0
-    its_pace = Latency(failing_since=3)
-    assert said(state(**recent(60, 100)), latencies={"shop": its_pace}) == (
+    latency = Latency(failing_since=3)
+    assert diagnosis(state(**recent(60, 100)), latencies={"shop": latency}) == (
         "60 % fail since version 3: KeyError: 'x'",
         "bad",
     )
@@ -197,20 +203,22 @@ def test_a_version_that_began_to_fail_is_named() -> None:
         (15, 300, True),
     ],
 )
-def test_a_few_errors_prove_nothing(errors: int, calls: int, *, is_bad: bool) -> None:
+def test_a_function_is_failing_only_with_enough_errors_and_a_high_enough_rate(
+    errors: int, calls: int, *, is_bad: bool
+) -> None:
     assert is_failing(errors, calls) == is_bad
 
 
-def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
-    paces = {
+def test_slow_callers_are_shown_as_recovering_with_their_callee() -> None:
+    latencies = {
         "price": Latency(slow_version=3, recovered_at=14 * 3600 + 240),
         "checkout": Latency(True, spent={"price": 80}),
         "shop": Latency(True, spent={"checkout": 80}),
         "again": Latency(True, slower_since=4, slow_version=3, recovered_at=60),
         "circle": Latency(True, spent={"circle": 80}),
     }
-    found = diagnose_functions(dict.fromkeys(paces, state()), paces)
-    assert [(each.level, each.says) for (each,) in found.values()] == [
+    conditions = diagnose_functions(dict.fromkeys(latencies, state()), latencies)
+    assert [(condition.level, condition.says) for (condition,) in conditions.values()] == [
         ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
         ("note", "Was slow because of price. Recovering since 14:04 UTC"),
         ("note", "Was slow because of checkout. Recovering since 14:04 UTC"),
@@ -220,27 +228,29 @@ def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("age_h", "last_h", "heard_s", "words"),
+    ("age_h", "last_h", "last_call_s", "expected"),
     [
         (99, 10, None, ["No calls for 10 h"]),
         (99, 72, None, ["No calls for 3 days"]),
-        (99, 10, 5, []),  # the router knows better
+        (99, 10, 5, []),  # the router has seen a later call
         (99, None, None, ["Never called"]),
         (999, None, None, ["No calls for a week or more"]),
     ],
 )
-def test_a_function_that_nobody_calls(age_h, last_h, heard_s, words) -> None:
+def test_an_unused_function_is_reported_with_its_idle_time(
+    age_h, last_h, last_call_s, expected
+) -> None:
     now = 1e9
-    status = state(created=now - 3600 * age_h, last_call_s=heard_s)
-    found = check_unused(status, now - 3600 * last_h if last_h else 0, now)
-    assert [each.says for each in found] == words
+    status = state(created=now - 3600 * age_h, last_call_s=last_call_s)
+    conditions = check_unused(status, now - 3600 * last_h if last_h else 0, now)
+    assert [condition.says for condition in conditions] == expected
 
 
 GONE = "Can't start: its image is gone from node1. Deploy it again"
 
 
 @pytest.mark.parametrize(
-    ("fields", "words"),
+    ("fields", "expected"),
     [
         ({"wanted": 0, "running": 0, "scaling": {"min": 0}}, GONE),
         ({"running": 0, "problem": "replicas end: No such image"}, GONE),
@@ -249,9 +259,11 @@ GONE = "Can't start: its image is gone from node1. Deploy it again"
     ],
 )
 def test_a_missing_image_is_reported_if_a_call_would_need_it(
-    fields: dict[str, Any], words: str
+    fields: dict[str, Any], expected: str
 ) -> None:
-    assert said(state(**fields), reports=[HealthReport("image", "shop", "node1")])[0] == words
+    assert (
+        diagnosis(state(**fields), reports=[HealthReport("image", "shop", "node1")])[0] == expected
+    )
 
 
 WEB = {"adopted": {"kind": "web"}, "http": {"port": 80}}
@@ -262,7 +274,7 @@ UNREADY = {"unready": "port 80 is closed", "queued": 1}
 
 
 @pytest.mark.parametrize(
-    ("fields", "words", "level"),
+    ("fields", "expected", "level"),
     [
         (WEB | ASLEEP, "Asleep. The next request wakes it", "note"),
         (WORKER | ASLEEP, "Asleep. It wakes when its query is above zero", "note"),
@@ -284,17 +296,17 @@ UNREADY = {"unready": "port 80 is closed", "queued": 1}
         ),
     ],
 )
-def test_an_adopted_service_s_conditions_fit_its_kind(fields, words, level):
-    assert said(state(**fields)) == (words, level)
+def test_an_adopted_service_s_conditions_fit_its_kind(fields, expected, level):
+    assert diagnosis(state(**fields)) == (expected, level)
 
 
 @pytest.mark.parametrize(
-    ("fields", "last_at", "words"),
+    ("fields", "last_at", "expected"),
     [(WORKER, 0, []), (COMPANION, 0, []), (WEB, 0, []), (WEB, 1, ["No calls for 2 h"])],
 )
-def test_an_adopted_service_is_unused_only_since_a_known_request(fields, last_at, words):
+def test_an_adopted_service_is_unused_only_since_a_known_request(fields, last_at, expected):
     conditions = check_unused(state(**fields), last_at, now=8000)
-    assert [condition.says for condition in conditions] == words
+    assert [condition.says for condition in conditions] == expected
 
 
 def test_a_function_that_a_failed_push_has_pinned_is_a_problem() -> None:

@@ -20,19 +20,21 @@ def megabytes():
 blocks = [b"x" * 64 * size for size in [1024] * 1600]
 last = blocks.pop()
 del blocks
-kept = megabytes()
+before = megabytes()
 malloc_trim.TRIM_INTERVAL_S = 0.01
 malloc_trim.start_trimming()
-give_up = time.monotonic() + 30
-while megabytes() > kept - 90 and time.monotonic() < give_up:
+deadline = time.monotonic() + 30
+while megabytes() > before - 90 and time.monotonic() < deadline:
     time.sleep(0.01)
-print(kept, megabytes())
+print(before, megabytes())
 """
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="others keep nothing")
 def test_freed_memory_below_used_memory_is_returned() -> None:
-    made = subprocess.run([sys.executable, "-c", CODE], capture_output=True, text=True, check=True)
-    kept, left = map(int, made.stdout.split())
-    assert kept >= 100
-    assert left <= kept - 90
+    process = subprocess.run(
+        [sys.executable, "-c", CODE], capture_output=True, text=True, check=True
+    )
+    before_mb, after_mb = map(int, process.stdout.split())
+    assert before_mb >= 100
+    assert after_mb <= before_mb - 90

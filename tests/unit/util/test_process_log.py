@@ -13,11 +13,11 @@ from funker.util.process_log import LineFormatter
 
 def record(message: object, *arguments: object, **fields: str) -> logging.LogRecord:
     logger = logging.getLogger("funker.test")
-    made = logger.makeRecord(
+    log_record = logger.makeRecord(
         logger.name, logging.INFO, "", 0, message, arguments, None, extra=fields
     )
-    made.created = 0.0
-    return made
+    log_record.created = 0.0
+    return log_record
 
 
 @pytest.mark.parametrize(

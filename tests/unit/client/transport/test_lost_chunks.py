@@ -38,7 +38,7 @@ from tests.unit.router.core.desk import (
     recovering,
     running,
 )
-from tests.unit.runtime.test_replica import Life
+from tests.unit.runtime.test_replica import ReplicaHarness
 from tests.unit.runtime.test_replica import a_call as to_replica
 
 PART = Part(id=ID, replica="add.one", body=b"12345")
@@ -179,19 +179,19 @@ def test_an_unacknowledged_stream_is_forgotten_with_its_replica() -> None:
 
 
 def test_one_gap_in_a_body_is_asked_for_once() -> None:
-    life = Life(call=to_replica(upload=True, body=b""))
-    life.hears(life.call)
+    harness = ReplicaHarness(call=to_replica(upload=True, body=b""))
+    harness.receive(harness.call)
     asked = 0
     for at in range(10, 1010, 10):  # the first ten bytes are lost
-        asked += len(life.hears(Part(id=ID, at=at, body=b"0123456789")))
+        asked += len(harness.receive(Part(id=ID, at=at, body=b"0123456789")))
     assert asked == 1
 
 
 def test_a_replica_accepts_no_more_of_a_body_than_it_has_room_for() -> None:
-    life = Life(call=to_replica(upload=True, body=b""))
-    life.hears(life.call)
+    harness = ReplicaHarness(call=to_replica(upload=True, body=b""))
+    harness.receive(harness.call)
     taken = 0
     for n in range(64):
-        said = life.hears(Part(id=ID, at=n * 65536, body=bytes(65536)))
+        said = harness.receive(Part(id=ID, at=n * 65536, body=bytes(65536)))
         taken += sum(len(a.data) for a in said if isinstance(a, FeedBody))
     assert taken <= WINDOW_BYTES + 65536

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[4]
 TIMES = {"counts": [2, *[0] * (len(BUCKETS_S) - 1), 1], "sum": 100.5}
 QUICK = {"counts": [2, *[0] * len(BUCKETS_S)], "sum": 0.5}
 SLOW = {"counts": [*[0] * len(BUCKETS_S), 1], "sum": 100.0}
-FIGURES: dict[str, Any] = {
+METRICS: dict[str, Any] = {
     "add": {
         "outcomes": {"ok": 2, "function_error": 1},
         "runs": {"ok": QUICK, "function_error": SLOW},
@@ -50,7 +50,7 @@ def samples(
 ) -> dict[tuple[str, ...], float]:
     """The value of each sample by name and sorted labels."""
     registry = CollectorRegistry()
-    registry.register(RouterCollector(status, FIGURES, jobs=jobs, openfaas=openfaas))
+    registry.register(RouterCollector(status, METRICS, jobs=jobs, openfaas=openfaas))
     text = generate_latest(registry).decode()
     return {
         (sample.name, *sorted(sample.labels.values())): sample.value
@@ -60,53 +60,53 @@ def samples(
 
 
 def test_metrics_include_calls_times_and_replicas() -> None:
-    told = samples()
-    assert told["funker_calls_total", "add", "ok"] == 2
-    assert told["funker_calls_total", "add", "function_error"] == 1
+    values = samples()
+    assert values["funker_calls_total", "add", "ok"] == 2
+    assert values["funker_calls_total", "add", "function_error"] == 1
     for name in ("funker_call_seconds", "funker_queue_seconds", "funker_recycle_seconds"):
-        assert told[f"{name}_bucket", "0.005", "add"] == 2
-        assert told[f"{name}_bucket", "60", "add"] == 2
-        assert told[f"{name}_count", "add"] == told[f"{name}_bucket", "+Inf", "add"] == 3
-        assert told[f"{name}_sum", "add"] == 100.5
-    assert told["funker_replicas", "add", "free"] == 2
-    assert told["funker_queue_length", "add"] == 3
-    assert told["funker_refused_total",] == 5
-    silent = "the job service isn't responding, so jobs and schedules don't run"
-    assert told["funker_problem", "", "jobs", silent] == 1
+        assert values[f"{name}_bucket", "0.005", "add"] == 2
+        assert values[f"{name}_bucket", "60", "add"] == 2
+        assert values[f"{name}_count", "add"] == values[f"{name}_bucket", "+Inf", "add"] == 3
+        assert values[f"{name}_sum", "add"] == 100.5
+    assert values["funker_replicas", "add", "free"] == 2
+    assert values["funker_queue_length", "add"] == 3
+    assert values["funker_refused_total",] == 5
+    jobs_down = "the job service isn't responding, so jobs and schedules don't run"
+    assert values["funker_problem", "", "jobs", jobs_down] == 1
     stopped = "Can't run its schedule: add is stopped"
-    assert told["funker_problem", stopped, "add", "schedule"] == 1
-    assert not any(name.startswith("gateway_") for name, *_ in told)
+    assert values["funker_problem", stopped, "add", "schedule"] == 1
+    assert not any(name.startswith("gateway_") for name, *_ in values)
 
 
 def test_crashes_are_counted_and_a_crash_loop_is_a_problem() -> None:
-    told = samples()
-    assert (told["funker_crashes_total", "add"], told["funker_crashes_total", "web"]) == (0, 7)
-    assert told["funker_problem", "In a crash loop: the process exited", "crash", "web"] == 1
+    values = samples()
+    assert (values["funker_crashes_total", "add"], values["funker_crashes_total", "web"]) == (0, 7)
+    assert values["funker_problem", "In a crash loop: the process exited", "crash", "web"] == 1
 
 
 def test_failed_jobs_are_counted_for_each_function_unless_they_are_unknown() -> None:
-    told = samples()
-    assert (told["funker_failed_jobs", "add"], told["funker_failed_jobs", "web"]) == (2, 0)
-    assert told["funker_unauthorized_jobs", "web"] == 1
+    values = samples()
+    assert (values["funker_failed_jobs", "add"], values["funker_failed_jobs", "web"]) == (2, 0)
+    assert values["funker_unauthorized_jobs", "web"] == 1
     assert not any(name.endswith("_jobs") for name, *_ in samples(jobs=None))
 
 
 def test_metrics_for_openfaas_are_optional() -> None:
-    told = samples(openfaas=True)
-    assert told["gateway_function_invocation_total", "200", "add.openfaas-fn"] == 2
-    assert told["gateway_function_invocation_total", "500", "add.openfaas-fn"] == 1
-    assert told["gateway_function_invocation_started", "add.openfaas-fn"] == 3
-    assert told["gateway_functions_seconds_count", "200", "add.openfaas-fn"] == 2
-    assert told["gateway_functions_seconds_sum", "500", "add.openfaas-fn"] == 100
-    assert told["gateway_service_count", "add.openfaas-fn"] == 4
+    values = samples(openfaas=True)
+    assert values["gateway_function_invocation_total", "200", "add.openfaas-fn"] == 2
+    assert values["gateway_function_invocation_total", "500", "add.openfaas-fn"] == 1
+    assert values["gateway_function_invocation_started", "add.openfaas-fn"] == 3
+    assert values["gateway_functions_seconds_count", "200", "add.openfaas-fn"] == 2
+    assert values["gateway_functions_seconds_sum", "500", "add.openfaas-fn"] == 100
+    assert values["gateway_service_count", "add.openfaas-fn"] == 4
 
 
 @pytest.mark.parametrize("file", ["alerts.yml", "dashboard.json"])
 def test_dashboards_and_alerts_refer_to_existing_metrics(file: str) -> None:
     text = (ROOT / "docs/prometheus" / file).read_text()
-    asked = set(re.findall(r"funker_[a-z_]+", text)) - {"funker_reconciler", "funker_router"}
-    assert asked
-    assert asked <= {name for name, *_ in samples()}
+    referenced = set(re.findall(r"funker_[a-z_]+", text)) - {"funker_reconciler", "funker_router"}
+    assert referenced
+    assert referenced <= {name for name, *_ in samples()}
 
 
 def test_an_adopted_worker_has_running_replicas_and_no_metrics_of_jobs_or_openfaas():

@@ -50,13 +50,13 @@ def test_a_function_s_status_repeats_its_deployment() -> None:
         "running": 1,
         "created_at": "2026-12-17T10:00:00.000000Z",
     }
-    told = status_of(function, 7).model_dump(by_alias=True, exclude_none=True)
+    status = status_of(function, 7).model_dump(by_alias=True, exclude_none=True)
     for name in ("envProcess", "envVars", "constraints", "secrets", "annotations"):
-        assert told[name] == DEPLOYMENT[name]
-    assert told["labels"] == {**DEPLOYMENT["labels"], "faas_function": "env"}
-    assert told["limits"] == DEPLOYMENT["limits"]
-    assert (told["replicas"], told["availableReplicas"], told["invocationCount"]) == (2, 1, 7)
-    assert told["namespace"] == "openfaas-fn"
+        assert status[name] == DEPLOYMENT[name]
+    assert status["labels"] == {**DEPLOYMENT["labels"], "faas_function": "env"}
+    assert status["limits"] == DEPLOYMENT["limits"]
+    assert (status["replicas"], status["availableReplicas"], status["invocationCount"]) == (2, 1, 7)
+    assert status["namespace"] == "openfaas-fn"
 
 
 def test_a_function_scaled_to_zero_counts_as_available() -> None:

@@ -20,8 +20,8 @@ LIST = "LIST /é HTTP/1.1\r\nHost: a\r\n\r\n".encode()
 WEBSOCKET = GET + b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 
-class Notes:
-    """Notes each request as its first line and its body. A dot ends a whole request."""
+class RequestRecorder:
+    """Records each request's first line and body. A dot marks a complete request."""
 
     def __init__(self) -> None:
         self.text = ""
@@ -39,15 +39,15 @@ class Notes:
         self.text += "."
 
 
-def read(data: bytes, size: int) -> Notes:
-    notes = Notes()
-    reader = RequestParser(notes, "", 0)
+def read(data: bytes, size: int) -> RequestRecorder:
+    recorder = RequestRecorder()
+    parser = RequestParser(recorder, "", 0)
     try:
         for at in range(0, len(data), size):
-            reader.feed(data[at : at + size], 0)
+            parser.feed(data[at : at + size], 0)
     except Refusal as refusal:
-        notes.text += str(refusal.status)
-    return notes
+        recorder.text += str(refusal.status)
+    return recorder
 
 
 @pytest.mark.parametrize(
@@ -151,12 +151,12 @@ def test_bytes_give_the_same_requests_in_pieces_of_every_size(rule, data, expect
     ],
     ids=["URL", "header", "just fits", "endless header", "endless trailer"],
 )
-def test_nothing_but_a_body_may_be_long(data, expected, size):
+def test_the_size_of_the_head_and_of_trailers_is_limited(data, expected, size):
     assert read(data, size).text == expected
 
 
 def test_trailers_are_no_headers():
-    """RFC 9110, 6.5.1. A client could otherwise say what only a trusted proxy may."""
+    """RFC 9110, 6.5.1. A client could otherwise set headers that only a trusted proxy may set."""
     trailer = b"0\r\nX-Forwarded-For: 9.9.9.9\r\n\r\n"
     first, second = read(CHUNKED + trailer + GET + b"\r\n", 999).heads
     assert b"x-forwarded-for" not in dict([*first.headers, *second.headers])
@@ -168,20 +168,20 @@ def test_the_host_in_a_url_counts():
     assert head.headers == [(b"host", b"b:1")]
 
 
-def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
-    reader = RequestParser(Notes(), "", 0)
-    reader.feed(POST + b"Content-Length: 999999\r\n\r\n", 0)
-    reader.feed(bytes(MIN_BODY_PROGRESS_BYTES), READ_TIMEOUT_S)
-    reader.check_timeout(2 * READ_TIMEOUT_S, is_reading=True)
-    reader.check_timeout(9 * READ_TIMEOUT_S, is_reading=False)
-    reader.feed(b"a", 10 * READ_TIMEOUT_S)
+def test_the_body_timeout_applies_only_without_progress_while_the_gateway_reads():
+    parser = RequestParser(RequestRecorder(), "", 0)
+    parser.feed(POST + b"Content-Length: 999999\r\n\r\n", 0)
+    parser.feed(bytes(MIN_BODY_PROGRESS_BYTES), READ_TIMEOUT_S)
+    parser.check_timeout(2 * READ_TIMEOUT_S, is_reading=True)
+    parser.check_timeout(9 * READ_TIMEOUT_S, is_reading=False)
+    parser.feed(b"a", 10 * READ_TIMEOUT_S)
     with pytest.raises(Refusal) as refused:
-        reader.check_timeout(10 * READ_TIMEOUT_S + 1, is_reading=True)
+        parser.check_timeout(10 * READ_TIMEOUT_S + 1, is_reading=True)
     assert refused.value.status == 408
 
 
 @pytest.mark.parametrize(
-    ("arrivals", "due"),
+    ("arrivals", "deadline"),
     [
         ([], READ_TIMEOUT_S),
         ([(10, GET)], READ_TIMEOUT_S),
@@ -197,13 +197,13 @@ def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
     ],
     ids=["silence", "first head", "later head", "no body", "body in small pieces"],
 )
-def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
-    reader = RequestParser(Notes(), "", 0)
+def test_a_slow_request_is_refused_after_the_read_timeout(arrivals, deadline):
+    parser = RequestParser(RequestRecorder(), "", 0)
     for at, data in arrivals:
-        reader.feed(data, at)
-    reader.check_timeout(due, is_reading=True)
+        parser.feed(data, at)
+    parser.check_timeout(deadline, is_reading=True)
     with pytest.raises(Refusal, match="timed out: too little of it arrived"):
-        reader.check_timeout(due + 1, is_reading=True)
+        parser.check_timeout(deadline + 1, is_reading=True)
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,7 @@ def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
         (WEBSOCKET.replace(b"websocket", b"h2c"), "1.1", True, b""),
     ],
 )
-def test_a_head_says_what_may_follow_on_the_connection(data, version, keeps_alive, upgrade):
+def test_a_head_has_the_version_keep_alive_and_upgrade(data, version, keeps_alive, upgrade):
     (head,) = read(data, len(data)).heads
     assert (head.version, head.keeps_alive, head.upgrade) == (version, keeps_alive, upgrade)
 

@@ -19,10 +19,10 @@ OK, DATE = b"HTTP/1.1 200 OK", b"date: today"
 SIZED, CHUNKED, CLOSE = b"content-length: 12", b"transfer-encoding: chunked", b"connection: close"
 
 
-def response(framing: ResponseSerializer, status: int, headers: list, **options: bytes) -> bytes:
-    """Return a whole response. Its body is `BODY`, in parts of which one is empty."""
-    head = framing.begin(status, headers, date=b"today", **options)
-    return head + b"".join(map(framing.chunk, (BODY[:1], b"", BODY[1:]))) + framing.end()
+def response(serializer: ResponseSerializer, status: int, headers: list, **options: bytes) -> bytes:
+    """Return a complete response. Its body is `BODY`, in chunks of which one is empty."""
+    head = serializer.begin(status, headers, date=b"today", **options)
+    return head + b"".join(map(serializer.chunk, (BODY[:1], b"", BODY[1:]))) + serializer.end()
 
 
 @pytest.mark.parametrize(
@@ -57,10 +57,12 @@ def response(framing: ResponseSerializer, status: int, headers: list, **options:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_client_can_tell_where_a_response_ends(case, head, status, headers, lines, body):
-    framing = ResponseSerializer(head)
-    assert response(framing, status, headers) == b"\r\n".join([*lines, b"", body])
-    assert framing.is_close_delimited is (case == "HTTP/1.0 without a length")
+def test_a_response_is_framed_by_length_chunks_or_closing_the_connection(
+    case, head, status, headers, lines, body
+):
+    serializer = ResponseSerializer(head)
+    assert response(serializer, status, headers) == b"\r\n".join([*lines, b"", body])
+    assert serializer.is_close_delimited is (case == "HTTP/1.0 without a length")
 
 
 def test_the_reason_phrase_of_the_server_is_kept():
@@ -72,23 +74,23 @@ def test_the_reason_phrase_of_the_server_is_kept():
     ("head", "expected"), [(GET, b"HTTP/1.1 103 Hints\r\nlink: </a>\r\n\r\n"), (HTTP_1_0, b"")]
 )
 def test_only_http_1_1_gets_interim_responses(head, expected):
-    framing = ResponseSerializer(head)
-    assert framing.interim(103, b"Hints", [(b"link", b"</a>")]) == expected
-    assert not framing.is_started
-    assert response(framing, 200, []) == response(ResponseSerializer(head), 200, [])
+    serializer = ResponseSerializer(head)
+    assert serializer.interim(103, b"Hints", [(b"link", b"</a>")]) == expected
+    assert not serializer.is_started
+    assert response(serializer, 200, []) == response(ResponseSerializer(head), 200, [])
 
 
 def test_a_probe_before_the_head_sends_its_first_bytes_once():
-    framing = ResponseSerializer(GET)
-    assert [framing.probe(), framing.probe()] == [b"HTTP/1.1 ", b""]
-    assert framing.interim(100, b"", []) == b"100 Continue\r\n\r\n"
-    assert framing.probe() + response(framing, 200, []) == response(
+    serializer = ResponseSerializer(GET)
+    assert [serializer.probe(), serializer.probe()] == [b"HTTP/1.1 ", b""]
+    assert serializer.interim(100, b"", []) == b"100 Continue\r\n\r\n"
+    assert serializer.probe() + response(serializer, 200, []) == response(
         ResponseSerializer(GET), 200, []
     )
 
 
 @pytest.mark.parametrize(("headers", "expected"), [([], b"01\r\na\r\n"), (LENGTH, b"a")])
 def test_a_probe_within_the_body_only_pads_the_size_of_a_chunk(headers, expected):
-    framing = ResponseSerializer(GET)
-    framing.begin(200, headers, date=b"today")
-    assert framing.probe() + framing.chunk(b"a") == expected
+    serializer = ResponseSerializer(GET)
+    serializer.begin(200, headers, date=b"today")
+    assert serializer.probe() + serializer.chunk(b"a") == expected

@@ -16,16 +16,18 @@ from funker.protocol.messages import Call, Part, Result
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-async def test_a_connection_ends_with_its_server_and_not_with_the_router(is_lost: bool) -> None:
+async def test_a_leased_connection_is_aborted_only_if_its_upstream_is_unreachable(
+    is_lost: bool,
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        visit = Lease(request("web", b""), None)  # type: ignore[arg-type]
-        visit.address = UpstreamAddress(*server.getsockname(), b"")
-        visit.connection = connection = await connect(visit.address)
+        lease = Lease(request("web", b""), None)  # type: ignore[arg-type]
+        lease.address = UpstreamAddress(*server.getsockname(), b"")
+        lease.connection = connection = await connect(lease.address)
         lost = asyncio.get_running_loop().create_future()
         connection.connection_lost = lost.set_result
         if is_lost:
             server.close()
-        await visit.abort_if_unreachable()
+        await lease.abort_if_unreachable()
         assert connection.transport.is_closing() is is_lost
         connection.transport.abort()
         await lost

@@ -19,12 +19,12 @@ FUNCTION = "10.213.0.7"
 ADDRESSES = ClientAddresses(trusted_proxies("10.1.0.0/16, 2001:db8::9"), SECRET)
 
 
-def told(peer: str, *headers: tuple[str, str], prefix: str = "") -> dict[str, str]:
-    """Return what a function learns from a request with these headers."""
+def forwarded_headers(peer: str, *headers: tuple[str, str], prefix: str = "") -> dict[str, str]:
+    """Return the forwarding headers that a function receives for a request with these headers."""
     sent = [(name.encode(), value.encode("latin-1")) for name, value in headers]
-    got = ADDRESSES.forwarded(peer, sent, prefix=prefix.encode())
-    assert len(dict(got)) == len(got)
-    return {name.decode(): value.decode() for name, value in got}
+    result = ADDRESSES.forwarded(peer, sent, prefix=prefix.encode())
+    assert len(dict(result)) == len(result)
+    return {name.decode(): value.decode() for name, value in result}
 
 
 FORGED = (
@@ -41,10 +41,12 @@ FORGED = (
 
 @pytest.mark.parametrize("forged", [(), FORGED])
 @pytest.mark.parametrize("peer", [CLIENT, FUNCTION])
-def test_a_client_can_t_choose_what_a_function_learns(
+def test_a_client_can_t_forge_forwarding_headers(
     peer: str, forged: tuple[tuple[str, str], ...]
 ) -> None:
-    assert told(peer, ("host", "shop.example:8080"), *forged, prefix="/function/shop") == {
+    assert forwarded_headers(
+        peer, ("host", "shop.example:8080"), *forged, prefix="/function/shop"
+    ) == {
         "x-forwarded-for": peer,
         "x-forwarded-host": "shop.example:8080",
         "x-forwarded-port": "8080",
@@ -55,8 +57,8 @@ def test_a_client_can_t_choose_what_a_function_learns(
     }
 
 
-def test_a_trusted_proxy_speaks_for_its_client() -> None:
-    assert told(
+def test_the_forwarding_headers_of_a_trusted_proxy_are_used() -> None:
+    assert forwarded_headers(
         PROXY,
         ("host", "127.0.0.1:8080"),
         ("x-forwarded-for", CLIENT),
@@ -80,8 +82,8 @@ CADDY = ("funker-proxy", SECRET.decode())
 
 def test_the_gateway_s_own_caddy_is_known_by_its_secret() -> None:
     sent = (("host", "shop.example"), ("x-forwarded-for", CLIENT))
-    assert told(FUNCTION, *sent)["x-real-ip"] == FUNCTION
-    assert told(FUNCTION, *sent, CADDY) == {
+    assert forwarded_headers(FUNCTION, *sent)["x-real-ip"] == FUNCTION
+    assert forwarded_headers(FUNCTION, *sent, CADDY) == {
         "x-forwarded-for": CLIENT,
         "x-forwarded-host": "shop.example",
         "x-forwarded-port": "443",
@@ -93,17 +95,19 @@ def test_the_gateway_s_own_caddy_is_known_by_its_secret() -> None:
 
 def test_caddy_passes_on_what_its_client_sent_and_only_a_trusted_proxy_counts() -> None:
     """Caddy appends the client's address to `X-Forwarded-For` and keeps the other headers."""
-    forged = [each for each in FORGED if each[0] not in ("x-forwarded-for", "funker-proxy")]
+    forged = [header for header in FORGED if header[0] not in ("x-forwarded-for", "funker-proxy")]
     for client, shown in ((CLIENT, CLIENT), (PROXY, "192.0.2.1")):
-        learned = told(FUNCTION, *forged, ("x-forwarded-for", f"192.0.2.1, {client}"), CADDY)
-        assert learned["x-real-ip"] == shown
-        assert ("evil.example" in str(learned)) == (client == PROXY)
+        received = forwarded_headers(
+            FUNCTION, *forged, ("x-forwarded-for", f"192.0.2.1, {client}"), CADDY
+        )
+        assert received["x-real-ip"] == shown
+        assert ("evil.example" in str(received)) == (client == PROXY)
 
 
-def test_without_a_caddy_no_secret_is_right() -> None:
+def test_without_caddy_an_empty_secret_is_not_trusted() -> None:
     sent = [(b"funker-proxy", b""), (b"x-forwarded-for", CLIENT.encode())]
-    learned = ClientAddresses(trusted_proxies(""), b"").forwarded(FUNCTION, sent)
-    assert dict(learned)[b"x-real-ip"] == FUNCTION.encode()
+    received = ClientAddresses(trusted_proxies(""), b"").forwarded(FUNCTION, sent)
+    assert dict(received)[b"x-real-ip"] == FUNCTION.encode()
 
 
 @pytest.mark.parametrize(
@@ -125,9 +129,9 @@ def test_without_a_caddy_no_secret_is_right() -> None:
 def test_the_client_is_the_last_address_that_isn_t_a_trusted_proxy(
     sent: str, chain: str | None, client: str
 ) -> None:
-    learned = told(PROXY, ("x-forwarded-for", sent))
-    assert learned["x-real-ip"] == client
-    assert chain is None or learned["x-forwarded-for"] == chain
+    received = forwarded_headers(PROXY, ("x-forwarded-for", sent))
+    assert received["x-real-ip"] == client
+    assert chain is None or received["x-forwarded-for"] == chain
 
 
 @pytest.mark.parametrize(
@@ -146,7 +150,7 @@ def test_the_client_is_the_last_address_that_isn_t_a_trusted_proxy(
 def test_proxies_name_the_client_in_different_headers(
     headers: list[tuple[str, str]], client: str
 ) -> None:
-    assert told(PROXY, *headers)["x-real-ip"] == client
+    assert forwarded_headers(PROXY, *headers)["x-real-ip"] == client
 
 
 @pytest.mark.parametrize(
@@ -162,12 +166,12 @@ def test_proxies_name_the_client_in_different_headers(
 def test_the_port_follows_from_the_host_name_and_the_protocol(
     host: str, proto: str, port: str
 ) -> None:
-    learned = told(PROXY, ("host", host), ("x-forwarded-proto", proto))
-    assert (learned["x-forwarded-host"], learned["x-forwarded-port"]) == (host, port)
+    received = forwarded_headers(PROXY, ("host", host), ("x-forwarded-proto", proto))
+    assert (received["x-forwarded-host"], received["x-forwarded-port"]) == (host, port)
 
 
 def test_an_unknown_client_has_no_address() -> None:
-    assert told("", ("host", 'a"; for=6.6.6.6')) == {
+    assert forwarded_headers("", ("host", 'a"; for=6.6.6.6')) == {
         "x-forwarded-proto": "http",
         "forwarded": "for=unknown;proto=http",
     }
@@ -216,30 +220,30 @@ _FORWARDED = re.compile(
 
 @given(st.lists(st.tuples(NAMES, VALUES), max_size=6), st.sampled_from([CLIENT, PROXY, "::1"]))
 def test_no_header_makes_another_header_invalid(headers: list[tuple[str, str]], peer: str) -> None:
-    learned = told(peer, *headers)
-    for address in learned["x-forwarded-for"].split(", "):
+    received = forwarded_headers(peer, *headers)
+    for address in received["x-forwarded-for"].split(", "):
         assert address == "unknown" or str(ip_address(address)) == address
-    assert all(_FORWARDED.fullmatch(each) for each in learned["forwarded"].split(", "))
-    assert learned["x-forwarded-proto"] in ("http", "https")
-    assert learned.get("x-forwarded-port", "1").isdecimal()
-    assert learned.get("x-forwarded-prefix", "/").isprintable()
+    assert all(_FORWARDED.fullmatch(element) for element in received["forwarded"].split(", "))
+    assert received["x-forwarded-proto"] in ("http", "https")
+    assert received.get("x-forwarded-port", "1").isdecimal()
+    assert received.get("x-forwarded-prefix", "/").isprintable()
 
 
 @given(st.lists(st.tuples(NAMES, VALUES), max_size=6))
 def test_the_address_that_a_proxy_appends_is_the_client_s(headers: list[tuple[str, str]]) -> None:
     chain = ("x-forwarded-for", CLIENT)
-    assert told(PROXY, *headers, chain)["x-real-ip"] == CLIENT
-    learned = told(CLIENT, *headers)
-    assert learned["x-real-ip"] == learned["x-forwarded-for"] == CLIENT
-    assert "x-forwarded-prefix" not in learned
+    assert forwarded_headers(PROXY, *headers, chain)["x-real-ip"] == CLIENT
+    received = forwarded_headers(CLIENT, *headers)
+    assert received["x-real-ip"] == received["x-forwarded-for"] == CLIENT
+    assert "x-forwarded-prefix" not in received
 
 
-def test_the_operator_hears_once_of_a_proxy_that_isn_t_trusted():
+def test_an_untrusted_proxy_is_logged_once():
     warnings = []
     clients = ClientAddresses(trusted_proxies("10.0.0.1"), b"", warnings.append)
     for peer in ("10.0.0.1", "10.0.0.2", "10.0.0.2", "8.8.8.8"):
         clients.forwarded(peer, [(b"x-forwarded-for", b"%d.1.1.1" % len(warnings))])
     clients.forwarded("10.0.0.3", [(b"host", b"a")])
-    assert [each.partition("run: ")[2] for each in warnings] == [
+    assert [warning.partition("run: ")[2] for warning in warnings] == [
         "FUNKER_TRUSTED_PROXIES=10.0.0.2 funker up"
     ]

@@ -13,7 +13,7 @@ ASLEEP = {"http": {"port": 3000}}
 
 
 @pytest.mark.parametrize(
-    ("status", "is_visited"),
+    ("status", "is_proxied"),
     [
         ({}, False),
         (SERVER, True),
@@ -24,17 +24,17 @@ ASLEEP = {"http": {"port": 3000}}
         (SERVER | {"policy": CallPolicy(idempotent=True)}, False),
     ],
 )
-def test_web_servers_without_retries_are_visited(
-    status: dict[str, object], is_visited: bool
+def test_web_servers_without_retries_are_proxied_directly(
+    status: dict[str, object], is_proxied: bool
 ) -> None:
-    known = FunctionIndex({"shop_web": FunctionStatus(names=["web"], **status)})  # type: ignore[arg-type]
-    assert known.find("web").is_proxied is is_visited
-    assert known.find("shop_web") == known.find("web")
+    index = FunctionIndex({"shop_web": FunctionStatus(names=["web"], **status)})  # type: ignore[arg-type]
+    assert index.find("web").is_proxied is is_proxied
+    assert index.find("shop_web") == index.find("web")
 
 
-def test_a_name_of_two_functions_or_of_none_says_nothing() -> None:
+def test_an_ambiguous_or_unknown_name_is_neither_public_nor_proxied() -> None:
     public = FunctionStatus(names=["web"], http={"public": True}, visits=True)
-    known = FunctionIndex({"a_web": public, "b_web": public})
-    assert not known.find("web").is_public
-    assert not known.find("other").is_proxied
-    assert known.find("a_web").is_public
+    index = FunctionIndex({"a_web": public, "b_web": public})
+    assert not index.find("web").is_public
+    assert not index.find("other").is_proxied
+    assert index.find("a_web").is_public

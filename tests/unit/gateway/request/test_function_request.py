@@ -31,7 +31,7 @@ def a_call(body: bytes = b"", path: str = "/function/add", **rest: str) -> Call:
     return a_request(path, **rest).call(body)
 
 
-def test_a_call_contains_the_function_s_part_of_the_request() -> None:
+def test_a_call_contains_the_request_s_path_query_and_filtered_headers() -> None:
     call = a_call(
         b"abc",
         "/function/add/a%20b/",
@@ -72,7 +72,7 @@ def test_a_call_contains_the_function_s_part_of_the_request() -> None:
     }
 
 
-def test_the_call_s_id_replaces_a_missing_name() -> None:
+def test_the_call_s_id_replaces_a_missing_or_invalid_request_id() -> None:
     for headers in ({}, {"x_call_id": "a\x01b"}, {"x_call_id": "x" * 200}):
         request = a_request(**headers)
         call = request.call(b"")
@@ -82,16 +82,16 @@ def test_the_call_s_id_replaces_a_missing_name() -> None:
 
 
 @pytest.mark.parametrize(
-    ("sent", "body", "kept"),
+    ("sent", "body", "expected"),
     [
         ("", b"", "application/json"),
         ("", b"\0", "application/octet-stream"),
         ("text/plain", b"", "text/plain"),
     ],
 )
-def test_a_missing_content_type_gets_a_default(sent: str, body: bytes, kept: str) -> None:
+def test_a_missing_content_type_gets_a_default(sent: str, body: bytes, expected: str) -> None:
     headers = {"content_type": sent} if sent else {}
-    assert a_call(body, **headers).content_type == kept
+    assert a_call(body, **headers).content_type == expected
 
 
 @pytest.mark.parametrize("name", ["", "..%2fsystem", "a b", "a\n", "x" * 200, "ä"])

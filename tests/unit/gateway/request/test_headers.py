@@ -13,7 +13,7 @@ from funker.protocol.http_tokens import credential
 TOKEN = "funker_abc"
 
 
-def passed(sent: dict[bytes, bytes], **options: object) -> FilteredHeaders:
+def filtered(sent: dict[bytes, bytes], **options: object) -> FilteredHeaders:
     clients = ClientAddresses((), b"")
     return filter_request_headers([*sent.items()], sent, clients, peer="192.0.2.1", **options)
 
@@ -39,26 +39,28 @@ def basic(user_and_password: str) -> str:
     ],
 )
 def test_a_function_never_gets_a_token_for_the_gateway(authorization, is_public, token, is_passed):
-    headers, found = passed({b"authorization": authorization.encode()}, is_public=is_public)
-    assert found == (credential(token) if token else "")
+    headers, found_credential = filtered(
+        {b"authorization": authorization.encode()}, is_public=is_public
+    )
+    assert found_credential == (credential(token) if token else "")
     assert (b"authorization" in dict(headers)) is is_passed
 
 
 @pytest.mark.parametrize("authorization", [b"", f"Bearer {TOKEN}".encode()])
-def test_headers_of_the_connection_are_dropped_but_never_length_and_host(authorization):
+def test_hop_by_hop_headers_are_dropped_but_never_length_and_host(authorization):
     kept = {b"host": b"shop", b"content-length": b"1", b"accept": b"*/*"}
     dropped = {
         b"connection": b"X-Hop, Content-Length, Host",
         **dict.fromkeys((b"x-hop", b"transfer-encoding", b"upgrade", b"x-call-id"), b"1"),
     }
-    headers = dict(passed(kept | dropped | {b"authorization": authorization}).headers)
+    headers = dict(filtered(kept | dropped | {b"authorization": authorization}).headers)
     assert headers.items() >= kept.items()
     assert headers.keys().isdisjoint(dropped)
 
 
-def test_the_gateway_replaces_what_a_client_says_about_its_address():
+def test_the_gateway_replaces_a_client_s_forwarding_headers():
     sent = dict.fromkeys((b"x-forwarded-for", b"x_forwarded_for", b"x-real-ip"), b"198.51.100.1")
-    headers, found = passed(sent, prefix=b"/shop")
+    headers, found_credential = filtered(sent, prefix=b"/shop")
     assert b"198.51.100.1" not in {value for _, value in headers}
     assert {(b"x-real-ip", b"192.0.2.1"), (b"x-forwarded-prefix", b"/shop")} <= set(headers)
-    assert found == ""
+    assert found_credential == ""

@@ -24,29 +24,32 @@ def test_a_path_names_a_function(path: str, target: tuple[str, str]) -> None:
     assert target_of(path) == Target(*target)
 
 
-def hosts(**wishes: dict[str, Any]) -> HostNames:
+def hosts(**http_settings: dict[str, Any]) -> HostNames:
     names = {"shop_price": ["price"]}
     return HostNames(
-        {name: FunctionStatus(http=http, names=names.get(name)) for name, http in wishes.items()}
+        {
+            name: FunctionStatus(http=http, names=names.get(name))
+            for name, http in http_settings.items()
+        }
     )
 
 
 def test_the_longest_path_of_a_host_wins() -> None:
-    known = hosts(
+    routes = hosts(
         all={"host": "a.example.com"},
         cart={"host": "A.example.com.", "path": "/cart/"},
         none={"public": True},
     )
 
     def find(host: str, path: str) -> tuple[str, str] | None:
-        target = known.target([(b"host", host.encode())], path)
+        target = routes.target([(b"host", host.encode())], path)
         return target and (target.function, target.path)
 
     assert find("a.example.com", "/cart/1") == ("cart", "/1")
     assert find("A.example.com.:8080", "/cart") == ("cart", "")
     assert find("a.example.com", "/carts") == ("all", "/carts")
     assert find("b.example.com", "/") is None
-    assert known.target([], "/") is None
+    assert routes.target([], "/") is None
 
 
 @pytest.mark.parametrize(
@@ -77,14 +80,16 @@ def test_the_longest_path_of_a_host_wins() -> None:
 def test_each_function_has_a_host_name_below_localhost(
     url: str, target: tuple[str, str] | None
 ) -> None:
-    known = hosts(add={"host": "mine.localhost", "path": "/v1"}, mine={}, shop_price={}, Upper={})
+    host_names = hosts(
+        add={"host": "mine.localhost", "path": "/v1"}, mine={}, shop_price={}, Upper={}
+    )
     host, slash, path = url.partition("/")
-    found = known.target([(b"host", host.encode())], slash + path)
-    assert (found and found[:4]) == (target and (*target, True, host != "ad.localhost"))
+    actual = host_names.target([(b"host", host.encode())], slash + path)
+    assert (actual and actual[:4]) == (target and (*target, True, host != "ad.localhost"))
 
 
 @pytest.mark.parametrize(
-    ("url", "is_page_call"),
+    ("url", "is_cross_function"),
     [
         ("add.localhost/function/other", True),
         ("add.localhost/async-function/add", True),
@@ -95,21 +100,28 @@ def test_each_function_has_a_host_name_below_localhost(
         ("mine.localhost/function/other", False),
     ],
 )
-def test_a_function_s_host_name_leads_to_other_functions_too(url: str, is_page_call: bool) -> None:
-    known = hosts(add={}, mine={}, other={"host": "mine.localhost"})
+def test_a_function_s_host_name_leads_to_other_functions_too(
+    url: str, is_cross_function: bool
+) -> None:
+    host_names = hosts(add={}, mine={}, other={"host": "mine.localhost"})
     host, slash, path = url.partition("/")
-    assert known.is_cross_function_request([(b"host", host.encode())], slash + path) == is_page_call
+    assert (
+        host_names.is_cross_function_request([(b"host", host.encode())], slash + path)
+        == is_cross_function
+    )
 
 
-def test_the_page_s_host_name_belongs_to_no_function() -> None:
-    wishes = {"shop": "funker.example.com", "web": "localhost"}
-    functions = {name: FunctionStatus(http={"host": host}) for name, host in wishes.items()}
-    known = HostNames(functions, "funker.example.com")
-    assert known.target([(b"host", b"funker.example.com")], "/") is None
+def test_the_dashboard_s_host_name_belongs_to_no_function() -> None:
+    host_by_function = {"shop": "funker.example.com", "web": "localhost"}
+    functions = {
+        name: FunctionStatus(http={"host": host}) for name, host in host_by_function.items()
+    }
+    host_names = HostNames(functions, "funker.example.com")
+    assert host_names.target([(b"host", b"funker.example.com")], "/") is None
     hosts = ("funker.example.com", "127.0.0.1", "localhost", "shop.localhost", "other.example.com")
-    assert [known.is_dashboard(host) for host in hosts] == [True, True, False, False, False]
+    assert [host_names.is_dashboard(host) for host in hosts] == [True, True, False, False, False]
 
 
 def test_the_gateway_s_own_paths_are_known() -> None:
     routes = {path.split("/")[1] for route in ROUTES if isinstance(path := route.path, str)}
-    assert routes - {""} | {"mcp"} == GATEWAY_PATHS  # `Gateway` itself answers /mcp
+    assert routes - {""} | {"mcp"} == GATEWAY_PATHS  # `Gateway` itself handles /mcp

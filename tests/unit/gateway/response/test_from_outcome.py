@@ -27,13 +27,13 @@ def a_request(method: str = "POST", **headers: str) -> Request:
     return Request(Head(method, path, headers=named), target_of(path.decode()), STARTED)
 
 
-def answered(outcome: Result | Error, *, tracebacks: bool = False, **headers: str) -> Response:
+def response_for(outcome: Result | Error, *, tracebacks: bool = False, **headers: str) -> Response:
     now = STARTED + 1_500_000_000
     return respond(a_request(**headers), outcome, now, tracebacks=tracebacks)
 
 
 @pytest.mark.parametrize(
-    ("method", "body", "said", "length"),
+    ("method", "body", "declared", "length"),
     [
         ("HEAD", b"", "1234", b"1234"),
         ("HEAD", b"", "", None),
@@ -43,15 +43,15 @@ def answered(outcome: Result | Error, *, tracebacks: bool = False, **headers: st
     ],
 )
 def test_head_has_the_content_length_of_get(
-    method: str, body: bytes, said: str, length: bytes | None
+    method: str, body: bytes, declared: str, length: bytes | None
 ) -> None:
-    headers = [["Content-Length", said]] if said else []
-    made = a_result(body, http={"status": 200, "headers": headers})
-    response = respond(a_request(method), made, STARTED)
+    headers = [["Content-Length", declared]] if declared else []
+    result = a_result(body, http={"status": 200, "headers": headers})
+    response = respond(a_request(method), result, STARTED)
     assert dict(response.headers).get(b"content-length") == length
 
 
-def failed(code: str, **fields) -> Error:
+def an_error(code: str, **fields) -> Error:
     return Error(id=ID, code=code, message="no", **fields)
 
 
@@ -59,17 +59,17 @@ def a_result(body: bytes = b"3", **fields) -> Result:
     return Result(id=ID, body=body, **fields)
 
 
-def test_an_answer_is_a_response() -> None:
-    status, headers, body = answered(a_result(), x_call_id="mine")
+def test_a_result_becomes_a_response_with_call_id_and_duration() -> None:
+    status, headers, body = response_for(a_result(), x_call_id="mine")
     assert (status, body) == (200, b"3")
-    found = dict(headers)
-    assert found[b"content-type"] == b"application/json"
-    assert found[b"content-length"] == b"1"
-    assert found[b"x-call-id"] == b"mine"
-    assert found[b"x-duration-seconds"] == b"1.500000"
+    by_name = dict(headers)
+    assert by_name[b"content-type"] == b"application/json"
+    assert by_name[b"content-length"] == b"1"
+    assert by_name[b"x-call-id"] == b"mine"
+    assert by_name[b"x-duration-seconds"] == b"1.500000"
 
 
-def test_a_function_sets_status_and_headers_except_those_of_the_connection() -> None:
+def test_a_function_sets_status_and_headers_except_hop_by_hop_headers() -> None:
     http = {
         "status": 302,
         "headers": [
@@ -81,7 +81,7 @@ def test_a_function_sets_status_and_headers_except_those_of_the_connection() -> 
             ["Connection", "close"],
         ],
     }
-    status, headers, _ = answered(a_result(http=http))
+    status, headers, _ = response_for(a_result(http=http))
     assert status == 302
     assert headers[:5] == [
         (b"location", "/ü".encode("latin-1")),
@@ -91,7 +91,7 @@ def test_a_function_sets_status_and_headers_except_those_of_the_connection() -> 
         (b"content-length", b"1"),
     ]
     assert b"connection" not in dict(headers)
-    status, headers, body = answered(a_result(http={"status": 204, "headers": []}))
+    status, headers, body = response_for(a_result(http={"status": 204, "headers": []}))
     assert (status, body, b"content-length" in dict(headers)) == (204, b"", False)
 
 
@@ -105,36 +105,38 @@ def test_a_function_sets_status_and_headers_except_those_of_the_connection() -> 
         {"status": 200, "headers": [["a", "€"]]},
     ],
 )
-def test_an_answer_that_is_invalid_in_http_is_an_error(http: dict[str, Any]) -> None:
-    status, _, body = answered(a_result(http=http))
+def test_a_result_with_an_invalid_status_or_header_is_a_protocol_error(
+    http: dict[str, Any],
+) -> None:
+    status, _, body = response_for(a_result(http=http))
     assert (status, json.loads(body)["error"]) == (502, "protocol_error")
 
 
 @pytest.mark.parametrize("code", [*CODES, "of_a_newer_router"])
 def test_each_error_has_a_status_and_a_hint(code: str) -> None:
-    status, headers, body = answered(failed(code), authorization="Bearer secret")
+    status, headers, body = response_for(an_error(code), authorization="Bearer secret")
     assert status == STATUS.get(code, 500)
     assert (b"retry-after" in dict(headers)) == (status in (429, 503))
-    said = json.loads(body)
-    assert (said["error"], said["message"]) == (code, "no")
-    assert said["hint"] or code in ("ambiguous_function", "payload_too_large", "cancelled",
+    error = json.loads(body)
+    assert (error["error"], error["message"]) == (code, "no")
+    assert error["hint"] or code in ("ambiguous_function", "payload_too_large", "cancelled",
                                     "protocol_error", "of_a_newer_router")  # fmt: skip
-    assert answered(failed(code, hint="so")).body.count(b'"so"') == (code != "unauthorized")
+    assert response_for(an_error(code, hint="so")).body.count(b'"so"') == (code != "unauthorized")
 
 
 @pytest.mark.parametrize("headers", [{"accept": "text/plain"}, {"user_agent": "faas-cli/0.17"}])
-def test_clients_can_ask_for_errors_as_text(headers: dict[str, str]) -> None:
-    assert answered(failed("function_error", hint="so"), **headers).body == b"no\nso\n"
+def test_clients_can_request_errors_as_text(headers: dict[str, str]) -> None:
+    assert response_for(an_error("function_error", hint="so"), **headers).body == b"no\nso\n"
 
 
 def test_a_missing_token_is_explained() -> None:
-    status, headers, body = answered(failed("unauthorized"))
+    status, headers, body = response_for(an_error("unauthorized"))
     assert (status, dict(headers)[b"www-authenticate"]) == (401, b'Basic realm="funker"')
     assert "Bearer TOKEN" in json.loads(body)["hint"]
 
 
 def test_tracebacks_are_only_sent_if_enabled() -> None:
-    error = failed("function_error", traceback="File secret.py", output_tail="password")
-    assert b"secret" not in answered(error).body
-    assert b"password" not in answered(error, tracebacks=True).body
-    assert json.loads(answered(error, tracebacks=True).body)["traceback"] == "File secret.py"
+    error = an_error("function_error", traceback="File secret.py", output_tail="password")
+    assert b"secret" not in response_for(error).body
+    assert b"password" not in response_for(error, tracebacks=True).body
+    assert json.loads(response_for(error, tracebacks=True).body)["traceback"] == "File secret.py"

@@ -15,18 +15,18 @@ from funker.protocol.status import FunctionStatus
 from funker.telemetry.proxy_stats import ASLEEP
 
 APP = {"port": 3000, "public": True}
-SITE = "https://example.com"
+ORIGIN = "https://example.com"
 PREFLIGHT = {"access_control_request_method": "PUT", "access_control_request_headers": "a, b"}
 
 
-def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
+def a_request(line: str, status: FunctionStatus, **headers: str) -> Request:
     method, url = line.split()
     path, _, query = url.partition("?")
-    directory = FunctionCache()
-    directory.update({"shop": status})
+    cache = FunctionCache()
+    cache.update({"shop": status})
     pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     head, target = Head(method, path.encode(), query.encode(), pairs), target_of(path)
-    return Request(head, target, 0, function=directory.function_for(target))
+    return Request(head, target, 0, function=cache.function_for(target))
 
 
 @pytest.mark.parametrize(
@@ -40,9 +40,11 @@ def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
         ("GET /function/shop", {"public": True}, "text/html", None),
     ],
 )
-def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, location):
-    answer = intercept(asked(line, FunctionStatus(http=http), accept=accept))
-    assert (answer and dict(answer.headers)[b"location"]) == location
+def test_only_a_browser_at_a_web_app_is_redirected_to_the_trailing_slash(
+    line, http, accept, location
+):
+    response = intercept(a_request(line, FunctionStatus(http=http), accept=accept))
+    assert (response and dict(response.headers)[b"location"]) == location
 
 
 @pytest.mark.parametrize(
@@ -58,7 +60,7 @@ def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, loc
 )
 def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
     status = FunctionStatus(**{"http": APP, "sleeps": True, **fields})
-    request = asked("GET /function/shop/", status, user_agent=agent)
+    request = a_request("GET /function/shop/", status, user_agent=agent)
     assert request.call(b"").probe == (expected is not None)
     if expected is not None:
         response = respond(request, Error(code=ASLEEP, message="the router's reply"), 0)
@@ -67,33 +69,41 @@ def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
 
 @pytest.mark.parametrize(
     ("origins", "origin", "allowed"),
-    [([SITE], SITE, SITE), (["*"], "null", "*"), ([SITE], f"{SITE}.evil", ""), ([SITE], "", "")],
+    [
+        ([ORIGIN], ORIGIN, ORIGIN),
+        (["*"], "null", "*"),
+        ([ORIGIN], f"{ORIGIN}.evil", ""),
+        ([ORIGIN], "", ""),
+    ],
 )
-def test_only_allowed_sites_may_send_requests_and_read_answers(origins, origin, allowed):
+def test_only_allowed_origins_pass_the_preflight_and_get_cors_headers(origins, origin, allowed):
     status = FunctionStatus(http={"origins": origins})
-    preflight = intercept(asked("OPTIONS /function/shop", status, origin=origin, **PREFLIGHT))
+    preflight = intercept(a_request("OPTIONS /function/shop", status, origin=origin, **PREFLIGHT))
     assert preflight.status == (204 if allowed else 403)
-    theirs = [["Access-Control-Allow-Origin", "*"], ["access-control-allow-credentials", "true"]]
+    function_headers = [
+        ["Access-Control-Allow-Origin", "*"],
+        ["access-control-allow-credentials", "true"],
+    ]
     outcomes = (
-        Result(id="a", http={"status": 200, "headers": theirs}),
+        Result(id="a", http={"status": 200, "headers": function_headers}),
         Error(code="unauthorized", message=""),
     )
-    request = asked("PUT /function/shop", status, origin=origin)
-    for answer in (preflight, *(respond(request, outcome, 0) for outcome in outcomes)):
-        headers = dict(answer.headers)
+    request = a_request("PUT /function/shop", status, origin=origin)
+    for response in (preflight, *(respond(request, outcome, 0) for outcome in outcomes)):
+        headers = dict(response.headers)
         assert headers.get(b"access-control-allow-origin", b"") == allowed.encode()
         assert b"access-control-allow-credentials" not in headers
 
 
-def test_without_the_setting_a_function_answers_other_sites_itself():
-    request = asked("OPTIONS /function/shop", FunctionStatus(), origin=SITE, **PREFLIGHT)
+def test_without_allowed_origins_a_function_handles_cors_itself():
+    request = a_request("OPTIONS /function/shop", FunctionStatus(), origin=ORIGIN, **PREFLIGHT)
     assert intercept(request) is None
     own = Result(id="a", http={"status": 204, "headers": [["access-control-allow-origin", "*"]]})
     assert (b"access-control-allow-origin", b"*") in respond(request, own, 0).headers
 
 
-def test_a_person_gets_an_error_as_a_page_in_which_text_stays_text():
-    request = asked("GET /function/shop/", FunctionStatus(http=APP), accept="text/html")
+def test_a_browser_gets_an_html_error_page_with_escaped_text():
+    request = a_request("GET /function/shop/", FunctionStatus(http=APP), accept="text/html")
     page = respond(request, Error(code="init_failed", message="", hint="See `a<b`."), 0)
     assert dict(page.headers)[b"content-type"].startswith(b"text/html")
     assert b"This app can't start." in page.body

@@ -14,8 +14,8 @@ from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
 
 
-def returned(cookie: str, url: str, target: Target | None = None) -> list[Header]:
-    """Return the headers of an answer that sets a cookie."""
+def scoped_headers(cookie: str, url: str, target: Target | None = None) -> list[Header]:
+    """Return the headers of a response that sets a cookie."""
     request = Request(Head("GET", url.encode()), target or target_of(url), 0)
     headers = [(b"content-type", b"text/html"), (b"set-cookie", cookie.encode())]
     return scope_cookies(headers, request)
@@ -52,21 +52,24 @@ def returned(cookie: str, url: str, target: Target | None = None) -> list[Header
         ("__Host-a=1; Secure; Path=/", "/function/shop", "__Host-a=1; Secure; Path=/function/shop"),
     ],
 )
-def test_a_function_gets_its_cookies_back_alone(cookie: str, url: str, narrowed: str) -> None:
-    assert returned(cookie, url) == [
+def test_a_cookie_is_scoped_to_the_function_s_path(cookie: str, url: str, narrowed: str) -> None:
+    assert scoped_headers(cookie, url) == [
         (b"content-type", b"text/html"),
         (b"set-cookie", narrowed.encode()),
     ]
 
 
-def test_a_function_at_a_host_name_or_path_of_its_own_chooses_for_itself() -> None:
+def test_cookies_are_unchanged_on_a_function_s_own_host() -> None:
     cookie = "a=1; Domain=example.com; Path=/"
     for url, path in (("/x", "/x"), ("/sum/x", "/x")):
-        assert returned(cookie, url, Target("shop", path, own_host=True))[1][1] == cookie.encode()
+        assert (
+            scoped_headers(cookie, url, Target("shop", path, own_host=True))[1][1]
+            == cookie.encode()
+        )
 
 
 def test_a_job_s_result_sets_no_cookies() -> None:
-    result = returned("a=1", "/async-function/1/result", Target(ASYNC, "/1/result"))
+    result = scoped_headers("a=1", "/async-function/1/result", Target(ASYNC, "/1/result"))
     assert result == [(b"content-type", b"text/html")]
 
 
@@ -91,19 +94,17 @@ def test_a_job_s_result_sets_no_cookies() -> None:
         ("shared/docs", "/login", ""),
     ],
 )
-def test_a_redirect_that_would_lead_nowhere_leads_back_to_the_app(url, location, expected):
+def test_a_redirect_outside_the_app_s_prefix_gets_the_prefix(url, location, expected):
     apps = {
         "shop": {"host": "shared"},
         "till": {"host": "shared", "path": "/till"},
         "cart": {"host": "alone", "path": "/cart"},
     }
-    directory = FunctionCache()
-    directory.update(
-        {name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()}
-    )
+    cache = FunctionCache()
+    cache.update({name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()})
     host, path = url[: url.index("/")], url[url.index("/") :]
     head = Head("GET", path.encode(), headers=[(b"host", host.encode())])
-    target = directory.target(head.headers, path)
-    request = Request(head, target, 0, function=directory.function_for(target))
+    target = cache.target(head.headers, path)
+    request = Request(head, target, 0, function=cache.function_for(target))
     headers = rewrite_for_prefix([(b"location", location.encode())], request)
     assert headers == [(b"location", (expected or location).encode())]

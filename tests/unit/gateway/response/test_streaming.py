@@ -24,17 +24,17 @@ def test_a_gateway_that_shuts_down_reports_an_error() -> None:
     async def send(*data) -> None:
         sent.extend(data)
 
-    async def ended():
-        conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_finished=False)
+    async def cancel_stream():
+        incoming: Any = SimpleNamespace(begin=send, write=send, end=send, is_finished=False)
         head = Head("GET", headers=[(b"accept", b"text/event-stream")])
         reader = AsyncStreamReader(FIRST, lambda _: None)
         reader.put(FIRST)
         request = Request(head, target_of("/function/chat"), 0)
         errors = ErrorFilter(SimpleNamespace(is_attached=False))
-        task = asyncio.create_task(streaming.send_stream(reader, request, conversation, errors))
+        task = asyncio.create_task(streaming.send_stream(reader, request, incoming, errors))
         await asyncio.sleep(0.01)
         task.cancel()
         return await task
 
-    assert asyncio.run(ended()).code == "router_unavailable"
+    assert asyncio.run(cancel_stream()).code == "router_unavailable"
     assert b"event: error" in sent[-1]

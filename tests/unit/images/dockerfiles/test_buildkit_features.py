@@ -79,5 +79,5 @@ def test_a_platform_argument_with_a_default_is_accepted():
 
 def test_each_platform_argument_without_a_default_is_reported_once():
     text = "FROM a\nARG TARGETOS TARGETARCH VERSION\nFROM b\nARG TARGETARCH"
-    found = [(feature.line, feature.name) for feature in empty_platform_arguments(text)]
-    assert found == [(2, "TARGETOS"), (2, "TARGETARCH")]
+    reported = [(feature.line, feature.name) for feature in empty_platform_arguments(text)]
+    assert reported == [(2, "TARGETOS"), (2, "TARGETARCH")]

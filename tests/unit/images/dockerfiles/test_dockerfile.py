@@ -259,6 +259,6 @@ def test_an_image_that_cannot_serve_calls_is_detected(
     plan = runtime()
     config = {"Labels": dict(plan.labels), "Entrypoint": list(ENTRYPOINT), "Cmd": None} | changes
 
-    found = custom_image_problem(config, plan, source_of([]))
+    detected = custom_image_problem(config, plan, source_of([]))
 
-    assert found is None if problem is None else found is not None and problem in found[0]
+    assert detected is None if problem is None else detected is not None and problem in detected[0]

@@ -19,7 +19,7 @@ def write(root: Path, files: dict[str, object]) -> Path:
     return root
 
 
-WANTS = {"dependencies": {"ms": "^2"}}
+DEPENDENCIES = {"dependencies": {"ms": "^2"}}
 PNPM = {"packageManager": {"name": "pnpm", "version": "^10.2", "onFail": "download"}}
 
 
@@ -40,14 +40,17 @@ PNPM = {"packageManager": {"name": "pnpm", "version": "^10.2", "onFail": "downlo
         ),
         ({"pnpm-lock.yaml": "lockfileVersion: '6.0'"}, "pnpm@8 -- pnpm install --frozen"),
         ({"pnpm-lock.yaml": "lockfileVersion: '99.0'"}, "pnpm@latest -- "),
-        ({"package.json": {**WANTS, "packageManager": "pnpm@9.1.0+sha512.ab"}}, "pnpm@9.1.0 -- "),
-        ({"package.json": {**WANTS, "devEngines": PNPM}}, "--package='pnpm@^10.2' -- "),
+        (
+            {"package.json": {**DEPENDENCIES, "packageManager": "pnpm@9.1.0+sha512.ab"}},
+            "pnpm@9.1.0 -- ",
+        ),
+        ({"package.json": {**DEPENDENCIES, "devEngines": PNPM}}, "--package='pnpm@^10.2' -- "),
     ],
 )
 def test_the_lock_file_decides_which_tool_installs(
     tmp_path: Path, files: dict[str, object], command: str
 ) -> None:
-    write(tmp_path, {"handler.js": "", "package.json": WANTS, **files})
+    write(tmp_path, {"handler.js": "", "package.json": DEPENDENCIES, **files})
     source = read_source(tmp_path, name="f")
     assert source.build is not None
     assert command in source.build.command
@@ -56,14 +59,19 @@ def test_the_lock_file_decides_which_tool_installs(
 
 
 @pytest.mark.parametrize(
-    ("files", "told"),
+    ("files", "warning"),
     [
         (
-            {"handler.js": "", "package.json": WANTS, "package-lock.json": "{}", "yarn.lock": ""},
+            {
+                "handler.js": "",
+                "package.json": DEPENDENCIES,
+                "package-lock.json": "{}",
+                "yarn.lock": "",
+            },
             "yarn.lock is ignored: package-lock.json takes precedence",
         ),
         (
-            {"handler.js": "", "package.json": WANTS, "bun.lock": ""},
+            {"handler.js": "", "package.json": DEPENDENCIES, "bun.lock": ""},
             "bun.lock is ignored: the newest versions are installed",
         ),
         (
@@ -100,15 +108,17 @@ def test_the_lock_file_decides_which_tool_installs(
     ],
 )
 def test_files_without_an_effect_cause_a_warning(
-    tmp_path: Path, files: dict[str, object], told: str
+    tmp_path: Path, files: dict[str, object], warning: str
 ) -> None:
-    assert read_source(write(tmp_path, files), name="f").warnings == (told,)
+    assert read_source(write(tmp_path, files), name="f").warnings == (warning,)
 
 
-def test_parts_for_developers_are_not_installed(tmp_path: Path) -> None:
+def test_prepare_scripts_and_dev_engines_are_removed_from_the_installed_manifest(
+    tmp_path: Path,
+) -> None:
     scripts = {"prepare": "husky", "test": "node --test"}
     runtime = {"runtime": {"name": "node", "version": "^26"}}
-    package = {**WANTS, "scripts": scripts, "devEngines": {**PNPM, **runtime}}
+    package = {**DEPENDENCIES, "scripts": scripts, "devEngines": {**PNPM, **runtime}}
     write(tmp_path, {"handler.js": "", "package.json": package, "package-lock.json": "{}"})
 
     def installed() -> object:
@@ -117,10 +127,14 @@ def test_parts_for_developers_are_not_installed(tmp_path: Path) -> None:
         (manifest,) = source.build.overrides
         return json.loads(manifest.read())
 
-    assert installed() == {**WANTS, "scripts": {"test": "node --test"}}
+    assert installed() == {**DEPENDENCIES, "scripts": {"test": "node --test"}}
     # pnpm compares the runtime with its lock file.
     (tmp_path / "package-lock.json").rename(tmp_path / "pnpm-lock.yaml")
-    assert installed() == {**WANTS, "scripts": {"test": "node --test"}, "devEngines": runtime}
+    assert installed() == {
+        **DEPENDENCIES,
+        "scripts": {"test": "node --test"},
+        "devEngines": runtime,
+    }
 
 
 @pytest.mark.parametrize(
@@ -151,7 +165,7 @@ def test_each_language_is_recognised_by_its_files(
 
 
 @pytest.mark.parametrize(
-    ("file", "wants", "hint"),
+    ("file", "expected_file", "hint"),
     [
         ("main.rb", "handler.rb", "--command 'ruby main.rb'"),
         ("server.go", "go.mod", "`go mod init NAME`"),
@@ -160,9 +174,9 @@ def test_each_language_is_recognised_by_its_files(
     ],
 )
 def test_a_directory_in_another_language_gets_a_hint(
-    tmp_path: Path, file: str, wants: str, hint: str
+    tmp_path: Path, file: str, expected_file: str, hint: str
 ) -> None:
-    with pytest.raises(SourceError, match=rf"has no {wants}$") as caught:
+    with pytest.raises(SourceError, match=rf"has no {expected_file}$") as caught:
         read_source(write(tmp_path, {file: ""}), name="f")
     assert hint in caught.value.hint
 
@@ -329,6 +343,6 @@ def test_a_package_around_the_function_may_be_its_library(tmp_path: Path) -> Non
     ],
 )
 def test_packages_are_installed_however_a_command_starts_node(tmp_path, command):
-    write(tmp_path / "shop", {"server.js": "", "package.json": WANTS})
+    write(tmp_path / "shop", {"server.js": "", "package.json": DEPENDENCIES})
     assert "npm install" in read_source(tmp_path / "shop", command=command).build.command
     assert read_source(tmp_path / "shop", command="sh -c 'echo node'").build is None

@@ -15,15 +15,15 @@ from funker.images.source.entrypoint import Entry
 from funker.images.source.reader import read_source
 
 
-def find(files: str, **told: str) -> Entry:
+def find(files: str, **options: str) -> Entry:
     """Find the entry of a directory with these files. A * at the end marks an executable."""
     listed = {name.removesuffix("*"): name.endswith("*") for name in files.split()}
-    wishes = {"handler": None, "runtime": None, "command": None, **told}
-    return entry.find_entry(Path("add"), listed, **wishes)
+    arguments = {"handler": None, "runtime": None, "command": None, **options}
+    return entry.find_entry(Path("add"), listed, **arguments)
 
 
 @pytest.mark.parametrize(
-    ("files", "told", "runtime", "file", "command"),
+    ("files", "options", "runtime", "file", "command"),
     [
         ("handler.py a.txt", {}, "python", "handler.py", ()),
         ("handler/__init__.py", {}, "python", "handler/__init__.py", ()),
@@ -44,13 +44,13 @@ def find(files: str, **told: str) -> Entry:
         ("Dockerfile", {"runtime": "node"}, "node", None, ()),
     ],
 )
-def test_the_files_determine_what_runs(files, told, runtime, file, command):
-    found = find(files, **told)
-    assert (found.runtime, found.file, found.command) == (runtime, file, command)
+def test_the_files_determine_what_runs(files, options, runtime, file, command):
+    detected = find(files, **options)
+    assert (detected.runtime, detected.file, detected.command) == (runtime, file, command)
 
 
 @pytest.mark.parametrize(
-    ("files", "told", "problem", "hint"),
+    ("files", "options", "problem", "hint"),
     [
         ("a.txt", {"runtime": "exec"}, "no program to run", "--command"),
         ("handler.py", {"runtime": "node"}, "has no handler.mjs", "exports"),
@@ -66,9 +66,9 @@ def test_the_files_determine_what_runs(files, told, runtime, file, command):
         ("handler*", {"handler": "handler:handle2"}, "has no handler.py", ""),
     ],
 )
-def test_a_source_without_a_program_is_refused_with_a_hint(files, told, problem, hint):
+def test_a_source_without_a_program_is_refused_with_a_hint(files, options, problem, hint):
     with pytest.raises(SourceError) as caught:
-        find(files, **told)
+        find(files, **options)
     assert problem in caught.value.message
     assert hint in caught.value.hint
 
@@ -103,7 +103,7 @@ def test_a_program_becomes_its_image_s_command(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("files", "told", "cmd", "problem"),
+    ("files", "options", "cmd", "problem"),
     [
         (("Dockerfile",), {}, ["./run"], None),
         (("Dockerfile",), {}, None, None),
@@ -114,14 +114,16 @@ def test_a_program_becomes_its_image_s_command(tmp_path):
         (("Dockerfile", "handler.py"), {}, None, None),
     ],
 )
-def test_the_command_of_a_user_s_dockerfile_is_a_program(tmp_path, files, told, cmd, problem):
+def test_the_command_of_a_user_s_dockerfile_is_a_program(tmp_path, files, options, cmd, problem):
     for file in files:
         (tmp_path / file).touch()
-    source = read_source(tmp_path, name="f", **told)
+    source = read_source(tmp_path, name="f", **options)
     entrypoint = ["/usr/bin/tini", "--", "/usr/bin/funker-replica"]
     config = {"Labels": dict(RUNTIME.labels), "Entrypoint": entrypoint, "Cmd": cmd}
-    found = custom_image_problem(config, RUNTIME, source)
-    assert (found is None) if problem is None else (found is not None and problem in found[0])
+    reported = custom_image_problem(config, RUNTIME, source)
+    assert (
+        (reported is None) if problem is None else (reported is not None and problem in reported[0])
+    )
 
 
 NODE = plan_runtime(

@@ -11,7 +11,7 @@ from funker.images.source.reader import read_source
 
 
 @pytest.mark.parametrize(
-    ("takes", "missing"),
+    ("parameters", "missing"),
     [
         ("", []),
         ("x, y=1", ["x"]),
@@ -25,9 +25,9 @@ from funker.images.source.reader import read_source
     ],
 )
 def test_a_call_without_a_body_lacks_required_arguments(
-    tmp_path: Path, takes: str, missing: list[str]
+    tmp_path: Path, parameters: str, missing: list[str]
 ) -> None:
-    (tmp_path / "handler.py").write_text(f"def handle({takes}): ...")
+    (tmp_path / "handler.py").write_text(f"def handle({parameters}): ...")
     assert missing_without_a_body(read_source(tmp_path, name="f")) == missing
 
 

@@ -141,7 +141,7 @@ def test_text_in_an_older_encoding_is_refused_by_its_line(tmp_path: Path) -> Non
     assert "Windows-1252" in caught.value.hint
 
 
-def test_a_link_out_of_the_directory_stands_for_what_is_there(tmp_path: Path) -> None:
+def test_a_link_out_of_the_directory_is_replaced_by_its_target(tmp_path: Path) -> None:
     write(tmp_path / "shared", {"tools.py": "", "more/data": "1"})
     write(tmp_path / "add", {"handler.py": HANDLER})
     links = {"tools.py": "../shared/tools.py", "more": tmp_path / "shared" / "more", "up": ".."}
@@ -165,7 +165,7 @@ def test_a_program_whose_first_line_ends_as_on_windows_is_refused(tmp_path: Path
 
 
 @pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
-def test_a_handler_that_is_no_utf_8_is_told_with_what_to_do(tmp_path: Path, encoding: str) -> None:
+def test_a_handler_that_is_not_utf_8_is_refused_with_a_hint(tmp_path: Path, encoding: str) -> None:
     text = 'def handle():\r\n    return "é"\r\n'
     (tmp_path / "handler.py").write_bytes(text.encode(encoding))
     with pytest.raises(SourceError) as caught:
@@ -231,7 +231,7 @@ def test_a_handler_that_names_no_callable_is_refused(tmp_path: Path, handler: st
         read_source(tmp_path, name="add", handler=handler)
 
 
-def test_a_missing_directory_is_told_with_the_nearest_name(tmp_path: Path) -> None:
+def test_a_missing_directory_gets_a_suggestion(tmp_path: Path) -> None:
     write(tmp_path / "thumbnail", {"handler.py": HANDLER})
 
     with pytest.raises(SourceError, match="no such directory") as caught:
@@ -276,7 +276,7 @@ def test_a_name_that_no_service_can_have_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "place"),
+    ("code", "message"),
     [
         ("def handle(x):\n    return (x\n", r"handler\.py:2:12: '\(' was never closed"),
         ("def handle(x):\nreturn x\n", r"handler\.py:2:\d: expected an indented block"),
@@ -284,12 +284,10 @@ def test_a_name_that_no_service_can_have_is_refused(tmp_path: Path) -> None:
         ("x = 1\0", r"handler\.py.*null bytes"),
     ],
 )
-def test_a_handler_that_does_not_compile_is_told_with_its_line(
-    tmp_path: Path, code: str, place: str
-) -> None:
+def test_a_syntax_error_names_its_line(tmp_path: Path, code: str, message: str) -> None:
     write(tmp_path, {"handler.py": code.encode("latin-1")})
 
-    with pytest.raises(SourceError, match=place):
+    with pytest.raises(SourceError, match=message):
         check_syntax(read_source(tmp_path, name="add"))
 
 
@@ -320,7 +318,7 @@ def test_requirements_that_cannot_be_read_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("requirements", "more"),
+    ("requirements", "needs_other_files"),
     [
         ("pillow==11\n# -r base.txt\n", False),
         ("six  # see ./docs\n", False),
@@ -333,12 +331,12 @@ def test_requirements_that_cannot_be_read_are_refused(tmp_path: Path) -> None:
     ],
 )
 def test_requirements_that_point_at_other_files_are_noticed(
-    tmp_path: Path, requirements: str, more: bool
+    tmp_path: Path, requirements: str, needs_other_files: bool
 ) -> None:
     write(tmp_path, {"handler.py": HANDLER, "requirements.txt": requirements})
 
     python = read_source(tmp_path, name="add").python
-    assert (python.inputs is None) is more
+    assert (python.inputs is None) is needs_other_files
 
 
 def test_packages_are_words_with_comments() -> None:
@@ -360,7 +358,7 @@ def test_an_invalid_package_name_is_refused_with_its_line(word: str) -> None:
 # Which files belong to a source
 
 
-def test_dockerignore_and_what_tools_leave_behind_stay_out(tmp_path: Path) -> None:
+def test_ignored_files_and_tool_caches_are_excluded(tmp_path: Path) -> None:
     write(
         tmp_path,
         {
@@ -376,9 +374,9 @@ def test_dockerignore_and_what_tools_leave_behind_stay_out(tmp_path: Path) -> No
         },
     )
 
-    kept = paths(read_source(tmp_path, name="add").files)
+    included = paths(read_source(tmp_path, name="add").files)
 
-    assert [path for path in kept if "." in path] == ["data/keep.csv", "handler.py", "lib/a.py"]
+    assert [path for path in included if "." in path] == ["data/keep.csv", "handler.py", "lib/a.py"]
 
 
 def test_files_ignored_by_default_can_be_included(tmp_path: Path) -> None:

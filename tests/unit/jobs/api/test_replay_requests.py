@@ -14,12 +14,12 @@ from tests.unit.jobs.api.test_step_requests import order  # noqa: F401 - a fixtu
 
 def test_only_its_function_and_operators_read_a_suspended_job(order):  # noqa: F811
     async def scenario():
-        assert await order.ask(FrozenJob, function="order") is None
+        assert await order.send(FrozenJob, function="order") is None
         order.end_call(State.WAITING, due_at=2e9, is_paused=True)
         for caller in ("order", "operator"):
-            assert (await order.ask(FrozenJob, caller, function="order"))["caller"] == "shop"
-        assert await order.ask(FrozenJob, "other", function="other") is None
+            assert (await order.send(FrozenJob, caller, function="order"))["caller"] == "shop"
+        assert await order.send(FrozenJob, "other", function="other") is None
         with pytest.raises(Unauthorized):
-            await order.ask(FrozenJob, "other", function="order")
+            await order.send(FrozenJob, "other", function="order")
 
     asyncio.run(scenario())

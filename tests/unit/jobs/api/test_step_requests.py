@@ -20,7 +20,7 @@ from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, FLEET, JOBS
 from funker.protocol.messages import Call
 from funker.spec import SpecError
-from tests.unit.jobs.queue.test_store import begun
+from tests.unit.jobs.queue.test_store import begin_due
 
 FAILURE = {"message": "declined"}
 HANDLER_REQUESTS = [
@@ -30,7 +30,7 @@ HANDLER_REQUESTS = [
 ]
 
 
-class Order:
+class RunningJob:
     """A job of the function `order`, which the key `shop` has submitted. Its first call runs."""
 
     def __init__(self, store: Store) -> None:
@@ -45,7 +45,7 @@ class Order:
         )
         new = NewJob("order", caller="shop", idempotency_key="order-1")
         (self.id,) = store.add([new], time.time())
-        self.first_call = retries.call_id(begun(store, time.time())[0])
+        self.first_call = retries.call_id(begin_due(store, time.time())[0])
 
     @property
     def job(self) -> Job:
@@ -54,54 +54,54 @@ class Order:
     def end_call(self, state: State, **fields) -> None:
         assert self.store.end(self.job, Transition(state, **fields), time.time())
 
-    async def ask(self, request: type, caller: str = "order", **fields):
+    async def send(self, request: type, caller: str = "order", **fields):
         """Send a request as a replica that runs the first call does."""
         call = Call(id="1d" * 16, function=JOBS, caller=caller, parent=self.first_call)
         return await request(**{"id": self.id} | fields).handle(self._jobs, call)
 
 
 @pytest.fixture
-def order(tmp_path) -> Iterator[Order]:
+def order(tmp_path) -> Iterator[RunningJob]:
     """On SQLite only: `test_steps.py` runs the queries on both databases."""
     store = Store(str(tmp_path / "jobs.db"))
-    yield Order(store)
+    yield RunningJob(store)
     store.close()
 
 
-@pytest.mark.parametrize("since", ["runs again", "waits", "is lost", "is removed"])
-async def test_a_replica_whose_call_was_given_up_changes_nothing(order, since):
-    await order.ask(Begin, name="charge", run="a")
-    order.end_call(State.WAITING if since in ("runs again", "waits") else State.LOST)
-    if since == "runs again":
-        assert [job.state for job in begun(order.store, time.time() + 1)] == [State.RUNNING]
-    if since == "is removed":
+@pytest.mark.parametrize("later_state", ["runs again", "waits", "is lost", "is removed"])
+async def test_requests_of_a_superseded_call_are_refused(order, later_state):
+    await order.send(Begin, name="charge", run="a")
+    order.end_call(State.WAITING if later_state in ("runs again", "waits") else State.LOST)
+    if later_state == "runs again":
+        assert [job.state for job in begin_due(order.store, time.time() + 1)] == [State.RUNNING]
+    if later_state == "is removed":
         order.store.remove([order.id])
     before = order.job, step_rows.of_job(order.store, order.id)
     for request, fields in HANDLER_REQUESTS:
         with pytest.raises(StepRefused, match="isn't the current call"):
-            await order.ask(request, **fields)
+            await order.send(request, **fields)
     assert (order.job, step_rows.of_job(order.store, order.id)) == before
 
 
-async def test_only_the_function_of_the_job_takes_its_steps(order):
+async def test_only_the_job_s_function_may_run_its_steps(order):
     for caller in ("order", canary_of("order"), ""):  # functions of stack files have no key name
-        step = await order.ask(Begin, caller, name="charge", run="a")
+        step = await order.send(Begin, caller, name="charge", run="a")
         assert step["state"] == State.RUNNING
     for caller in ("shop", "mail", "operator", ANONYMOUS_OWNER):
         for request, fields in HANDLER_REQUESTS:
             with pytest.raises(StepRefused):
-                await order.ask(request, caller, **fields)
+                await order.send(request, caller, **fields)
 
 
 async def test_a_handler_can_load_the_other_ended_steps(order):
     for name in ("reserve", "charge", "open"):
-        await order.ask(Begin, name=name, run="a")
-    await order.ask(Answer, name="reserve", value=7)
-    await order.ask(Fail, name="charge", run="a", failure=FAILURE)
-    await order.ask(Answer, "shop", name="not begun", value=True)
+        await order.send(Begin, name=name, run="a")
+    await order.send(Answer, name="reserve", value=7)
+    await order.send(Fail, name="charge", run="a", failure=FAILURE)
+    await order.send(Answer, "shop", name="not begun", value=True)
 
     async def loaded(name: str, **fields: bool) -> list[tuple[str, str]]:
-        step = await order.ask(Begin, name=name, run="a", **fields)
+        step = await order.send(Begin, name=name, run="a", **fields)
         return [(other["name"], other["state"]) for other in step["steps"]]
 
     assert await loaded("ship", all=True) == [("reserve", State.DONE), ("charge", State.DEAD)]
@@ -110,33 +110,33 @@ async def test_a_handler_can_load_the_other_ended_steps(order):
 
 
 async def test_a_handler_reports_its_progress(order):
-    await order.ask(Progress, fraction=0.5, text="packing")
+    await order.send(Progress, fraction=0.5, text="packing")
     assert json.loads(order.job.progress) == {"fraction": 0.5, "text": "packing"}
 
 
 @pytest.mark.parametrize("caller", ["order", "shop", "operator"])
-async def test_the_function_the_submitter_and_an_operator_may_answer_and_list(order, caller):
-    first = await order.ask(Answer, caller, name="approved", value="yes")
+async def test_the_function_the_submitter_and_an_operator_may_signal_and_list_steps(order, caller):
+    first = await order.send(Answer, caller, name="approved", value="yes")
     assert (first["value"], first["is_new"], first["job_state"]) == ("yes", True, State.RUNNING)
-    second = await order.ask(Answer, caller, id="order-1", name="approved", value="no")
+    second = await order.send(Answer, caller, id="order-1", name="approved", value="no")
     assert (second["value"], second["is_new"]) == ("yes", False)
-    assert [step["name"] for step in await order.ask(Steps, caller)] == ["approved"]
+    assert [step["name"] for step in await order.send(Steps, caller)] == ["approved"]
 
 
 @pytest.mark.parametrize("caller", ["mail", ANONYMOUS_OWNER])
-async def test_other_keys_neither_answer_nor_list(order, caller):
+async def test_other_keys_can_neither_signal_nor_list_steps(order, caller):
     for id in (order.id, "order-1"):
         with pytest.raises(NoSuchJob):
-            await order.ask(Answer, caller, id=id, name="approved", value=True)
+            await order.send(Answer, caller, id=id, name="approved", value=True)
         with pytest.raises(NoSuchJob):
-            await order.ask(Steps, caller, id=id)
+            await order.send(Steps, caller, id=id)
     assert step_rows.of_job(order.store, order.id) == []
 
 
-async def test_an_answer_wakes_the_paused_job(order):
-    await order.ask(Begin, name="approved", run="a", kind="wait", until="1d")
+async def test_a_signal_wakes_the_suspended_job(order):
+    await order.send(Begin, name="approved", run="a", kind="wait", until="1d")
     order.end_call(State.WAITING, due_at=time.time() + 86_400, is_paused=True)
-    await order.ask(Answer, "shop", name="approved", body="/w==", content_type="image/png")
+    await order.send(Answer, "shop", name="approved", body="/w==", content_type="image/png")
     (step,) = step_rows.of_job(order.store, order.id)
     assert (step.answer, step.answer_type) == (b"\xff", "image/png")
     assert order.job.due_at == step.ended_at
@@ -144,23 +144,23 @@ async def test_an_answer_wakes_the_paused_job(order):
 
 
 @pytest.mark.parametrize("state", [State.DONE, State.CANCELLED])
-async def test_a_finished_job_takes_no_answer(order, state):
+async def test_a_finished_job_refuses_signals(order, state):
     order.end_call(state)
     with pytest.raises(SpecError, match=f"the job is {state}"):
-        await order.ask(Answer, "shop", name="approved", value=True)
+        await order.send(Answer, "shop", name="approved", value=True)
 
 
-async def test_the_late_answer_of_a_lost_job_is_kept(order):
-    await order.ask(Begin, name="charge", run="a")
+async def test_a_late_step_result_of_a_lost_job_is_stored(order):
+    await order.send(Begin, name="charge", run="a")
     order.end_call(State.LOST)
-    step = await order.ask(Answer, name="charge", value=7)
+    step = await order.send(Answer, name="charge", value=7)
     assert (step["state"], step["value"], step["job_state"]) == (State.DONE, 7, State.LOST)
 
 
 async def test_the_list_has_the_failures_and_times_of_steps(order):
-    await order.ask(Begin, name="charge", run="a", passed=0)
-    await order.ask(Fail, name="charge", run="a", failure=FAILURE)
-    (step,) = await order.ask(Steps, "shop")
+    await order.send(Begin, name="charge", run="a", passed=0)
+    await order.send(Fail, name="charge", run="a", failure=FAILURE)
+    (step,) = await order.send(Steps, "shop")
     assert step.pop("begun_at") <= step.pop("ended_at")
     assert step == {
         "name": "charge",

@@ -4,7 +4,7 @@ import contextlib
 
 from funker.jobs.dashboard.job_requests import count_failed_jobs
 from funker.jobs.queue.store import NewJob, State, Store, Transition
-from tests.unit.jobs.queue.test_store import NOW, begun
+from tests.unit.jobs.queue.test_store import NOW, begin_due
 
 
 def test_the_latest_failed_job_of_each_function_comes_with_its_own_error(tmp_path):
@@ -12,7 +12,7 @@ def test_the_latest_failed_job_of_each_function_comes_with_its_own_error(tmp_pat
 
         def fail(function, at, code, message):
             store.add([NewJob(function)], at)
-            (job,) = begun(store, at)
+            (job,) = begin_due(store, at)
             store.end(job, Transition(State.DEAD, error={"code": code, "message": message}), at)
             return job.id
 

@@ -19,7 +19,7 @@ def test_a_code_works_for_a_minute(store: Store, monkeypatch) -> None:
     assert sign_in_codes.redeem(store, code) is None
 
 
-def test_the_oldest_of_too_many_codes_go(store: Store, monkeypatch) -> None:
+def test_the_oldest_code_is_evicted_at_the_limit(store: Store, monkeypatch) -> None:
     monkeypatch.setattr(sign_in_codes, "MAX_CODES", 2)
     first, *others = (sign_in_codes.add(store, str(n)) for n in range(3))
     assert sign_in_codes.redeem(store, first) is None

@@ -32,30 +32,30 @@ async def test_passwords_in_the_url_are_never_shown(
 ) -> None:
     store = Store(f"{postgres.database()}&connect_timeout=9&password=secret")
     assert "secret" not in store.name
-    async with aclosing(store.notifications()) as news:  # type: ignore[type-var]
-        assert await anext(news) == ""
+    async with aclosing(store.notifications()) as notifications:  # type: ignore[type-var]
+        assert await anext(notifications) == ""
         store.notify("hello")
-        assert await anext(news) == "hello"
+        assert await anext(notifications) == "hello"
     store.close()
 
 
 def test_jobs_continue_when_the_database_is_writable_again(postgres: Postgres) -> None:
-    place = postgres.database()
-    operator = Store(place)
+    store_location = postgres.database()
+    operator = Store(store_location)
 
-    def say(setting: str) -> None:
+    def alter_database(setting: str) -> None:
         with operator.transaction() as connection:
             name = connection.exec_driver_sql("SELECT current_database()").scalar()
             connection.exec_driver_sql(f"ALTER DATABASE {name} {setting}")
 
-    say("SET default_transaction_read_only = on")  # like servers with a full disk
-    store = Store(place)
+    alter_database("SET default_transaction_read_only = on")  # like servers with a full disk
+    store = Store(store_location)
     with pytest.raises(QueueFull, match="read-only"):
         store.add([NewJob("add")], NOW)
-    say("RESET default_transaction_read_only")
+    alter_database("RESET default_transaction_read_only")
     store.add([NewJob("add")], NOW)
-    for each in (store, operator):
-        each.close()
+    for opened in (store, operator):
+        opened.close()
 
 
 def test_a_read_only_sqlite_file_is_reopened(tmp_path: Path) -> None:
@@ -80,8 +80,8 @@ def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store_module, "LEASE_TTL_S", 0.1)
-    place = postgres.database()
-    gone, other = Store(place), Store(place)
+    store_location = postgres.database()
+    gone, other = Store(store_location), Store(store_location)
     ids = gone.add([NewJob("add")], NOW)
     gone.renew_lease()
     gone.begin(ids, NOW, {})
@@ -98,12 +98,12 @@ def test_a_process_that_vanishes_in_a_transaction_loses_its_locks(
 ) -> None:
     """To the server, a lost node is a connection that stays open and sends nothing."""
     monkeypatch.setattr(database, "IDLE_TRANSACTION_TIMEOUT_S", 0.5, raising=False)
-    place = postgres.database()
-    with closing(Store(place)) as lost, ThreadPoolExecutor(1) as thread:
+    store_location = postgres.database()
+    with closing(Store(store_location)) as lost, ThreadPoolExecutor(1) as thread:
         ids = lost.add([NewJob("add")], NOW)
 
         def start_replacement() -> None:
-            with closing(Store(place)) as replacement:  # takes the advisory lock
+            with closing(Store(store_location)) as replacement:  # takes the advisory lock
                 replacement.set_metadata("looked", "replacement")
                 assert replacement.cancel(ids[0], NOW)
 
@@ -135,9 +135,9 @@ def test_nul_in_text_is_invalid_input_and_no_outage(postgres: Postgres, field: s
 
 async def test_a_transaction_is_repeated_after_a_deadlock(postgres: Postgres) -> None:
     """`cancel` locks a row and then takes the advisory lock. Debouncing does the reverse."""
-    place = f"{postgres.database()}&options=-cdeadlock_timeout%3D50"
+    store_location = f"{postgres.database()}&options=-cdeadlock_timeout%3D50"
     held = NewJob("add", share="ann", at_once=1, debounce="page")
-    with closing(Store(place)) as one, closing(Store(place)) as other:
+    with closing(Store(store_location)) as one, closing(Store(store_location)) as other:
         outages: list[FunkerError] = []
         one.on_error = other.on_error = outages.append
         (id,) = one.add([held], NOW)
@@ -166,8 +166,8 @@ def test_two_processes_that_remove_old_jobs_leave_no_steps(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store_module, "REMOVE_BATCH_SIZE", 1)
-    place = postgres.schema()
-    with closing(Store(place)) as one, closing(Store(place)) as other:
+    store_location = postgres.schema()
+    with closing(Store(store_location)) as one, closing(Store(store_location)) as other:
         ids = one.add([NewJob("add"), NewJob("add")], NOW)
         for age, id in enumerate(ids):
             one.cancel(id, NOW + age)

@@ -61,8 +61,8 @@ def prepared(connection: sa.Connection, statement, values) -> list[Any]:
 
 
 @pytest.fixture
-def database(place: str) -> Iterator[Database]:
-    with closing(Database(place)) as database:
+def database(store_location: str) -> Iterator[Database]:
+    with closing(Database(store_location)) as database:
         with database.transaction() as connection:
             samples.create(connection)
         yield database

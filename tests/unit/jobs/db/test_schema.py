@@ -15,7 +15,7 @@ from tests.due_jobs import due_jobs
 
 NOW = 1_000_000.0
 #: A store of the first version.
-FIRST = """
+FIRST_SCHEMA = """
 CREATE TABLE jobs (
     id VARCHAR(32) NOT NULL PRIMARY KEY, function TEXT NOT NULL, body BLOB NOT NULL,
     content_type TEXT NOT NULL, due_at DOUBLE NOT NULL, priority INTEGER NOT NULL,
@@ -48,7 +48,7 @@ def file(tmp_path: Path) -> Path:
 
 def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> None:
     old = sqlite3.connect(file)
-    old.executescript(FIRST)
+    old.executescript(FIRST_SCHEMA)
     old.executemany(JOB, [("w", "waiting"), ("r", "running")])
     old.commit()
     old.close()
@@ -65,14 +65,14 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
     store.close()
 
 
-def test_a_newer_store_is_refused_and_not_changed(place: str) -> None:
-    store = Store(place)
+def test_a_newer_store_is_refused_and_not_changed(store_location: str) -> None:
+    store = Store(store_location)
     store.add([NewJob("add")], NOW)
     store.set_metadata("version", "99")
     store.set_metadata("release", "9.1")
     store.close()
     with pytest.raises(NewerStore, match="is of version 99") as refused:
-        Store(place)
+        Store(store_location)
     assert "funker 9.1" in refused.value.hint
 
 
@@ -86,14 +86,14 @@ def test_an_error_names_a_damaged_file(file: Path) -> None:
     store = Store(str(file))
     store.add([NewJob("add", b"x" * 5000) for _ in range(50)], NOW)
     store.close()
-    whole = file.read_bytes()
-    file.write_bytes(whole[:4096] + b"\xff" * 60_000 + whole[64_096:])
+    content = file.read_bytes()
+    file.write_bytes(content[:4096] + b"\xff" * 60_000 + content[64_096:])
     with pytest.raises(BadStore, match=f"{file} is damaged"), closing(Store(str(file))) as damaged:
         damaged.ls()
 
 
-@pytest.mark.parametrize("place", ["mysql://host/jobs", "postgresql://a:b@host:port/jobs"])
-def test_an_invalid_location_is_refused_without_showing_a_password(place: str) -> None:
+@pytest.mark.parametrize("store_location", ["mysql://host/jobs", "postgresql://a:b@host:port/jobs"])
+def test_an_invalid_location_is_refused_without_showing_a_password(store_location: str) -> None:
     with pytest.raises(BadStore, match="FUNKER_STORE") as refused:
-        Store(place)
+        Store(store_location)
     assert "a:b" not in refused.value.message

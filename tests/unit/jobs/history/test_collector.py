@@ -19,7 +19,7 @@ from funker.protocol.call_record import CallRecord
 ROUTER = RouterProgress("0e" * 16, 1.0, dropped=0, dropped_at=0.0, complete=False)
 
 
-class Grants:
+class FakeRouter:
     """A router that knows a key's permissions."""
 
     def __init__(self, *grants: str) -> None:
@@ -31,17 +31,19 @@ class Grants:
         return self.grants
 
 
-async def told(store: Store, *grants: str, function: str = "") -> list[str]:
+async def visible_calls(store: Store, *grants: str, function: str = "") -> list[str]:
     history = CallHistory(
         CallHistoryStore(store),
         RollupStore(store),
         ReplicaStore(store),
-        cast(LoopTransport, Grants(*grants)),
+        cast(LoopTransport, FakeRouter(*grants)),
     )
-    known = await history.grants("shop")
-    found: dict[str, Any] = await history.find(HistoryQuery(), function=function, grants=known)
-    assert found["gaps"] == []
-    return [call["function"] for call in found["calls"]]
+    permissions = await history.grants("shop")
+    result: dict[str, Any] = await history.find(
+        HistoryQuery(), function=function, grants=permissions
+    )
+    assert result["gaps"] == []
+    return [call["function"] for call in result["calls"]]
 
 
 @pytest.mark.parametrize(
@@ -52,8 +54,10 @@ async def test_callers_see_the_calls_of_functions_that_they_may_call(
 ) -> None:
     calls = [CallRecord("b", "buy", "ok", at=1.0), CallRecord("a", "sell", "ok", at=2.0)]
     CallHistoryStore(store).add(calls, ROUTER)
-    assert await told(store, *grants) == names
-    assert await told(store, *grants, function="buy") == [name for name in names if name == "buy"]
+    assert await visible_calls(store, *grants) == names
+    assert await visible_calls(store, *grants, function="buy") == [
+        name for name in names if name == "buy"
+    ]
 
 
 async def test_a_key_for_all_functions_finds_calls_among_any_number_of_names(store: Store) -> None:
@@ -66,4 +70,4 @@ async def test_a_key_for_all_functions_finds_calls_among_any_number_of_names(sto
                 """'{"id": "f", "function": "f", "outcome": "function_not_found"}' FROM n"""
             )
         )
-    assert await told(store, "*") == ["f"] * 20
+    assert await visible_calls(store, "*") == ["f"] * 20

@@ -25,8 +25,8 @@ def a_record(id: str, at: float = NOW, **fields) -> CallRecord:
     return CallRecord(**{"id": id * 16, "function": "add", "outcome": "ok", "at": at, **fields})
 
 
-def found(history: CallHistoryStore, **wanted) -> list[str]:
-    return [record.id[:2] for record in history.find(HistoryQuery(**wanted))]
+def found_ids(history: CallHistoryStore, **filters) -> list[str]:
+    return [record.id[:2] for record in history.find(HistoryQuery(**filters))]
 
 
 def test_records_are_found_by_any_field_with_the_latest_first(history: CallHistoryStore) -> None:
@@ -38,14 +38,14 @@ def test_records_are_found_by_any_field_with_the_latest_first(history: CallHisto
         ],
         ROUTER,
     )
-    assert found(history) == ["b3", "a2", "a1"]
-    assert found(history, functions=["add"]) == ["b3", "a1"]
-    assert found(history, functions=[]) == []
-    assert found(history, since=NOW - 2) == ["b3", "a2"]
-    assert found(history, failed=True) == ["a1"]
-    assert found(history, id="a") == ["a2", "a1"]
-    assert found(history, id="a1" * 16) == ["a1"]
-    assert found(history, limit=1) == ["b3"]
+    assert found_ids(history) == ["b3", "a2", "a1"]
+    assert found_ids(history, functions=["add"]) == ["b3", "a1"]
+    assert found_ids(history, functions=[]) == []
+    assert found_ids(history, since=NOW - 2) == ["b3", "a2"]
+    assert found_ids(history, failed=True) == ["a1"]
+    assert found_ids(history, id="a") == ["a2", "a1"]
+    assert found_ids(history, id="a1" * 16) == ["a1"]
+    assert found_ids(history, limit=1) == ["b3"]
     assert history.functions() == ["add", "mail"]
     assert history.find(HistoryQuery(id="a1"))[0].cpu_us == 812
 
@@ -74,7 +74,7 @@ def test_two_processes_with_the_same_records_write_them_once(
 def test_a_call_with_any_function_name_can_be_stored(history: CallHistoryStore, name: str) -> None:
     history.add([a_record("a1", function=name, outcome="function_not_found")], ROUTER)
     assert history.find(HistoryQuery())[0].function == name
-    assert found(history, functions=["add"]) == []
+    assert found_ids(history, functions=["add"]) == []
 
 
 def test_old_records_are_removed_and_so_are_too_many(
@@ -83,45 +83,43 @@ def test_old_records_are_removed_and_so_are_too_many(
     history.add([a_record("a1", NOW - 101)], ROUTER)
     history.add([a_record(f"b{n}", NOW - 10 + n) for n in range(4)], ROUTER)
     assert history.remove_old(NOW - 100) == 1
-    assert found(history) == ["b3", "b2", "b1", "b0"]
+    assert found_ids(history) == ["b3", "b2", "b1", "b0"]
     assert history.remove_old(NOW - 100) == 0
     monkeypatch.setattr("funker.jobs.history.records.MAX_RECORD_BYTES", 700)
     assert history.remove_old(NOW - 100) == 2
-    assert found(history) == ["b3", "b2"]
+    assert found_ids(history) == ["b3", "b2"]
 
 
-def test_contents_have_room_of_their_own(
+def test_payload_samples_have_their_own_size_limit(
     history: CallHistoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def contents(id: str, at: float, text: str) -> PayloadSample:
+    def sample(id: str, at: float, text: str) -> PayloadSample:
         return PayloadSample(id * 16, "add", at, "", text, "application/json", None, "", "")
 
     history.add([a_record("a1"), a_record("a2")], ROUTER)
-    history.add_payload_samples(
-        [contents("a1", NOW, "\0 größe"), contents("a2", NOW + 1, "x" * 4000)]
-    )
+    history.add_payload_samples([sample("a1", NOW, "\0 größe"), sample("a2", NOW + 1, "x" * 4000)])
     ids = ["a1" * 16, "a2" * 16, "a3" * 16]
     assert history.payload_samples(ids).keys() == {*ids[:2]}
     assert history.payload_samples(ids)[ids[0]].input == "\0 größe"
     monkeypatch.setattr("funker.jobs.history.records.MAX_SAMPLE_BYTES", 4500)
     assert history.remove_old(0.0) == 1
     assert history.payload_samples(ids).keys() == {ids[1]}
-    assert found(history) == ["a2", "a1"]
+    assert found_ids(history) == ["a2", "a1"]
 
 
 def test_pages_and_the_slowest_calls_are_found(history: CallHistoryStore) -> None:
-    took = {"a1": 5, "a2": 900, "b3": 70, "b4": 70, "b5": 70}
-    history.add([a_record(id, run_ms=ms) for id, ms in took.items()], ROUTER)
-    assert found(history, limit=2) == ["b5", "b4"]
-    assert found(history, limit=2, after="b4" * 16) == ["b3", "a2"]
-    assert found(history, after="a1" * 16) == found(history, after="77" * 16) == []
-    assert found(history, slowest=True) == ["a2", "b5", "b4", "b3", "a1"]
-    assert found(history, slowest=True, after="b4" * 16) == ["b3", "a1"]
+    durations = {"a1": 5, "a2": 900, "b3": 70, "b4": 70, "b5": 70}
+    history.add([a_record(id, run_ms=ms) for id, ms in durations.items()], ROUTER)
+    assert found_ids(history, limit=2) == ["b5", "b4"]
+    assert found_ids(history, limit=2, after="b4" * 16) == ["b3", "a2"]
+    assert found_ids(history, after="a1" * 16) == found_ids(history, after="77" * 16) == []
+    assert found_ids(history, slowest=True) == ["a2", "b5", "b4", "b3", "a1"]
+    assert found_ids(history, slowest=True, after="b4" * 16) == ["b3", "a1"]
 
 
 def test_a_tree_has_all_calls_that_belong_together(history: CallHistoryStore) -> None:
     calls = {"a1": "", "b1": "a1", "b2": "a1", "c1": "b2", "d1": "", "e1": "d1"}
-    history.add([a_record(id, parent=by * 16) for id, by in calls.items()], ROUTER)
+    history.add([a_record(id, parent=parent * 16) for id, parent in calls.items()], ROUTER)
     for id in ("a1", "b1", "c1"):
         assert {record.id[:2] for record in history.tree(id * 16)} == {"a1", "b1", "b2", "c1"}
     assert history.tree("77" * 16) == []
@@ -129,16 +127,16 @@ def test_a_tree_has_all_calls_that_belong_together(history: CallHistoryStore) ->
     assert [record.id[:2] for record in history.tree("f1" * 16)] == ["f1"]
 
 
-def test_records_of_an_earlier_release_get_their_duration(place: str) -> None:
-    with contextlib.closing(Store(place)) as store:
+def test_records_of_an_earlier_release_get_their_duration(store_location: str) -> None:
+    with contextlib.closing(Store(store_location)) as store:
         CallHistoryStore(store).add([a_record("a1", run_ms=7), a_record("a2", queue_ms=9)], ROUTER)
         with store.transaction() as connection:
             for change in ("DROP INDEX receipts_slowest", "DROP INDEX receipts_parent"):
                 connection.execute(sa.text(change))
             for column in ("took_ms", "parent"):
                 connection.execute(sa.text(f"ALTER TABLE receipts DROP COLUMN {column}"))
-    with contextlib.closing(Store(place)) as store:
-        assert found(CallHistoryStore(store), slowest=True) == ["a2", "a1"]
+    with contextlib.closing(Store(store_location)) as store:
+        assert found_ids(CallHistoryStore(store), slowest=True) == ["a2", "a1"]
 
 
 def test_routers_that_did_not_send_all_records_leave_gaps(history: CallHistoryStore) -> None:

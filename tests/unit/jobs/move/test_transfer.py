@@ -37,7 +37,7 @@ def open_store(tmp_path, request):
     """Open a new store of a kind. It gets the attribute `location`."""
     with contextlib.ExitStack() as stack:
 
-        def opened(kind):
+        def open_one(kind):
             location = str(tmp_path / f"{len([*tmp_path.glob('*.db')])}.db")
             if kind == "postgresql":
                 location = request.getfixturevalue("postgres").schema()
@@ -45,7 +45,7 @@ def open_store(tmp_path, request):
             store.location = location
             return store
 
-        yield opened
+        yield open_one
 
 
 @pytest.fixture(params=["sqlite postgresql", "postgresql sqlite", "postgresql postgresql"])
@@ -108,7 +108,7 @@ def test_the_move_knows_all_tables_of_the_job_service():
     assert tables("funker.jobs.move.command") == tables("funker.jobs.server")
 
 
-def test_a_running_job_is_taken_over_and_a_key_still_holds(stores):
+def test_a_running_job_is_taken_over_and_its_idempotency_key_still_applies(stores):
     old, new = stores
     job = NewJob("order", idempotency_key="order-1")
     (id,) = old.add([job], NOW)
@@ -138,9 +138,9 @@ def test_a_repeated_move_brings_back_no_job_that_has_run(stores):
 
 
 @pytest.mark.parametrize("phase", PHASES)
-@pytest.mark.parametrize("then", ["forward", "back"])
-def test_a_killed_move_can_be_repeated_or_reversed(open_store, phase, then):
-    kinds = ["sqlite", "postgresql"] if then == "forward" else ["postgresql", "sqlite"]
+@pytest.mark.parametrize("direction", ["forward", "back"])
+def test_a_killed_move_can_be_repeated_or_reversed(open_store, phase, direction):
+    kinds = ["sqlite", "postgresql"] if direction == "forward" else ["postgresql", "sqlite"]
     old, new = map(open_store, kinds)
     ids = set(old.add([NewJob("order"), NewJob("order", share="ann", at_once=1)], NOW))
     write(old, steps.insert().values(full_row(steps, job=min(ids))))
@@ -150,7 +150,7 @@ def test_a_killed_move_can_be_repeated_or_reversed(open_store, phase, then):
     assert runnable(new) == (ids if phase == "committed" else set())
     assert transfer.count_unfinished(old) == 2
 
-    source, destination = (old, new) if then == "forward" else (new, old)
+    source, destination = (old, new) if direction == "forward" else (new, old)
     move(source, destination)
     assert (runnable(source), runnable(destination)) == (set(), ids)
     assert len(rows(destination, steps)) == 1
@@ -183,7 +183,7 @@ def test_an_interrupted_move_is_not_continued_to_a_third_store(open_store):
     assert runnable(third) == set()
 
 
-def test_jobs_join_those_of_the_destination(stores):
+def test_moved_jobs_are_merged_with_those_of_the_destination(stores):
     old, new = stores
     copies = [NewJob("order", id=id) for id in ("newer there", "newer here")]
     own, twin, *_ = new.add([NewJob("order"), NewJob("order", idempotency_key="k"), *copies], NOW)
@@ -237,7 +237,7 @@ def test_a_schedule_neither_repeats_nor_skips(stores, hours_in_new_store):
         ('["@daily", 0]', '["@hourly", 10]', '["@hourly", 10]'),
     ],
 )
-def test_notes_of_removed_new_and_changed_schedules(one, other, expected):
+def test_the_later_state_of_a_removed_new_or_changed_schedule_wins(one, other, expected):
     assert later_schedule_note(one, other) == later_schedule_note(other, one) == expected
 
 

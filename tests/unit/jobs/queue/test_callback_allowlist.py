@@ -15,8 +15,8 @@ def is_refused(
     url: str, address: str = "", *, is_anonymous: bool = False, setting: str = ""
 ) -> bool:
     hosts = AllowedHosts.parse(setting, OWN)
-    found = ip_address(address) if address else None
-    return bool(hosts.denial_reason(Url.parse(url), found, is_anonymous=is_anonymous))
+    resolved = ip_address(address) if address else None
+    return bool(hosts.denial_reason(Url.parse(url), resolved, is_anonymous=is_anonymous))
 
 
 @pytest.mark.parametrize(

@@ -28,28 +28,28 @@ def test_an_invalid_callback_is_refused_on_submission(text: str) -> None:
         check(text, AllowedHosts(), caller=ANONYMOUS_OWNER)
 
 
-def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> None:
+def test_a_callback_url_receives_the_same_response_as_an_http_client(tmp_path: Path) -> None:
     store = Store(f"sqlite:///{tmp_path}/jobs.db")
     ids = store.add([NewJob("add", callback="https://a/b", caller="shop")], 1.0)
     (job,) = store.begin(ids, 2.0, {})
 
-    def told(outcome: Result | Error) -> tuple[NewJob, dict[str, str]]:
+    def callback_for(outcome: Result | Error) -> tuple[NewJob, dict[str, str]]:
         (callback,) = create(job, retries.after_call(job, outcome, 5.0), 5.0)
         return callback, dict(json.loads(callback.http)["headers"])
 
-    callback, headers = told(Result(id=job.id, content_type="text/plain", body=b"3"))
+    callback, headers = callback_for(Result(id=job.id, content_type="text/plain", body=b"3"))
     assert (callback.body, callback.content_type, callback.caller) == (b"3", "text/plain", "shop")
     assert headers == {
         "X-Call-Id": job.id, "X-Function-Name": "add", "X-Function-Status": "200",
         "X-Duration-Seconds": "3.000000",
     }  # fmt: skip
-    given = [["set-cookie", "a=1"], ["set-cookie", "b=2"], ["x-a", "ö"], ["x-call-id", "mine"]]
+    passed = [["set-cookie", "a=1"], ["set-cookie", "b=2"], ["x-a", "ö"], ["x-call-id", "mine"]]
     dropped = [["content-length", "1"], ["X-Callback-Url", "other"], ["x-parent-call-id", "1"]]
-    answer = {"status": 201, "headers": [*dropped, *given, ["x-b", "b" * 20_000]]}
-    callback, headers = told(Result(id=job.id, http=answer, body=b"3"))
-    assert json.loads(callback.http)["headers"][4:] == given[:3], "all that there is room for"
+    http = {"status": 201, "headers": [*dropped, *passed, ["x-b", "b" * 20_000]]}
+    callback, headers = callback_for(Result(id=job.id, http=http, body=b"3"))
+    assert json.loads(callback.http)["headers"][4:] == passed[:3], "all headers that fit"
     assert (headers["X-Function-Status"], headers["X-Call-Id"]) == ("201", job.id)
-    callback, headers = told(Error(code="function_timeout", message="too long"))
+    callback, headers = callback_for(Error(code="function_timeout", message="too long"))
     assert headers["X-Function-Status"] == "504"
     assert json.loads(callback.body)["error"] == "function_timeout"
     assert isinstance(job, Job)
@@ -57,7 +57,7 @@ def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("callback", "meant"),
+    ("callback", "expected"),
     [
         ("http://funker-gateway:8080/function/done", "http://funker-gateway:8080/function/DONE"),
         (
@@ -69,5 +69,5 @@ def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> Non
         ("", ""),
     ],
 )
-def test_a_gateway_url_gets_the_function_s_full_name(callback: str, meant: str) -> None:
-    assert with_full_name(callback, str.upper) == meant
+def test_a_gateway_url_gets_the_function_s_full_name(callback: str, expected: str) -> None:
+    assert with_full_name(callback, str.upper) == expected

@@ -4,43 +4,43 @@ from __future__ import annotations
 
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 from tests.due_jobs import due_jobs
-from tests.unit.jobs.queue.test_store import NOW, begun
+from tests.unit.jobs.queue.test_store import NOW, begin_due
 
 
-def test_a_thousand_jobs_of_one_share_do_not_delay_another(store: Store) -> None:
+def test_a_thousand_jobs_of_one_concurrency_key_do_not_delay_another_key(store: Store) -> None:
     store.add([NewJob("report", share="big", at_once=2)] * 1000, NOW)
     store.add([NewJob("report", share="small", at_once=2), NewJob("report")], NOW + 1)
-    first = begun(store, NOW + 1) + begun(store, NOW + 1)  # each look takes in 1000 jobs
+    first = begin_due(store, NOW + 1) + begin_due(store, NOW + 1)  # each poll admits 1000 jobs
     assert sorted(job.share for job in first) == ["", "big", "big", "small"]
-    assert begun(store, NOW + 2) == []
+    assert begin_due(store, NOW + 2) == []
     assert store.next_due() is None  # held jobs wake nobody
 
 
-def test_a_job_that_ends_sleeps_or_is_cancelled_gives_its_turn_away(store: Store) -> None:
+def test_a_job_that_ends_sleeps_or_is_cancelled_frees_its_concurrency_slot(store: Store) -> None:
     ids = store.add(
         [NewJob("report", share="big", at_once=1, due_at=NOW - 9 + n) for n in range(4)], NOW
     )
     for id, ended in zip(
         ids, (Transition(State.DONE), Transition(State.WAITING, NOW + 60)), strict=False
     ):
-        (job,) = begun(store)
+        (job,) = begin_due(store)
         assert job.id == id
         store.end(job, ended, NOW)
     store.cancel(ids[2], NOW)
-    assert [job.id for job in begun(store)] == [ids[3]]
-    assert begun(store, NOW + 60) == []  # the sleeper needs a turn again
+    assert [job.id for job in begin_due(store)] == [ids[3]]
+    assert begin_due(store, NOW + 60) == []  # the sleeping job must be admitted again
 
 
 def test_a_debounced_job_replaces_only_the_callers_jobs_that_have_not_begun(store: Store) -> None:
     job = NewJob("index", debounce="page 1")
     ids = store.add([job], NOW)
-    begun(store)
+    begin_due(store)
     ids += store.add([job, job._replace(caller="ann"), job._replace(debounce="2"), job], NOW)
     states = [store.get(id).state for id in ids]
     assert states == ["running", "cancelled", "waiting", "waiting", "waiting"]
 
 
-def test_a_higher_priority_takes_the_place_of_an_admitted_job_that_has_not_started(store):
+def test_a_higher_priority_displaces_an_admitted_job_that_has_not_started(store):
     job = NewJob("add", share="acme", at_once=2)
     running, admitted, held = (store.add([job], NOW + n)[0] for n in range(3))
     due_jobs(store, NOW + 3, limit=9)

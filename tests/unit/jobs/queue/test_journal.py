@@ -9,23 +9,23 @@ from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.journal import Reached, Seen
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.messages import JSON, Error
-from tests.unit.jobs.queue.test_steps import LOST, NOW, answer, end, job, take  # noqa: F401
-from tests.unit.jobs.queue.test_store import begun
+from tests.unit.jobs.queue.test_steps import LOST, NOW, complete_step, end_call, job, run_step  # noqa: F401
+from tests.unit.jobs.queue.test_store import begin_due
 
 
 @pytest.mark.parametrize("state", [State.DONE, State.DEAD, State.CANCELLED])
 def test_the_end_of_a_child_wakes_its_parent(store: Store, job: Job, state: State) -> None:  # noqa: F811
     (id,) = store.add([NewJob("part", parent="1d" * 16)], NOW)
     journal.update(store, job, NOW, "a", [], [Reached("part", "child", 0, child=id)])
-    parent = end(store, job, "part")
+    parent = end_call(store, job, "part")
     assert serialize.describe(parent)["says"] == "waits for 1 child job"
     assert parent.due_at > NOW + 86400
     if state == State.CANCELLED:
         store.cancel(id, NOW + 1)
     else:
-        (child,) = begun(store, NOW)
+        (child,) = begin_due(store, NOW)
         store.end(child, Transition(state, answer=b"7", answer_type="application/json"), NOW + 1)
-    (resumed,) = begun(store, NOW + 1)
+    (resumed,) = begin_due(store, NOW + 1)
     (step,) = journal.load(store, resumed, NOW + 1, "b")
     expected = (State.DONE, b"7") if state == State.DONE else (State.DEAD, None)
     assert (step.state, step.answer) == expected
@@ -34,7 +34,7 @@ def test_the_end_of_a_child_wakes_its_parent(store: Store, job: Job, state: Stat
 def test_a_cancelled_step_keeps_a_late_result(store: Store, job: Job) -> None:  # noqa: F811
     journal.update(store, job, NOW, "a", [], [Reached("charge", "step", 0)])
     journal.update(store, job, NOW, "a", [Seen("charge", 1, is_cancelled=True)], [])
-    assert answer(store, job, "charge", b"7")
+    assert complete_step(store, job, "charge", b"7")
     (step,) = journal.load(store, job, NOW, "b")
     assert (step.is_cancelled, step.sequence, step.answer) == (True, 1, b"7")
 
@@ -48,7 +48,7 @@ def test_only_an_idempotent_step_survives_a_crash(
 ) -> None:
     reached = Reached("charge", "step", 0, options={"idempotent": idempotent})
     journal.update(store, job, NOW, "a", [], [reached])
-    assert end(store, job, LOST).state == state
+    assert end_call(store, job, LOST).state == state
 
 
 @pytest.mark.parametrize(
@@ -67,16 +67,16 @@ def test_a_failed_job_names_the_step_that_it_interrupted_and_that_a_retry_would_
     cancelled = Seen("charge", 1, is_cancelled=True)
     journal.update(store, job, NOW, "a", [cancelled], [Reached(name, "step", 1) for name in later])
     for name in later:
-        answer(store, job, name, b"7")
-    ended = end(store, job, Error(code="function_error", message="no hotel"))
+        complete_step(store, job, name, b"7")
+    ended = end_call(store, job, Error(code="function_error", message="no hotel"))
     assert ended.state == state
     assert "no hotel" in ended.error
     assert ("the step 'charge' may have run" in ended.error) == (state == State.LOST)
 
 
 def test_steps_without_a_journal_get_the_order_of_their_positions(store: Store, job: Job) -> None:  # noqa: F811
-    take(store, job, "charge", 0)
-    take(store, job, "in a branch", None)
+    run_step(store, job, "charge", 0)
+    run_step(store, job, "in a branch", None)
     steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d", passed=1)
     journal.load(store, job, NOW, "b")
     order = {
@@ -98,7 +98,7 @@ def succeed(store: Store, child: Job, body: bytes = b"7") -> None:
 
 def test_a_group_resumes_its_parent_with_its_last_child(store: Store, job: Job) -> None:  # noqa: F811
     first, last, _ = start_children(store, job, 3)
-    end(store, job, '0\n1\n2\n\t{"version": 1, "groups": ["all:0", "all:0", "none"]}')
+    end_call(store, job, '0\n1\n2\n\t{"version": 1, "groups": ["all:0", "all:0", "none"]}')
     succeed(store, first)
     assert serialize.describe(store.get(job.id))["says"] == "waits for 2 child jobs"
     assert store.get(job.id).due_at > NOW + 86400
@@ -109,7 +109,7 @@ def test_a_group_resumes_its_parent_with_its_last_child(store: Store, job: Job) 
 @pytest.mark.parametrize("groups", ["", "\n\t{", '\n\t{"version": 2}', "\n\t[]"])
 def test_children_without_a_group_share_a_replay(store: Store, job: Job, groups: str) -> None:  # noqa: F811
     first, _, _ = start_children(store, job, 3)
-    end(store, job, f"0\n1\n2{groups}")
+    end_call(store, job, f"0\n1\n2{groups}")
     succeed(store, first)
     assert store.get(job.id).due_at == NOW + 2 * child_waits.DELAY_PER_OPEN_CHILD_S
 
@@ -121,7 +121,7 @@ def test_a_child_whose_result_is_too_large_is_done(store: Store, job: Job, monke
     first, second = (step_rows.find(store, job.id, name).to_json() for name in "01")
     assert (first["value"], second["state"]) == (12, "done")
     assert "would total 4 bytes, the limit is 3" in second["omitted"]
-    assert answer(store, job, "1", b"5")
+    assert complete_step(store, job, "1", b"5")
     assert step_rows.find(store, job.id, "1").to_json()["value"] == 5
 
 
@@ -146,9 +146,11 @@ def test_a_runtime_without_pages_gets_the_results_that_fit(
         succeed(store, child, bytes(steps.MAX_RESULT_BYTES // 3))
     succeed(store, small)
     seen = []
-    while is_running and (news := journal.update(store, job, NOW, "a", seen, [], has_pages=False)):
-        assert all(step.state == State.DEAD for step in news if step.name in "3456")
-        seen += [Seen(step.name, n) for n, step in enumerate(news, len(seen) + 1)]
+    while is_running and (
+        updates := journal.update(store, job, NOW, "a", seen, [], has_pages=False)
+    ):
+        assert all(step.state == State.DEAD for step in updates if step.name in "3456")
+        seen += [Seen(step.name, n) for n, step in enumerate(updates, len(seen) + 1)]
     loaded = sorted(journal.load(store, job, NOW, "b"), key=lambda step: step.name)
     assert [step.state for step in loaded] == [State.DONE] * 3 + [State.DEAD] * 4 + [State.DONE]
     assert sum(len(step.answer or b"") for step in loaded) <= steps.MAX_RESULT_BYTES
@@ -176,7 +178,7 @@ def test_the_cost_of_a_step_is_independent_of_the_steps_before_it(tmp_path) -> N
             seen = [Seen(str(number - 1), number - 1)] if number > 1 else []
             reached = [Reached(str(number), "step", 0), Reached(id, "child", 0, child=id)]
             journal.update(store, parent, NOW, "a", seen, reached)
-            answer(store, parent, str(number))
+            complete_step(store, parent, str(number))
             costs.append(len(instructions))
     store.close()
     assert costs[-1] < 1.1 * costs[5]
@@ -192,9 +194,9 @@ def test_a_long_backoff_is_not_capped(store: Store, job: Job, backoff_s: int) ->
     assert backoff_s / 4 < max(step.until for step in failed) - NOW < backoff_s
 
 
-@pytest.mark.parametrize(("part", "state"), [("result", State.LOST), ("body", State.DEAD)])
-def test_a_job_whose_result_is_too_large_has_run(store: Store, job: Job, part, state) -> None:  # noqa: F811
-    message = f"the {part} has 9 bytes, the limit is 8"
-    ended = end(store, job, Error(code="payload_too_large", message=message))
+@pytest.mark.parametrize(("payload", "state"), [("result", State.LOST), ("body", State.DEAD)])
+def test_a_job_whose_result_is_too_large_has_run(store: Store, job: Job, payload, state) -> None:  # noqa: F811
+    message = f"the {payload} has 9 bytes, the limit is 8"
+    ended = end_call(store, job, Error(code="payload_too_large", message=message))
     assert ended.state == state
     assert ("the job has run, but" in ended.error) == (state == State.LOST)

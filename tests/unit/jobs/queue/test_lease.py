@@ -43,10 +43,10 @@ def location(postgres: Postgres) -> str:
 async def process(location: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Process]:
     monkeypatch.setattr(lease_module, "LEASE_RENEWAL_INTERVAL_S", 0.02)
     started = Process(location)
-    keeping = asyncio.create_task(started.lease.keep())
+    renewal = asyncio.create_task(started.lease.keep())
     yield started
     started.may_commit.set()
-    keeping.cancel()
+    renewal.cancel()
     started.store_thread.store.close()
 
 
@@ -71,7 +71,7 @@ async def test_a_busy_store_does_not_delay_renewals(process: Process, location: 
     other.close()
 
 
-async def test_a_process_whose_transaction_hangs_gives_up_its_lease_until_it_recovers(
+async def test_a_process_whose_transaction_hangs_releases_its_lease_until_it_recovers(
     process: Process, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lease_module, "MAX_STALL_S", 0.1)

@@ -18,7 +18,7 @@ def a_job(store: Store, **fields: object) -> Job:
     return job
 
 
-def test_an_answer_ends_a_job(store: Store) -> None:
+def test_a_result_ends_a_job(store: Store) -> None:
     ended = retries.after_call(a_job(store), Result(body=b"3", id="1d" * 16), NOW)
     assert (ended.state, ended.answer, ended.answer_type) == (State.DONE, b"3", "application/json")
 
@@ -26,8 +26,8 @@ def test_an_answer_ends_a_job(store: Store) -> None:
 @pytest.mark.parametrize("kind", ["text/\0", "text/\ud800"])
 def test_any_content_type_can_be_stored(store: Store, kind: str) -> None:
     job = a_job(store)
-    answer = Result(body=b"3", id="1d" * 16, content_type=kind)
-    assert store.end(job, retries.after_call(job, answer, NOW), NOW)
+    result = Result(body=b"3", id="1d" * 16, content_type=kind)
+    assert store.end(job, retries.after_call(job, result, NOW), NOW)
     assert [job.state for job in store.ls()] == [State.DONE]
 
 
@@ -48,7 +48,7 @@ def test_a_cancelled_job_is_not_retried(store: Store) -> None:
         ({}, "replica_lost", False, State.LOST),
         ({"idempotent": True}, "replica_lost", False, State.WAITING),
         ({}, "cancelled", False, State.CANCELLED),
-        # The error says nothing about the job, so the job continues to wait.
+        # The job hasn't run, so the job continues to wait.
         ({}, "queue_full", True, State.WAITING),
         ({}, "deadline_exceeded", True, State.WAITING),
         ({}, "deadline_exceeded", False, State.DEAD),

@@ -20,15 +20,15 @@ from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from tests.waiting import WAIT_TIMEOUT_S
 
 
-class Router:
-    """Replaces the connection to the router. `answer` returns the outcome of a call."""
+class FakeRouter:
+    """Replaces the connection to the router. `respond` returns the outcome of a call."""
 
     is_closed = False
     routers = {"0e" * 16: 1}  # noqa: RUF012
 
-    def __init__(self, answer: Callable[[Call], Awaitable[Result | Error]], slots=1) -> None:
+    def __init__(self, respond: Callable[[Call], Awaitable[Result | Error]], slots=1) -> None:
         """`slots` is None for a router of an earlier release."""
-        self._answer = answer
+        self._respond = respond
         self.slots = slots
         self.backlogs = {}
 
@@ -39,7 +39,7 @@ class Router:
         return {} if self.slots is None else {CAPACITY_FIELD: capacities}
 
     async def run_routed(self, call: Call, *, waits: bool) -> Result | Error:  # noqa: ARG002
-        return await self._answer(call)
+        return await self._respond(call)
 
     def settle(self, id: str) -> None:
         pass
@@ -55,7 +55,7 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
 
     store_thread = StoreThread(store)
     (id,) = store.add([NewJob("add", retries=5)], 1.0)
-    runner = Runner(store_thread, Router(fail))  # type: ignore[arg-type]
+    runner = Runner(store_thread, FakeRouter(fail))  # type: ignore[arg-type]
     with runner.watch_completion(id) as end:
         running = asyncio.create_task(runner.run())
         await asyncio.wait_for(end, WAIT_TIMEOUT_S)
@@ -67,29 +67,29 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
 async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_process(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def answer(call: Call) -> Result:
+    async def respond(call: Call) -> Result:
         (job,) = await store_thread.run(lambda store: store.running(ids[-1:]))
-        noted.append(json.loads(job.routers))
+        recorded_routers.append(json.loads(job.routers))
         return Result(id=call.id)
 
-    def take(store: Store) -> list[str]:
+    def begin_elsewhere(store: Store) -> list[str]:
         other = store.add([NewJob("add")], 1.0)
         store.begin(other, 1.0, {"1e" * 16: 1})
         return other
 
     monkeypatch.setattr(runner_module, "RECONCILE_INTERVAL_S", 0.05)
     monkeypatch.setattr(runner_module, "FAILOVER_DELAY_S", 0.2)
-    store_thread, noted = StoreThread(store), []
-    runner = Runner(store_thread, Router(answer))  # type: ignore[arg-type]
+    store_thread, recorded_routers = StoreThread(store), []
+    runner = Runner(store_thread, FakeRouter(respond))  # type: ignore[arg-type]
     ids = store.add([NewJob("add")], 1.0)
     running = asyncio.create_task(runner.run())
     for _ in range(2):
         with runner.watch_completion(ids[-1]) as end:
             await asyncio.wait_for(end, WAIT_TIMEOUT_S)
         # As if the previous process and its router had disappeared.
-        ids += await store_thread.run(take)
+        ids += await store_thread.run(begin_elsewhere)
     running.cancel()
-    assert [*map(set, noted)] == [{"0e" * 16}, {"0e" * 16, "1e" * 16}]
+    assert [*map(set, recorded_routers)] == [{"0e" * 16}, {"0e" * 16, "1e" * 16}]
 
 
 async def test_a_busy_runner_does_not_poll_for_jobs(
@@ -100,16 +100,16 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
         await asyncio.Event().wait()
         raise AssertionError
 
-    runs, looks = asyncio.Event(), 0
+    runs, polls = asyncio.Event(), 0
     store_thread = StoreThread(store)
     run = store_thread.run
 
     async def counted(work: Callable[[Store], object]) -> object:
-        nonlocal looks
-        looks += "_start_due_jobs" in work.__qualname__
+        nonlocal polls
+        polls += "_start_due_jobs" in work.__qualname__
         return await run(work)
 
-    runner = Runner(store_thread, Router(take_long))  # type: ignore[arg-type]
+    runner = Runner(store_thread, FakeRouter(take_long))  # type: ignore[arg-type]
     now = time.time()
     await run(lambda store: store.add([NewJob("add"), NewJob("add", due_at=now + 1)], now))
     running = asyncio.create_task(runner.run())
@@ -117,10 +117,10 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
     monkeypatch.setattr(store_thread, "run", counted)
     await asyncio.sleep(now + 1.5 - time.time())
     running.cancel()
-    assert 0 < looks < 5
+    assert 0 < polls < 5
 
 
-async def ended(store, router, ids):
+async def run_to_completion(store, router, ids):
     """Run the jobs until all have ended, and return them."""
     store_thread = StoreThread(store)
     runner = Runner(store_thread, router)
@@ -134,28 +134,30 @@ async def ended(store, router, ids):
     return await store_thread.run(lambda store: [*map(store.get, ids)])
 
 
-@pytest.mark.parametrize(("slots", "at_once"), [(700, 700), (None, 64)])
-async def test_as_many_jobs_run_at_once_as_the_router_allows(store, slots, at_once):
-    async def answer(call):
+@pytest.mark.parametrize(("slots", "concurrency"), [(700, 700), (None, 64)])
+async def test_as_many_jobs_run_at_once_as_the_router_allows(store, slots, concurrency):
+    async def respond(call):
         open_calls.add(call.id)
         counts.append(len(open_calls))
-        if len(open_calls) == at_once:
+        if len(open_calls) == concurrency:
             is_full.set()
         await is_full.wait()
         open_calls.remove(call.id)
         return Result(id=call.id)
 
     open_calls, counts, is_full = set(), [], asyncio.Event()
-    ids = store.add([NewJob("add")] * (at_once + 10), 1.0)
-    assert {job.state for job in await ended(store, Router(answer, slots), ids)} == {State.DONE}
-    assert max(counts) == at_once
+    ids = store.add([NewJob("add")] * (concurrency + 10), 1.0)
+    assert {
+        job.state for job in await run_to_completion(store, FakeRouter(respond, slots), ids)
+    } == {State.DONE}
+    assert max(counts) == concurrency
 
 
 async def test_a_job_expires_without_a_call_while_its_function_has_no_slot(store):
-    router = Router(None, slots=0)
+    router = FakeRouter(None, slots=0)
     now = time.time()
     ids = store.add([NewJob("add", expires_at=now + 0.5, caller="shop")], now)
-    (job,) = await ended(store, router, ids)
+    (job,) = await run_to_completion(store, router, ids)
     assert (job.state, job.started_at) == (State.DEAD, None)
     assert json.loads(job.error)["code"] == "deadline_exceeded"
 
@@ -171,7 +173,7 @@ async def test_a_job_expires_without_a_call_while_its_function_has_no_slot(store
 async def test_an_inherited_job_that_has_expired_is_only_queried(
     store, monkeypatch, outcome, state
 ):
-    async def answer(call):
+    async def respond(call):
         calls.append(call)
         return outcome
 
@@ -179,6 +181,6 @@ async def test_an_inherited_job_that_has_expired_is_only_queried(
     calls = []
     ids = store.add([NewJob("add", expires_at=2.0)], 1.0)
     store.begin(ids, 1.0, {})
-    (job,) = await ended(store, Router(answer), ids)
+    (job,) = await run_to_completion(store, FakeRouter(respond), ids)
     assert job.state == state
     assert [(call.resend, call.body) for call in calls] == [(True, None)]

@@ -15,7 +15,7 @@ from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.spec import SpecError
 from tests.due_jobs import due_jobs
-from tests.unit.jobs.queue.test_store import begun
+from tests.unit.jobs.queue.test_store import begin_due
 
 NOW = datetime(2027, 1, 1, 12, tzinfo=UTC).timestamp()
 LOST = Error(code="replica_lost", message="the replica is gone")
@@ -24,14 +24,14 @@ LOST = Error(code="replica_lost", message="the replica is gone")
 @pytest.fixture
 def job(store: Store) -> Job:
     store.add([NewJob("order")], NOW)
-    return begun(store, NOW)[0]
+    return begin_due(store, NOW)[0]
 
 
-def answer(store: Store, job: Job, name: str, body: bytes = b"1") -> bool:
+def complete_step(store: Store, job: Job, name: str, body: bytes = b"1") -> bool:
     return steps.complete(store, job, NOW, name=name, content_type=JSON, body=body)[1]
 
 
-def end(store: Store, job: Job, outcome: Error | str) -> Job:
+def end_call(store: Store, job: Job, outcome: Error | str) -> Job:
     """End the job's call with an error, or with a pause for a step."""
     if isinstance(outcome, str):
         outcome = Result(id=job.id, content_type=PAUSE, body=outcome.encode())
@@ -39,28 +39,26 @@ def end(store: Store, job: Job, outcome: Error | str) -> Job:
     return store.get(job.id)
 
 
-def test_the_first_answer_counts(store: Store, job: Job) -> None:
-    assert [answer(store, job, "approved", body) for body in (b"1", b"2")] == [True, False]
+def test_only_the_first_signal_counts(store: Store, job: Job) -> None:
+    assert [complete_step(store, job, "approved", body) for body in (b"1", b"2")] == [True, False]
     wait = steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
     assert (wait.state, wait.answer) == (State.DONE, b"1")
 
 
-def test_a_run_may_repeat_its_question_but_no_other_run_gets_the_step(
+def test_beginning_a_step_is_idempotent_for_its_run_and_refused_for_another(
     store: Store, job: Job
 ) -> None:
     for _ in range(2):
         assert steps.begin(store, job, NOW, name="charge", run="a").state == State.RUNNING
     with pytest.raises(StepRefused):
         steps.begin(store, job, NOW, name="charge", run="b")
-    assert end(store, job, LOST).state == State.LOST
+    assert end_call(store, job, LOST).state == State.LOST
 
 
-def test_an_answer_between_the_last_look_and_the_pause_wakes_the_job(
-    store: Store, job: Job
-) -> None:
+def test_a_signal_just_before_the_suspension_wakes_the_job(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="14d")
-    answer(store, job, "approved")
-    assert end(store, job, "approved").due_at == NOW
+    complete_step(store, job, "approved")
+    assert end_call(store, job, "approved").due_at == NOW
 
 
 @pytest.mark.parametrize(
@@ -71,7 +69,7 @@ def test_a_sleep_ends_after_a_duration_at_a_time_or_at_a_tick(
     store: Store, job: Job, until: str, hours: int
 ) -> None:
     steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=until)
-    assert end(store, job, "nap").due_at == NOW + 3600 * hours
+    assert end_call(store, job, "nap").due_at == NOW + 3600 * hours
 
 
 def test_a_sleep_without_a_time_is_refused(store: Store, job: Job) -> None:
@@ -79,37 +77,39 @@ def test_a_sleep_without_a_time_is_refused(store: Store, job: Job) -> None:
         steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="soon")
 
 
-def test_three_crashes_at_one_place_end_the_job(store: Store, job: Job) -> None:
+def test_three_crashes_at_the_same_step_end_the_job(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="charge", run="a")
-    answer(store, job, "charge")
-    states = [end(store, job, LOST).state]
+    complete_step(store, job, "charge")
+    states = [end_call(store, job, LOST).state]
     while states[-1] == State.WAITING:
-        states.append(end(store, begun(store, NOW + 3600)[0], LOST).state)
+        states.append(end_call(store, begin_due(store, NOW + 3600)[0], LOST).state)
     assert states == [State.WAITING, State.WAITING, State.LOST]
 
 
-def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
-    answer(store, job, "first", bytes(steps.MAX_RESULT_BYTES))
+def test_results_over_the_limit_are_refused(store: Store, job: Job) -> None:
+    complete_step(store, job, "first", bytes(steps.MAX_RESULT_BYTES))
     with pytest.raises(SpecError, match="the limit is"):
-        answer(store, job, "second")
+        complete_step(store, job, "second")
     steps.begin(store, job, NOW, name="third", run="a")
-    answer(store, job, "third")
+    complete_step(store, job, "third")
     assert {step.name: step.state for step in step_rows.of_job(store, job.id)}[
         "third"
     ] == State.RUNNING
 
 
-def test_steps_go_with_their_job(store: Store, job: Job) -> None:
+def test_removing_a_job_removes_its_steps(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="charge", run="a")
-    end(store, job, LOST)
+    end_call(store, job, LOST)
     store.remove([job.id])
     assert step_rows.of_job(store, job.id) == []
 
 
-def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> None:
+def test_a_new_process_does_not_wake_sleeping_jobs_early(
+    store: Store, job: Job, store_location: str
+) -> None:
     steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="14d")
-    end(store, job, "nap")
-    after = Store(place)
+    end_call(store, job, "nap")
+    after = Store(store_location)
     after.limit_retry_delays(NOW)
     assert (due_jobs(after, NOW + 3600, limit=10), after.next_due()) == (
         [],
@@ -121,74 +121,74 @@ def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> N
 @pytest.mark.parametrize("body", ["hello", "", "approved", "early", "\napproved"])
 def test_the_content_type_alone_is_no_pause(store: Store, job: Job, body: str) -> None:
     steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
-    assert end(store, job, "approved").is_paused
-    answer(store, job, "approved")
-    answer(store, job, "early")
-    (second_call,) = begun(store, NOW + 1)
-    ended = end(store, second_call, body)
+    assert end_call(store, job, "approved").is_paused
+    complete_step(store, job, "approved")
+    complete_step(store, job, "early")
+    (second_call,) = begin_due(store, NOW + 1)
+    ended = end_call(store, second_call, body)
     assert (ended.state, ended.answer, ended.answer_type) == (State.DONE, body.encode(), PAUSE)
 
 
 def test_a_call_that_has_taken_a_step_may_pause_for_a_new_call(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="charge", run="a")
-    answer(store, job, "charge")
-    paused = end(store, job, "")
+    complete_step(store, job, "charge")
+    paused = end_call(store, job, "")
     assert (paused.state, paused.due_at) == (State.WAITING, NOW)
 
 
 def test_a_pause_with_a_wrong_name_waits_for_the_steps_of_its_call(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until=60)
-    paused = end(store, job, "approved\r\n")
+    paused = end_call(store, job, "approved\r\n")
     assert (paused.due_at, paused.awaits) == (NOW + 60, "approved")
 
 
-@pytest.mark.parametrize(("is_answered", "due_at"), [(False, NOW + 60), (True, NOW)])
+@pytest.mark.parametrize(("is_signalled", "due_at"), [(False, NOW + 60), (True, NOW)])
 def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
-    store: Store, job: Job, is_answered: bool, due_at: float
+    store: Store, job: Job, is_signalled: bool, due_at: float
 ) -> None:
     wait = step_rows.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
     with store.transaction() as connection:
         connection.execute(schema.steps.insert(), wait._asdict())
-    if is_answered:
-        answer(store, job, "approved")
-    paused = end(store, job, "approved")
+    if is_signalled:
+        complete_step(store, job, "approved")
+    paused = end_call(store, job, "approved")
     assert (paused.is_paused, paused.due_at) == (True, due_at)
 
 
-def take(store: Store, job: Job, name: str, passed: int | None) -> int:
+def run_step(store: Store, job: Job, name: str, passed: int | None) -> int:
     """Run a step to its end, and return its position."""
     step = steps.begin(store, job, NOW, name=name, run="a", passed=passed)
-    answer(store, job, name)
+    complete_step(store, job, name)
     return step.position
 
 
-def test_a_new_step_before_an_ended_one_is_refused_until_it_is_answered(
+def test_a_new_step_before_a_finished_one_is_refused_until_it_gets_a_signal(
     store: Store, job: Job
 ) -> None:
-    assert [take(store, job, name, n) for n, name in enumerate(("pay", "pack", "ship"))] == [
+    assert [run_step(store, job, name, n) for n, name in enumerate(("pay", "pack", "ship"))] == [
         1,
         2,
         3,
     ]
     with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs signal {job.id} 'check'"):
         steps.begin(store, job, NOW, name="check", run="b", passed=1)
-    assert take(store, job, "in a branch", None) == 0
-    answer(store, job, "check")
+    assert run_step(store, job, "in a branch", None) == 0
+    complete_step(store, job, "check")
     skipped = steps.begin(store, job, NOW, name="check", run="b", passed=1)
     assert (skipped.state, skipped.position, skipped.until) == (State.DONE, 4, None)
 
 
 def test_a_new_step_may_come_before_one_that_still_waits(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d", passed=0)
-    assert take(store, job, "check", 0) == 2
+    assert run_step(store, job, "check", 0) == 2
 
 
 def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
     store.add([NewJob("order", idempotent=True)], NOW)
-    (job,) = begun(store, NOW)
+    (job,) = begin_due(store, NOW)
     steps.begin(store, job, NOW, name="charge", run="a")
-    assert end(store, job, LOST).state == State.WAITING
-    step = steps.begin(store, begun(store, NOW + 60)[0], NOW + 60, name="charge", run="b")
+    assert end_call(store, job, LOST).state == State.WAITING
+    step = steps.begin(store, begin_due(store, NOW + 60)[0], NOW + 60, name="charge", run="b")
     assert (step.state, step.run, step.attempt, step.until) == (State.RUNNING, "b", 2, None)
 
 
@@ -205,15 +205,15 @@ def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
 def test_a_sleep_or_wait_ends_at_its_first_deadline(
     store: Store, job: Job, kind: str, outcome: dict[str, object]
 ) -> None:
-    def ask(now: float) -> step_rows.Step:
+    def begin_step(now: float) -> step_rows.Step:
         return steps.begin(store, job, now, name="it", run="a", kind=kind, until=60)
 
     waiting = {"name": "it", "kind": kind, "state": State.WAITING, "position": 0}
-    assert [ask(now).to_json() for now in (NOW, NOW + 59)] == [waiting, waiting]
-    ended = ask(NOW + 60)
+    assert [begin_step(now).to_json() for now in (NOW, NOW + 59)] == [waiting, waiting]
+    ended = begin_step(NOW + 60)
     assert ended.to_json().items() >= (waiting | outcome).items()
     assert (ended.begun_at, ended.ended_at) == (NOW, NOW + 60)
-    assert not answer(store, job, "it")
+    assert not complete_step(store, job, "it")
 
 
 def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: Job) -> None:
@@ -237,21 +237,21 @@ def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: 
     assert step_rows.of_job(store, job.id) == [dead]
 
 
-def test_a_step_whose_answer_is_too_large_is_not_retried(
+def test_a_step_whose_result_is_too_large_is_not_retried(
     store: Store, job: Job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(steps, "MAX_RESULT_BYTES", 1)
     steps.begin(store, job, NOW, name="charge", run="a")
-    assert answer(store, job._replace(retries=5), "charge", b"12")
+    assert complete_step(store, job._replace(retries=5), "charge", b"12")
     (step,) = step_rows.of_job(store, job.id)
     assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
-    ended = end(store, job._replace(retries=5), "charge")
+    ended = end_call(store, job._replace(retries=5), "charge")
     assert ended.state == State.LOST
     assert "the step 'charge' has run, but" in ended.error
 
 
 @pytest.mark.parametrize("outcome", ["charge", LOST], ids=["suspended", "crashed"])
-def test_a_step_without_a_storable_result_waits_for_a_person(
+def test_a_step_without_a_storable_result_needs_a_signal_and_a_restart(
     store: Store, job: Job, outcome: Error | str
 ) -> None:
     job = job._replace(idempotent=True, retries=5)
@@ -260,11 +260,11 @@ def test_a_step_without_a_storable_result_waits_for_a_person(
     steps.fail(store, job, NOW, name="charge", run="a", failure=failure)
     with pytest.raises(StepRefused, match="has run, but its result is a socket"):
         steps.begin(store, job, NOW, name="charge", run="b")
-    assert end(store, job, outcome).state == State.LOST
+    assert end_call(store, job, outcome).state == State.LOST
 
-    assert answer(store, job, "charge", b"7")
+    assert complete_step(store, job, "charge", b"7")
     store.restart([job.id], NOW)
-    replayed = steps.begin(store, begun(store, NOW)[0], NOW, name="charge", run="c")
+    replayed = steps.begin(store, begin_due(store, NOW)[0], NOW, name="charge", run="c")
     assert (replayed.state, replayed.answer) == (State.DONE, b"7")
 
 
@@ -291,7 +291,7 @@ def test_an_interrupted_step_runs_three_times_if_it_is_idempotent(
     store.add([NewJob("order", idempotent=idempotent == "job")], NOW)
     policy = CallPolicy(idempotent=idempotent == "function")
     runs = 0
-    while due := begun(store, NOW + 3600):
+    while due := begin_due(store, NOW + 3600):
         (job,) = due
         runs += 1
         steps.begin(store, steps.with_defaults(job, policy), NOW, name="charge", run=str(runs))
@@ -304,24 +304,24 @@ def test_a_pause_lasts_until_the_first_of_its_steps_is_due(store: Store, job: Jo
     for name, kind, until in (("nap", "sleep", 60), ("legal", "wait", 90), ("tax", "wait", 120)):
         steps.begin(store, job, NOW, name=name, run="a", kind=kind, until=until)
     steps.begin(store, job, NOW, name="not named", run="a", kind="sleep", until=30)
-    paused = end(store, job, "nap\nlegal\ntax")
+    paused = end_call(store, job, "nap\nlegal\ntax")
     assert (paused.due_at, paused.awaits in ("legal", "tax")) == (NOW + 60, True)
-    answer(store, job, "legal")
+    complete_step(store, job, "legal")
     assert store.get(job.id).due_at == NOW
 
 
 def test_a_job_that_is_cancelled_during_its_call_does_not_pause(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="1d")
     store.cancel(job.id, NOW)
-    assert end(store, job, "nap").state == State.CANCELLED
+    assert end_call(store, job, "nap").state == State.CANCELLED
 
 
-def test_crashes_at_different_places_do_not_end_the_job(store: Store, job: Job) -> None:
+def test_crashes_at_different_steps_do_not_end_the_job(store: Store, job: Job) -> None:
     for passed in range(4):
-        take(store, job, f"step {passed}", passed)
-        ended = end(store, job, LOST)
+        run_step(store, job, f"step {passed}", passed)
+        ended = end_call(store, job, LOST)
         assert (ended.state, ended.failures) == (State.WAITING, 1)
-        (job,) = begun(store, NOW + 60)
+        (job,) = begin_due(store, NOW + 60)
 
 
 def test_a_sleep_may_take_as_long_as_the_limit_but_no_longer(store: Store, job: Job) -> None:
@@ -331,7 +331,9 @@ def test_a_sleep_may_take_as_long_as_the_limit_but_no_longer(store: Store, job: 
     assert nap.until == NOW + steps.MAX_WAIT_S
 
 
-def test_an_answer_keeps_its_type_and_replaces_an_earlier_failure(store: Store, job: Job) -> None:
+def test_a_result_keeps_its_content_type_and_replaces_an_earlier_failure(
+    store: Store, job: Job
+) -> None:
     job = job._replace(retries=1)
     steps.begin(store, job, NOW, name="charge", run="a")
     steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})

@@ -16,37 +16,42 @@ NOW = 1_000_000.0
 ROUTERS = {"0e" * 16: 7}
 
 
-def begun(
+def begin_due(
     store: Store, now: float = NOW, *, limit: int = 10, busy: Sequence[str] = ()
 ) -> list[Job]:
     due = due_jobs(store, now, limit=limit, saturated=busy)
-    return store.begin([each.id for each in due], now, ROUTERS)
+    return store.begin([job.id for job in due], now, ROUTERS)
 
 
-def test_a_running_job_and_its_routers_survive_a_restart(store: Store, place: str) -> None:
+def test_a_running_job_and_its_routers_survive_a_restart(store: Store, store_location: str) -> None:
     (id,) = store.add([NewJob("add", b"[1]", caller="shop")], NOW)
-    (job,) = begun(store)
+    (job,) = begin_due(store)
     store.add_routers([id], {"1e" * 16: 1})
     store.release_lease()
     store.close()
-    after = Store(place)
+    after = Store(store_location)
     assert after.claim_running() == {id: False}
-    (found,) = after.running([id])
+    (recovered,) = after.running([id])
     after.close()
-    assert (found.id, found.body, found.caller, found.attempt) == (id, b"[1]", "shop", 1)
-    assert found == job._replace(routers=found.routers)
-    assert all(epoch in found.routers for epoch in ("0e" * 16, "1e" * 16))
+    assert (recovered.id, recovered.body, recovered.caller, recovered.attempt) == (
+        id,
+        b"[1]",
+        "shop",
+        1,
+    )
+    assert recovered == job._replace(routers=recovered.routers)
+    assert all(epoch in recovered.routers for epoch in ("0e" * 16, "1e" * 16))
 
 
 def test_setting_the_clock_back_delays_only_jobs_with_a_time_of_their_own(store: Store) -> None:
-    at_once, _ = store.add([NewJob("add"), NewJob("add", due_at=NOW + 60)], NOW)
+    immediate, _ = store.add([NewJob("add"), NewJob("add", due_at=NOW + 60)], NOW)
     (again,) = store.add([NewJob("mail")], NOW - 1)
-    (job,) = begun(store, limit=1, busy=["add"])
+    (job,) = begin_due(store, limit=1, busy=["add"])
     store.end(job, Transition(State.WAITING, due_at=NOW + 2, failures=1), NOW)
     earlier = NOW - 3600
-    assert [job.id for job in begun(store, earlier)] == [at_once]
+    assert [job.id for job in begin_due(store, earlier)] == [immediate]
     store.limit_retry_delays(earlier)
-    assert [job.id for job in begun(store, earlier)] == [again]
+    assert [job.id for job in begin_due(store, earlier)] == [again]
     assert store.next_due() == NOW + 60
 
 
@@ -61,10 +66,10 @@ def test_due_jobs_are_sorted_by_priority_and_time_without_busy_functions(
         NewJob("mail", due_at=NOW),
     ]
     first, second, urgent, later, mail = store.add(jobs, NOW)
-    assert [job.id for job in begun(store, busy=["mail"])] == [urgent, second, first]
+    assert [job.id for job in begin_due(store, busy=["mail"])] == [urgent, second, first]
     assert store.next_due() == NOW + 5
-    assert [job.id for job in begun(store, NOW + 5, limit=1)] == [mail]
-    assert [job.id for job in begun(store, NOW + 5)] == [later]
+    assert [job.id for job in begin_due(store, NOW + 5, limit=1)] == [mail]
+    assert [job.id for job in begin_due(store, NOW + 5)] == [later]
     assert store.next_due() is None
 
 
@@ -90,7 +95,7 @@ def test_callers_do_not_share_idempotency_keys(store: Store) -> None:
     assert len(set(store.add(jobs, NOW))) == 2
 
 
-def test_jobs_and_their_notes_are_stored_together_or_not_at_all(store: Store) -> None:
+def test_jobs_and_their_metadata_are_stored_atomically(store: Store) -> None:
     store.add([NewJob("add")], NOW, notes={"tick": "12"})
     store.set_metadata("tick", "13")
     assert store.get_metadata("tick") == "13"
@@ -103,22 +108,22 @@ def test_jobs_and_their_notes_are_stored_together_or_not_at_all(store: Store) ->
 
 def test_a_failed_job_waits_for_its_retry_and_gets_a_new_call(store: Store) -> None:
     store.add([NewJob("add")], NOW)
-    (job,) = begun(store)
+    (job,) = begin_due(store)
     store.end(job, Transition(State.WAITING, due_at=NOW + 9, failures=1, error={"code": "x"}), NOW)
-    assert begun(store) == []
-    (again,) = begun(store, NOW + 9)
+    assert begin_due(store) == []
+    (again,) = begin_due(store, NOW + 9)
     assert (again.attempt, again.failures) == (2, 1)
     store.end(again, Transition(State.DONE, answer=b"3"), NOW + 10, [NewJob("mail")])
-    assert [one.function for one in begun(store, NOW + 10)] == ["mail"]
+    assert [one.function for one in begin_due(store, NOW + 10)] == ["mail"]
 
 
 def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> None:
     for at in (NOW, NOW + 9):
         store.add([NewJob("add"), NewJob("old")], at)
-        for job in begun(store, at):
+        for job in begin_due(store, at):
             store.end(job, Transition(State.DEAD, error={"code": "x"}), at)
     store.add([NewJob("add")], NOW + 9)
-    (job,) = begun(store, NOW + 9)
+    (job,) = begin_due(store, NOW + 9)
     store.end(job, Transition(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
     assert store.failed_by_function({"add": NOW + 5}) == {"add": 1, "old": 2}
     assert store.latest_failures({}, unauthorized=True) == [("add", NOW + 9)]
@@ -139,7 +144,7 @@ def test_only_waiting_jobs_are_cancelled_and_only_finished_jobs_are_restarted_or
     store: Store,
 ) -> None:
     waiting, running = store.add([NewJob("add", due_at=NOW + 9), NewJob("add")], NOW)
-    begun(store)
+    begin_due(store)
     assert store.cancel(waiting, NOW)
     assert not store.cancel(running, NOW)
     assert store.restart([waiting, running], NOW) == 1
@@ -169,8 +174,8 @@ def test_a_full_disk_raises_a_typed_error_and_changes_nothing(tmp_path: Path) ->
 
 
 def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None:
-    his = NewJob("add", bytes(1000), caller="ann")
-    waiting, *ended = [store.add([his], NOW + number)[0] for number in range(4)]
+    anns = NewJob("add", bytes(1000), caller="ann")
+    waiting, *ended = [store.add([anns], NOW + number)[0] for number in range(4)]
     (others,) = store.add([NewJob("add", bytes(9000), caller="bob")], NOW)
     for id in (others, *ended):
         store.cancel(id, NOW)

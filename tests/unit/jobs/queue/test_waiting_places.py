@@ -25,11 +25,11 @@ def suspended(id, done, wait="approved", due_at=0.0):
         (["add", "face"], ["face", "add"], 2),
     ],
 )
-def test_numbers_in_names_make_no_new_place(first, second, count):
+def test_step_names_that_differ_only_in_numbers_are_one_waiting_place(first, second, count):
     assert len(waiting_places.places([suspended("a", first), suspended("b", second)])) == count
 
 
-def test_each_awaited_name_comes_before_further_places_of_another():
+def test_each_awaited_signal_is_sampled_before_a_second_waiting_place_of_another():
     jobs = [suspended(id, ["x"], due_at=at) for id, at in (("a", 1), ("b", 3), ("c", 2))]
     jobs += [suspended("d", ["y"]), suspended("e", ["y"]), suspended("f", [], "paid")]
     expected = [("b", 3, "approved"), ("f", 1, "paid"), ("d", 2, "approved")]
@@ -65,7 +65,7 @@ def test_a_frozen_journal_hides_a_signal_that_the_handler_has_not_seen(store, or
     assert step_rows.of_job(store, order.id) == before
 
 
-def test_the_first_answer_of_a_patch_wins(store, order):
+def test_the_first_recorded_value_of_a_patch_wins(store, order):
     patches.record(store, order.id, {"a": False}, NOW)
     patches.record(store, order.id, {"a": True, "b": True}, NOW)
     assert patches.answers(store, order.id) == {"a": False, "b": True}

@@ -8,27 +8,27 @@ from hypothesis import strategies as st
 from funker.jobs.triggers.cron import MISSED_AFTER_S, due_runs
 from funker.spec import Triggers
 
-MINUTES = st.lists(st.integers(1, 7200), max_size=30).map(
+CHECK_TIMES = st.lists(st.integers(1, 7200), max_size=30).map(
     lambda gaps: [1_766_000_000 + sum(gaps[:count]) for count in range(len(gaps) + 1)]
 )
 
 
-@given(looks=MINUTES)
-def test_every_tick_has_one_run_whenever_the_schedule_is_checked(looks: list[int]) -> None:
+@given(looks=CHECK_TIMES)
+def test_every_tick_has_one_run_whenever_the_schedule_is_checked(check_times: list[int]) -> None:
     triggers = Triggers(schedule="@every 1m", missed="all", overlap=True)
-    last, runs = looks[0], []
-    for now in looks:
+    last, runs = check_times[0], []
+    for now in check_times:
         while ticks := due_runs(triggers, last=last, now=now, is_running=True):
             runs += ticks
             last = ticks[-1]
-    assert runs == [at for at in range(looks[0] + 1, looks[-1] + 1) if at % 60 == 0]
+    assert runs == [at for at in range(check_times[0] + 1, check_times[-1] + 1) if at % 60 == 0]
 
 
-@given(looks=MINUTES)
-def test_one_run_replaces_all_missed_runs(looks: list[int]) -> None:
+@given(looks=CHECK_TIMES)
+def test_one_run_replaces_all_missed_runs(check_times: list[int]) -> None:
     triggers = Triggers(schedule="@every 1m")
-    last = looks[0]
-    for now in looks:
+    last = check_times[0]
+    for now in check_times:
         passed = now // 60 * 60 > last
         ticks = due_runs(triggers, last=last, now=now, is_running=False)
         assert ticks == ([now // 60 * 60] if passed else [])

@@ -41,11 +41,11 @@ def test_a_new_schedule_starts_with_its_next_tick(store: Store) -> None:
     assert sources(store) == [f"schedule:report@{START + 15}"]
 
 
-def test_a_tick_has_one_run_however_often_it_is_checked(store: Store, place: str) -> None:
+def test_a_tick_has_one_run_however_often_it_is_checked(store: Store, store_location: str) -> None:
     add_runs(store, MINUTELY, START)
     for _ in range(3):
         add_runs(store, MINUTELY, START + 20)
-        again = Store(place)  # like the next process
+        again = Store(store_location)  # like the next process
         add_runs(again, MINUTELY, START + 21)
         again.close()
     assert sources(store) == [f"schedule:report@{START + 15}"]
@@ -89,27 +89,27 @@ def test_schedules_are_listed_with_their_last_and_next_run(store: Store) -> None
     assert after["next_at"] == format_time(START + 75)
 
 
-class Router:
-    """Replaces the connection to the router, and answers on request."""
+class FakeRouter:
+    """Replaces the connection to the router, and replies when `functions` is set."""
 
     def __init__(self) -> None:
-        self.asked = asyncio.Event()
+        self.queried = asyncio.Event()
         self.functions: asyncio.Future[dict[str, FunctionStatus]] = asyncio.Future()
 
     async def query(self, _: str) -> dict[str, Any]:
-        self.asked.set()
+        self.queried.set()
         return RouterStatus(functions=await asyncio.shield(self.functions)).to_json()
 
 
 async def test_simultaneous_events_reach_a_function_deployed_just_before(
     store: Store,
 ) -> None:
-    router, store_thread = Router(), StoreThread(store)
+    router, store_thread = FakeRouter(), StoreThread(store)
     router.functions.set_result({})
     triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
     await triggers.publish([{"type": "orders.created"}], Call(id="before", function=JOBS))
     triggers._queried_at -= 1  # a second ago
-    router.functions, router.asked = asyncio.Future(), asyncio.Event()
+    router.functions, router.queried = asyncio.Future(), asyncio.Event()
 
     events = [
         asyncio.create_task(
@@ -117,12 +117,12 @@ async def test_simultaneous_events_reach_a_function_deployed_just_before(
         )
         for id in "abc"
     ]
-    await router.asked.wait()
+    await router.queried.wait()
     router.functions.set_result({"mail": FunctionStatus(triggers={"subscribe": ["orders.*"]})})
 
-    told = [answer["jobs"] for (answer,) in await asyncio.gather(*events)]
-    assert sorted(job.id for job in store.ls()) == sorted(jobs["mail"] for jobs in told)
-    assert len(told) == 3
+    job_ids = [reply["jobs"] for (reply,) in await asyncio.gather(*events)]
+    assert sorted(job.id for job in store.ls()) == sorted(jobs["mail"] for jobs in job_ids)
+    assert len(job_ids) == 3
 
 
 def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None:
@@ -150,22 +150,22 @@ async def test_the_work_of_publishing_is_linear_in_the_events(
     key = Event.key
     counted = property(lambda event: keys_built.append(event) or key.__get__(event))
     monkeypatch.setattr(Event, "key", counted)
-    router, store_thread = Router(), StoreThread(store)
+    router, store_thread = FakeRouter(), StoreThread(store)
     subscriber = FunctionStatus(triggers={"subscribe": ["paid"]})
     router.functions.set_result({"mail": subscriber, "ship": subscriber})
     triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
     events = [{"type": "paid", "id": str(number)} for number in range(40)]
 
-    unheard, repeated = {"type": "other"}, events[0]
-    answers = await triggers.publish([*events, unheard, repeated], Call(id="a", function=JOBS))
+    unsubscribed, repeated = {"type": "other"}, events[0]
+    replies = await triggers.publish([*events, unsubscribed, repeated], Call(id="a", function=JOBS))
 
-    assert [[*answer["jobs"]] for answer in answers[:41]] == [["mail", "ship"]] * 40 + [[]]
-    assert answers[41] == answers[0]
-    assert len({id for answer in answers for id in answer["jobs"].values()}) == 80
+    assert [[*reply["jobs"]] for reply in replies[:41]] == [["mail", "ship"]] * 40 + [[]]
+    assert replies[41] == replies[0]
+    assert len({id for reply in replies for id in reply["jobs"].values()}) == 80
     assert len(keys_built) < 10 * len(events)
 
 
-def test_a_job_with_a_chosen_id_cannot_take_the_place_of_a_run(store: Store) -> None:
+def test_a_job_with_a_chosen_id_cannot_displace_a_scheduled_run(store: Store) -> None:
     add_runs(store, MINUTELY, START)
     predicted = blake2b(f"report@{START + 15}".encode(), digest_size=16).hexdigest()
     store.add([NewJob("add", id=predicted)], START)
@@ -175,12 +175,12 @@ def test_a_job_with_a_chosen_id_cannot_take_the_place_of_a_run(store: Store) -> 
 
 async def published(store: Store, *, source: str, id: str, caller: str = "shop") -> str:
     """Publish an event, and return the id of its subscriber's job."""
-    router, store_thread = Router(), StoreThread(store)
+    router, store_thread = FakeRouter(), StoreThread(store)
     router.functions.set_result({"mail": FunctionStatus(triggers={"subscribe": ["*"]})})
     triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
     call = Call(id="a", function=JOBS, caller=caller)
-    (answer,) = await triggers.publish([{"type": "paid", "source": source, "id": id}], call)
-    return answer["jobs"]["mail"]
+    (reply,) = await triggers.publish([{"type": "paid", "source": source, "id": id}], call)
+    return reply["jobs"]["mail"]
 
 
 async def test_events_differ_although_source_and_id_join_to_the_same_text(store: Store) -> None:

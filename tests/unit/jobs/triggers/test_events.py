@@ -46,17 +46,17 @@ def test_an_event_survives_the_conversion_to_headers(
 
 def test_all_modes_of_cloudevents_give_the_same_event() -> None:
     fields = {"specversion": "1.0", "id": "7", "source": "/shop", "type": "orders.created"}
-    whole = json.dumps({**fields, "data": {"order": 1}}).encode()
+    body = json.dumps({**fields, "data": {"order": 1}}).encode()
     headers = {f"ce-{name}": value for name, value in fields.items()}
     binary = read_events({**headers, "content-type": "application/json"}, b'{"order":1}')
-    structured = read_events({"content-type": "application/cloudevents+json"}, whole)
+    structured = read_events({"content-type": "application/cloudevents+json"}, body)
     batch = read_events(
-        {"content-type": "application/cloudevents-batch+json; charset=utf-8"}, b"[%s]" % whole
+        {"content-type": "application/cloudevents-batch+json; charset=utf-8"}, b"[%s]" % body
     )
     expected = read(structured[0])
     assert expected.data == b'{"order":1}'
     assert expected.key == "/shop#7"
-    assert [read(each) for each in (*binary, *batch)] == [expected, expected]
+    assert [read(parsed) for parsed in (*binary, *batch)] == [expected, expected]
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,11 @@ import pytest
 
 from funker_runtime.codec.parameters import Parameters
 
-LATER = "from __future__ import annotations\n"
-CHECKED = f"{LATER}from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    "
+POSTPONED = "from __future__ import annotations\n"
+CHECKED = f"{POSTPONED}from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    "
 
 
-def takes(code: str, annotation: str) -> Parameters:
+def parameters_of(code: str, annotation: str) -> Parameters:
     module: dict[str, Any] = {}
     source = f"{code}\ndef handle(x: {annotation}, y=None): ..."
     exec(compile(source, "handler.py", "exec", dont_inherit=True), module)
@@ -30,8 +30,8 @@ def takes(code: str, annotation: str) -> Parameters:
         ("from typing import Annotated, BinaryIO", "Annotated[BinaryIO | None, 'a picture']"),
         ("from typing import IO", "IO[bytes]"),
         ("import typing as t", "t.Optional[t.BinaryIO]"),
-        (f"{LATER}import typing as t", "t.BinaryIO"),
-        (f"{LATER}from typing import BinaryIO as File, Optional", "Optional[File]"),
+        (f"{POSTPONED}import typing as t", "t.BinaryIO"),
+        (f"{POSTPONED}from typing import BinaryIO as File, Optional", "Optional[File]"),
         (f"{CHECKED}from typing import BinaryIO", "BinaryIO"),
         (f"{CHECKED}import typing as t", "t.BinaryIO | None"),
         ("import io", "io.BufferedReader"),
@@ -45,7 +45,7 @@ def takes(code: str, annotation: str) -> Parameters:
     ],
 )  # fmt: skip
 def test_all_spellings_of_a_file_annotation_mean_a_file(code: str, annotation: str) -> None:
-    assert takes(code, annotation).files == ("x",)
+    assert parameters_of(code, annotation).files == ("x",)
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_all_spellings_of_a_file_annotation_mean_a_file(code: str, annotation: s
     [
         ("", "str", True),
         ("from typing import Optional", "Optional[str]", True),
-        (f"{LATER}import typing as t", "t.Annotated[str, 'a name']", True),
+        (f"{POSTPONED}import typing as t", "t.Annotated[str, 'a name']", True),
         ("", "str | bytes", False),
         ("", "bytes", False),
         ("import typing", "typing.TextIO", False),
@@ -61,9 +61,9 @@ def test_all_spellings_of_a_file_annotation_mean_a_file(code: str, annotation: s
         ("import typing", "list[typing.BinaryIO]", False),
         ("BinaryIO = bytes", "BinaryIO", False),
         (f"{CHECKED}from shop import Order", "Order | None", False),
-        (LATER, "1 / 0", False),
+        (POSTPONED, "1 / 0", False),
     ],
 )
-def test_others_are_no_files(code: str, annotation: str, is_text: bool) -> None:
-    found = takes(code, annotation)
-    assert (found.files, found.takes_text) == ((), is_text)
+def test_other_annotations_do_not_mean_a_file(code: str, annotation: str, is_text: bool) -> None:
+    parameters = parameters_of(code, annotation)
+    assert (parameters.files, parameters.takes_text) == ((), is_text)

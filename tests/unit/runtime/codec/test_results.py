@@ -22,5 +22,5 @@ from funker_runtime.codec.results import HTML, text_type
         ("<3", TEXT),
     ],
 )
-def test_a_text_that_begins_like_a_page_is_html(text: str, kind: str) -> None:
+def test_a_text_that_begins_with_an_html_tag_is_html(text: str, kind: str) -> None:
     assert text_type(text) == kind

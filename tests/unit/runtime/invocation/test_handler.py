@@ -22,9 +22,9 @@ WriteModule = Callable[..., None]
 
 
 def invoke(handler: Handler, content_type: str, body: bytes) -> tuple[str, bytes]:
-    head, answer = handlers.invoke(handler, {"content_type": content_type}, body)
+    head, result = handlers.invoke(handler, {"content_type": content_type}, body)
     assert head.keys() == {"content_type"}
-    return head["content_type"], answer
+    return head["content_type"], result
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WriteMod
     """Write modules into the replica's directory, and unload all modules after the test."""
     monkeypatch.chdir(tmp_path)
     sys.modules.pop("handler", None)  # other test files load a module of this name
-    known, path = set(sys.modules), list(sys.path)
+    loaded, path = set(sys.modules), list(sys.path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
 
     def write(text: str, *, name: str = "handler.py") -> None:
@@ -42,7 +42,7 @@ def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WriteMod
 
     yield write
     sys.path[:] = path
-    for name in set(sys.modules) - known:
+    for name in set(sys.modules) - loaded:
         if getattr(sys.modules[name], "__file__", None) is None or str(tmp_path) in str(
             sys.modules[name].__file__
         ):
@@ -159,15 +159,15 @@ def test_a_handler_must_be_callable(module: WriteModule) -> None:
 # Arguments
 
 
-def seen(*args: Any, **kwargs: Any) -> list[Any]:
-    """A handler that answers with its arguments."""
+def echo_arguments(*args: Any, **kwargs: Any) -> list[Any]:
+    """A handler that returns its arguments."""
     return [[repr(arg) for arg in args], kwargs]
 
 
 def given_to_handler(content_type: str, body: bytes) -> Any:
-    answered, answer = invoke(seen, content_type, body)
-    assert answered == JSON
-    return json.loads(answer)
+    result_type, result = invoke(echo_arguments, content_type, body)
+    assert result_type == JSON
+    return json.loads(result)
 
 
 @pytest.mark.parametrize(
@@ -198,7 +198,7 @@ def test_a_body_becomes_arguments(
 @pytest.mark.parametrize("body", [b"{", b"\xff", b"{'x':1}", b"[" * 10])
 def test_the_error_for_invalid_json_explains_the_problem(body: bytes) -> None:
     with pytest.raises(ValueError, match="the body isn't valid JSON: "):
-        invoke(seen, JSON, body)
+        invoke(echo_arguments, JSON, body)
 
 
 def test_arguments_that_the_handler_doesnt_take_are_its_own_error() -> None:
@@ -217,11 +217,11 @@ def test_an_exception_in_the_handler_is_raised() -> None:
         invoke(handle, JSON, b"{}")
 
 
-# Answers
+# Results
 
 
 @pytest.mark.parametrize(
-    ("answer", "content_type", "body"),
+    ("result", "content_type", "body"),
     [
         (3, JSON, b"3"),
         (None, JSON, b"null"),
@@ -237,8 +237,10 @@ def test_an_exception_in_the_handler_is_raised() -> None:
         (b"", BYTES, b""),
     ],
 )
-def test_an_answer_becomes_bytes_of_a_type(answer: object, content_type: str, body: bytes) -> None:
-    assert invoke(lambda: answer, JSON, b"{}") == (content_type, body)
+def test_a_result_is_encoded_with_a_content_type(
+    result: object, content_type: str, body: bytes
+) -> None:
+    assert invoke(lambda: result, JSON, b"{}") == (content_type, body)
 
 
 def deep() -> list[Any]:
@@ -255,7 +257,7 @@ def circular() -> list[Any]:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "result",
     [
         pytest.param({object()}, id="an object in a set"),
         pytest.param(object(), id="an object"),
@@ -268,12 +270,12 @@ def circular() -> list[Any]:
         pytest.param("\udcff", id="a text that isn't Unicode"),
     ],
 )
-def test_the_error_for_an_invalid_answer_lists_the_valid_types(answer: object) -> None:
+def test_the_error_for_an_invalid_result_lists_the_valid_types(result: object) -> None:
     with pytest.raises(
         TypeError,
         match=r"^the result can't be sent \(.*\): return JSON values, str or bytes, or yield them$",
     ):
-        invoke(lambda: answer, JSON, b"{}")
+        invoke(lambda: result, JSON, b"{}")
 
 
 JSON_VALUES = st.recursive(
@@ -305,7 +307,7 @@ def test_a_coroutine_function_is_run_to_its_end() -> None:
     assert invoke(handle, JSON, b'{"x":1}') == (JSON, b"2")
 
 
-def test_any_awaitable_answer_is_awaited() -> None:
+def test_any_awaitable_result_is_awaited() -> None:
     class Later:
         def __await__(self) -> Iterator[Any]:
             yield from asyncio.sleep(0).__await__()
@@ -325,7 +327,7 @@ def test_an_exception_in_a_coroutine_is_raised() -> None:
 
 def test_tasks_that_a_coroutine_leaves_behind_are_cancelled() -> None:
     cancelled = []
-    left = []  # a loop has only weak references, so a task could be collected too early
+    tasks = []  # a loop has only weak references, so a task could be collected too early
 
     async def forever() -> None:
         try:
@@ -335,7 +337,7 @@ def test_tasks_that_a_coroutine_leaves_behind_are_cancelled() -> None:
             raise
 
     async def handle() -> str:
-        left.append(asyncio.create_task(forever()))
+        tasks.append(asyncio.create_task(forever()))
         await asyncio.sleep(0)
         return "done"
 

@@ -58,25 +58,25 @@ def test_the_longest_header_fits_beside_a_body(
     assert worker_link.receive(link[1]) == (longest, b"b" * size)
 
 
-def test_the_end_of_the_other_side_is_no_message(
+def test_receive_returns_none_when_the_peer_closes(
     link: tuple[socket.socket, socket.socket],
 ) -> None:
     link[0].close()
     assert worker_link.receive(link[1]) is None
 
 
-@pytest.mark.parametrize("said", [b'{"call":5}', b'{"begun":{"content_type":"text/plain"}}'])
-def test_a_handler_can_say_anything_without_hurting_the_front(
-    link: tuple[socket.socket, socket.socket], said: bytes
+@pytest.mark.parametrize("raw_message", [b'{"call":5}', b'{"begun":{"content_type":"text/plain"}}'])
+def test_an_invalid_message_of_a_worker_raises_a_value_error(
+    link: tuple[socket.socket, socket.socket], raw_message: bytes
 ) -> None:
     with Path(os.devnull).open("rb") as file:
-        socket.send_fds(link[0], [said], [file.fileno()])
+        socket.send_fds(link[0], [raw_message], [file.fileno()])
     message, body = worker_link.receive(link[1]) or ({}, None)
     with pytest.raises(ValueError, match="a worker"):
         event_from(message, body, 0, print)
 
 
-def test_an_answer_in_parts_needs_a_socket_of_its_own(
+def test_a_streamed_result_without_a_socket_is_refused(
     link: tuple[socket.socket, socket.socket],
 ) -> None:
     worker_link.send(link[0], {"begun": {"content_type": "text/plain"}, "socket": 0})

@@ -9,9 +9,9 @@ from funker_runtime.isolation.huge_pages import HUGE_PAGE_SIZE, collapsible_rang
 MB = 1024 * 1024
 
 
-def mapped(start: int, end: int, used: int, *, about: str = "rw-p 00000000 00:00 0") -> str:
+def mapped(start: int, end: int, used: int, *, attributes: str = "rw-p 00000000 00:00 0") -> str:
     return (
-        f"{start:x}-{end:x} {about}\n"
+        f"{start:x}-{end:x} {attributes}\n"
         f"Size:           {(end - start) // 1024:8} kB\nKernelPageSize:        4 kB\n"
         f"Rss:            {used // 1024:8} kB\nPss:                   0 kB\nVmFlags: rd wr mr\n"
     )
@@ -29,9 +29,11 @@ def test_full_ranges_are_joined_between_boundaries_of_huge_pages():
     [
         pytest.param(mapped(MB, 3 * MB, 2 * MB), id="no whole huge page"),
         pytest.param(mapped(0, 8 * MB, 5 * MB), id="a third isn't used"),
-        pytest.param(mapped(0, 8 * MB, 8 * MB, about="r--p 00000000 00:00 0"), id="read only"),
-        pytest.param(mapped(0, 8 * MB, 8 * MB, about="rw-s 00000000 00:01 7 /x"), id="shared"),
-        pytest.param(mapped(0, 8 * MB, 8 * MB, about="rw-p 00000000 fe:00 7 /x"), id="a file's"),
+        pytest.param(mapped(0, 8 * MB, 8 * MB, attributes="r--p 00000000 00:00 0"), id="read only"),
+        pytest.param(mapped(0, 8 * MB, 8 * MB, attributes="rw-s 00000000 00:01 7 /x"), id="shared"),
+        pytest.param(
+            mapped(0, 8 * MB, 8 * MB, attributes="rw-p 00000000 fe:00 7 /x"), id="a file's"
+        ),
     ],
 )
 def test_other_memory_is_left_alone(smaps):
@@ -39,7 +41,7 @@ def test_other_memory_is_left_alone(smaps):
 
 
 def test_each_range_is_judged_by_its_own_use():
-    heap = mapped(0, 4 * MB, 4 * MB, about="rw-p 00000000 00:00 0       [heap]")
+    heap = mapped(0, 4 * MB, 4 * MB, attributes="rw-p 00000000 00:00 0       [heap]")
     unused = mapped(8 * MB, 16 * MB, 0)
     assert collapsible_ranges(heap + unused + mapped(16 * MB, 18 * MB, 2 * MB)) == [
         (0, 4 * MB),

@@ -49,7 +49,7 @@ def test_a_handler_finds_an_event_loop_in_any_thread():
         assert thread.submit(funker.call, "app").result() == "done"
 
 
-def test_a_handler_for_a_rest_api_is_told_about_the_payload_format():
+def test_the_error_of_a_rest_api_handler_suggests_payload_format_1():
     handler = prepare_handler(funker.from_lambda(lambda event, _: event["httpMethod"]))
     http = {"method": "GET", "path": "", "query": "", "headers": [["x-start-time", "0"]]}
     with pytest.raises(KeyError, match=r'payload="1\.0"'):

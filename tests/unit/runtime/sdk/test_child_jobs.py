@@ -28,9 +28,9 @@ def camel_case(name: str) -> str:
 
 
 def test_python_has_each_option() -> None:
-    given = {*inspect.signature(funker.function("part").later).parameters}
-    given |= {*inspect.signature(funker.function).parameters}
-    assert {OPTION_NAMES.get(option, option) for option in OPTIONS} <= given
+    parameters = {*inspect.signature(funker.function("part").later).parameters}
+    parameters |= {*inspect.signature(funker.function).parameters}
+    assert {OPTION_NAMES.get(option, option) for option in OPTIONS} <= parameters
     assert inspect.signature(jobs_api.submit).parameters.keys() >= OPTIONS
     assert {*funker.Step._fields} == {"name", "no_retry", *_StepOptions.model_fields}
 
@@ -55,8 +55,8 @@ def test_javascript_accepts_each_option_of_python() -> None:
 
 def test_each_child_of_a_batch_gets_its_value_and_the_options() -> None:
     def handle():
-        part = funker.function("part").later(priority=3)
-        return funker.wait_all(funker.start_children("part", part, [{"x": 1}, {"x": 2}]))
+        child_function = funker.function("part").later(priority=3)
+        return funker.wait_all(funker.start_children("part", child_function, [{"x": 1}, {"x": 2}]))
 
     with funker.testing.functions(part=lambda x: 2 * x) as calls:
         assert funker.testing.job(handle).value == [2, 4]

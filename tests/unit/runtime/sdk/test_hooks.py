@@ -8,7 +8,7 @@ import funker
 from funker_runtime.sdk import hooks
 
 
-def test_hooks_run_in_their_order_and_stay_what_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hooks_run_in_order_and_remain_callable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hooks, "_hooks", [])
     ran = []
 

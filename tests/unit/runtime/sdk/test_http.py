@@ -28,8 +28,8 @@ GET: dict[str, Any] = {
 PLAIN = {"content_type": JSON}
 
 
-def answer(function: Callable[..., Any], call: dict[str, Any] = GET, body: bytes = b"") -> Any:
-    """Return the function's answer, decoded from JSON."""
+def result_of(function: Callable[..., Any], call: dict[str, Any] = GET, body: bytes = b"") -> Any:
+    """Return the function's result, decoded from JSON."""
     return json.loads(invoke(prepare_handler(function), call, body)[1])
 
 
@@ -44,15 +44,15 @@ def test_a_parameter_named_request_gets_the_http_request() -> None:
         assert dict(request.headers) == {"accept": "text/html, */*", "x-call-id": "7"}
         return [request.method, request.path, request.query, request.body.decode()]
 
-    assert answer(handle) == ["GET", "/a%20b", GET["http"]["query"], ""]
+    assert result_of(handle) == ["GET", "/a%20b", GET["http"]["query"], ""]
 
 
-def test_another_call_looks_like_the_post_that_would_make_it() -> None:
+def test_a_call_without_http_is_presented_as_a_post_request() -> None:
     def handle(request: funker.Request) -> Any:
         assert request.content_type == request.headers["Content-Type"] == "text/csv"
         return [request.method, request.path, request.query, request.body.decode()]
 
-    assert answer(handle, {"content_type": "text/csv"}, b"a,b") == ["POST", "/", "", "a,b"]
+    assert result_of(handle, {"content_type": "text/csv"}, b"a,b") == ["POST", "/", "", "a,b"]
 
 
 def test_attributes_of_events_are_text() -> None:
@@ -66,7 +66,11 @@ def test_attributes_of_events_are_text() -> None:
         return dict(request.headers)
 
     call = {**GET, "http": {**GET["http"], "headers": headers}}
-    assert answer(handle, call) == {"ce-subject": "Bücher & 41", "x-rate": "5%25", "x-name": "José"}
+    assert result_of(handle, call) == {
+        "ce-subject": "Bücher & 41",
+        "x-rate": "5%25",
+        "x-name": "José",
+    }
 
 
 def only(request: Any) -> Any:
@@ -122,8 +126,8 @@ def wrapped(*args: Any, **kwargs: Any) -> Any:
 def test_besides_the_request_a_handler_gets_the_arguments_with_a_parameter(
     function: Callable[..., Any], of_names, of_a_value
 ) -> None:
-    assert answer(function, PLAIN, b'{"x":1,"y":2}') == of_names
-    assert answer(function, PLAIN, b"3") == of_a_value
+    assert result_of(function, PLAIN, b'{"x":1,"y":2}') == of_names
+    assert result_of(function, PLAIN, b"3") == of_a_value
 
 
 def test_over_http_the_parameter_request_is_always_the_request() -> None:
@@ -134,16 +138,16 @@ def test_over_http_the_parameter_request_is_always_the_request() -> None:
         return [x]
 
     for body in (b"\x1f\x8b{", b'{"request": 5}', b"[" * 100_000):
-        assert answer(handle, GET, body) == ["Request", len(body), 0]
+        assert result_of(handle, GET, body) == ["Request", len(body), 0]
     with pytest.raises(ValueError, match="the body isn't valid JSON"):
-        answer(strict, GET, b"{")
+        result_of(strict, GET, b"{")
 
 
-def test_another_caller_may_take_the_last_slot() -> None:
+def test_a_call_without_http_may_pass_an_argument_named_request() -> None:
     def handle(request: Any, x: int = 0) -> Any:
         return [request, x]
 
-    assert answer(handle, PLAIN, b'{"request": {"id": 5}, "x": 1}') == [{"id": 5}, 1]
+    assert result_of(handle, PLAIN, b'{"request": {"id": 5}, "x": 1}') == [{"id": 5}, 1]
 
 
 def test_handlers_without_a_request_parameter_stay_unwrapped() -> None:
@@ -162,32 +166,32 @@ def echo(*values: Any, **named: Any) -> Any:
     return [*values, named]
 
 
-def test_a_query_takes_the_place_of_a_body() -> None:
-    assert answer(echo) == [{"x": 1, "y": "two", "tag": ["a", "b"], "flag": ""}]
-    assert answer(echo, GET, b'{"z":3}') == [{"z": 3}]
-    assert answer(echo, PLAIN, b"") == [{}]
+def test_the_query_supplies_the_arguments_if_there_is_no_body() -> None:
+    assert result_of(echo) == [{"x": 1, "y": "two", "tag": ["a", "b"], "flag": ""}]
+    assert result_of(echo, GET, b'{"z":3}') == [{"z": 3}]
+    assert result_of(echo, PLAIN, b"") == [{}]
 
 
-# Answers
+# Responses
 
 
-def answered(response: funker.Response) -> tuple[dict[str, Any], bytes]:
+def encode_response(response: funker.Response) -> tuple[dict[str, Any], bytes]:
     head, body = invoke(lambda: response, PLAIN, b"")
     check(head)
     return head, body
 
 
-def test_an_answer_may_have_a_status_and_headers() -> None:
-    made = funker.Response({"id": 1}, status=HTTPStatus.CREATED, headers={"Location": "/a/1"})
-    assert answered(made) == (
+def test_a_response_may_have_a_status_and_headers() -> None:
+    response = funker.Response({"id": 1}, status=HTTPStatus.CREATED, headers={"Location": "/a/1"})
+    assert encode_response(response) == (
         {"content_type": JSON, "http": {"status": 201, "headers": [("location", "/a/1")]}},
         b'{"id":1}',
     )
 
 
 def test_a_header_sets_the_type_of_the_body() -> None:
-    page = funker.Response("<h1>hi", headers={"Content-Type": "text/html"})
-    assert answered(page) == (
+    html = funker.Response("<h1>hi", headers={"Content-Type": "text/html"})
+    assert encode_response(html) == (
         {"content_type": "text/html", "http": {"status": 200, "headers": []}},
         b"<h1>hi",
     )
@@ -195,14 +199,14 @@ def test_a_header_sets_the_type_of_the_body() -> None:
 
 def test_headers_can_repeat_and_the_body_is_optional() -> None:
     cookies = [("Set-Cookie", "a=1"), ("Set-Cookie", "b=2")]
-    head, body = answered(funker.Response(status=204, headers=cookies))
+    head, body = encode_response(funker.Response(status=204, headers=cookies))
     assert (head["content_type"], body) == (BYTES, b"")
     assert head["http"]["headers"] == [("set-cookie", "a=1"), ("set-cookie", "b=2")]
-    assert answered(funker.Response("x"))[0]["content_type"] == TEXT
+    assert encode_response(funker.Response("x"))[0]["content_type"] == TEXT
 
 
 @pytest.mark.parametrize(
-    ("options", "why"),
+    ("options", "reason"),
     [
         ({"status": "404"}, "status='404' isn't a number from 200 to 599"),
         ({"status": 42}, "status=42 isn't a number from 200 to 599"),
@@ -216,13 +220,15 @@ def test_headers_can_repeat_and_the_body_is_optional() -> None:
         ({"headers": {"a": 3}}, "header a: the value must be a str, not int"),
     ],
 )
-def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any], why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_a_response_refuses_values_that_http_can_t_send(
+    options: dict[str, Any], reason: str
+) -> None:
+    with pytest.raises(ValueError, match=reason):
         funker.Response("", **options)
 
 
 @pytest.mark.parametrize(
-    ("head", "why"),
+    ("head", "reason"),
     [
         (
             {"status": 200, "headers": [["a", "b" * MAX_HTTP_HEAD_BYTES]]},
@@ -238,11 +244,11 @@ def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any],
         (None, "status must be a number"),
     ],
 )
-def test_an_invalid_status_or_header_is_an_error(head, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_an_invalid_status_or_header_is_an_error(head, reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
         check({"content_type": JSON, "http": head})
 
 
 def test_a_content_type_has_its_limit_too() -> None:
     with pytest.raises(ValueError, match="content type has more than 1000 characters"):
-        answered(funker.Response("", headers={"content-type": "x" * 1001}))
+        encode_response(funker.Response("", headers={"content-type": "x" * 1001}))

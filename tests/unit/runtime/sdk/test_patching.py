@@ -21,15 +21,15 @@ def run_versions(*versions):
     """
     remaining, ran = [*versions], []
 
-    def take(items):
+    def run_items(items):
         for item in items:
             if isinstance(item, str):
                 funker.step(item, ran.append, item)
             else:
-                take(item[1] if funker.patched(item[0]) else item[2])
+                run_items(item[1] if funker.patched(item[0]) else item[2])
 
     def handle():
-        take(remaining.pop(0) if len(remaining) > 1 else remaining[0])
+        run_items(remaining.pop(0) if len(remaining) > 1 else remaining[0])
 
     funker.testing.job(handle)
     return "".join(ran)
@@ -45,9 +45,9 @@ TWO_PATCHES = ["a", ("x", "X", ""), "b", "c", ("y", "Y", ""), "d"]
     ("versions", "ran"),
     [
         pytest.param([NEW], "abXcd", id="a new job"),
-        pytest.param([OLD, NEW], "abXcd", id="before the place"),
-        pytest.param([OLD, OLD, NEW], "abXcd", id="at the place"),
-        pytest.param([OLD, OLD, OLD, NEW], "abcd", id="past the place"),
+        pytest.param([OLD, NEW], "abXcd", id="before the patch"),
+        pytest.param([OLD, OLD, NEW], "abXcd", id="at the patch"),
+        pytest.param([OLD, OLD, OLD, NEW], "abcd", id="past the patch"),
         pytest.param([OLD, [("x", "X", ""), *OLD]], "abcd", id="before the first step"),
         pytest.param([TWICE], "aXbcYd", id="a repeated call"),
         pytest.param([[*"aobcpd"]] * 2 + [TWICE], "aobcpd", id="a repeated call in an old job"),
@@ -56,25 +56,25 @@ TWO_PATCHES = ["a", ("x", "X", ""), "b", "c", ("y", "Y", ""), "d"]
         pytest.param([NEW] * 4 + [OLD], "abXcd", id="a rollback"),
     ],
 )
-def test_only_a_job_that_has_passed_the_place_takes_the_old_path(versions, ran):
+def test_only_a_job_that_is_already_past_the_patch_takes_the_old_path(versions, ran):
     assert run_versions(*versions) == ran
 
 
-def test_branches_share_the_recorded_answer():
+def test_concurrent_branches_see_the_same_patch_value():
     async def branch(number):
         await funker.aio.step(f"first {number}", int)
         return await funker.aio.step(f"second {number}", bool, funker.patched("x"))
 
     async def tasks():
-        answers = await asyncio.gather(*map(branch, range(3)))
+        results = await asyncio.gather(*map(branch, range(3)))
         await funker.aio.sleep("1d")
-        return [*answers, funker.patched("x")]
+        return [*results, funker.patched("x")]
 
     def threads():
         with ThreadPoolExecutor(3) as pool:
-            answers = [*pool.map(lambda n: funker.patched("x") and funker.step(n, str, n), "abc")]
+            results = [*pool.map(lambda n: funker.patched("x") and funker.step(n, str, n), "abc")]
         funker.sleep("1d")
-        return answers
+        return results
 
     assert funker.testing.job(tasks).value == [True] * 4
     assert funker.testing.job(threads).value == [*"abc"]
@@ -85,7 +85,7 @@ def test_a_patch_and_a_step_may_have_the_same_name():
     assert run == (7, {"x": 7})
 
 
-def test_it_is_true_outside_of_a_job():
+def test_patched_is_true_outside_of_a_job():
     assert funker.patched("x") is True
 
 

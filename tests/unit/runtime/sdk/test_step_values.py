@@ -152,8 +152,8 @@ def nested(depth: int) -> Any:
     return value
 
 
-def stored(kind: str, name: str, **parts: Any) -> bytes:
-    node = {"$type": kind, "class": name if ":" in name else f"{__name__}:{name}", **parts}
+def stored(kind: str, name: str, **contents: Any) -> bytes:
+    node = {"$type": kind, "class": name if ":" in name else f"{__name__}:{name}", **contents}
     return json.dumps({"version": 1, "value": node}).encode()
 
 
@@ -244,7 +244,7 @@ def test_the_format_is_stable() -> None:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_a_refusal_names_the_part_at_fault(value, message: str) -> None:
+def test_the_error_names_the_path_of_the_unsupported_value(value, message: str) -> None:
     with pytest.raises(ValueCodecError) as raised:
         encode(value)
     assert message in raised.value.message

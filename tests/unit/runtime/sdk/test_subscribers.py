@@ -26,7 +26,7 @@ def other(order, request):
 """
 
 
-def answer(handler: Handler, type: str = "") -> Any:
+def dispatch(handler: Handler, type: str = "") -> Any:
     call: dict[str, Any] = {"content_type": "application/json"}
     if type:
         call["http"] = {"method": "POST", "path": "/", "query": "", "headers": [["ce-type", type]]}
@@ -46,18 +46,18 @@ def in_handler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_an_event_goes_to_the_first_subscriber_whose_pattern_fits(in_handler: Path) -> None:
     in_handler.write_text(SUBSCRIBERS + "def handle(order):\n    return f'called {order}'\n")
     handler = load("handler:handle")
-    assert answer(handler, "orders.created") == "created 1"
-    assert answer(handler, "orders.paid") == "orders.paid 1"
-    assert answer(handler, "users.created") == "called 1"
-    assert answer(handler) == "called 1"
+    assert dispatch(handler, "orders.created") == "created 1"
+    assert dispatch(handler, "orders.paid") == "orders.paid 1"
+    assert dispatch(handler, "users.created") == "called 1"
+    assert dispatch(handler) == "called 1"
 
 
 def test_a_module_may_have_subscribers_alone(in_handler: Path) -> None:
     in_handler.write_text(SUBSCRIBERS)
     handler = load("handler:handle")
-    assert answer(handler, "orders.created") == "created 1"
+    assert dispatch(handler, "orders.created") == "created 1"
     with pytest.raises(TypeError, match="only for events"):
-        answer(handler)
+        dispatch(handler)
 
 
 @pytest.mark.parametrize(("caller", "expected"), [({}, b"called"), ({"caller": "a"}, b"created 1")])

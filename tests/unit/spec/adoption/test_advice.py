@@ -36,7 +36,7 @@ def advice_for(inventory_of):
 
 
 def checked_advice(inventory, stack=None):
-    """Return the advice by short name, after checking that its labels do what it says."""
+    """Return the advice by short name, after checking that its labels have the promised effect."""
     advice = advise(inventory, stack=stack)
     added = {service.item.name: service.labels for service in advice.services}
     services = [
@@ -131,7 +131,11 @@ def needs(names):
 )
 def test_only_the_missing_labels_are_proposed(advice_for, services, labels):
     advice = advice_for(services)
-    assert {name: each.labels for name, each in advice.items() if each.can_sleep} == labels
+    assert {
+        name: service_advice.labels
+        for name, service_advice in advice.items()
+        if service_advice.can_sleep
+    } == labels
 
 
 FORWARD_AUTH = "traefik.http.middlewares.login.forwardauth.address=http://it:9091/verify"
@@ -200,7 +204,7 @@ def test_a_loss_that_the_reconciler_allows_is_a_caution(advice_for, service, cau
     assert [caution in finding.problem for finding in advice.cautions] == [True] * bool(caution)
 
 
-def test_a_cron_job_that_requests_a_site_is_a_caution(advice_for):
+def test_a_cron_job_that_requests_a_web_service_is_a_caution(advice_for):
     cron = {"image": "alpine", "command": "watch wget https://web.example.com/cron.php"}
     (caution,) = advice_for({"web": web(), "cron": cron})["web"].cautions
     assert caution.problem == "STACK_cron sends it requests, which may keep it awake"

@@ -55,12 +55,12 @@ def test_a_host_is_found_in_a_command(command, is_found):
 
 
 @pytest.mark.parametrize(
-    ("others", "found"),
+    ("others", "expected"),
     [
         ([service("infra", "db")], ["infra_db"]),
         ([service("infra", "db", network="private")], []),
         ([service("infra", "db"), service("shop", "db")], ["shop_db"]),
     ],
 )
-def test_a_short_name_reaches_another_stack_on_the_same_network(others, found):
-    assert callees(service("shop", "web", environment={"DB_HOST": "db"}), *others) == found
+def test_a_short_name_reaches_another_stack_on_the_same_network(others, expected):
+    assert callees(service("shop", "web", environment={"DB_HOST": "db"}), *others) == expected

@@ -38,14 +38,14 @@ def test_a_value_is_what_compose_makes_of_it(text: str, value: str) -> None:
     assert parse_dotenv(text, {"HOST": "here"}, where=".env")["V"] == value
 
 
-def test_a_name_alone_is_the_variable_that_is_there_already() -> None:
+def test_a_name_without_a_value_defines_nothing() -> None:
     assert parse_dotenv("HOST\nA=1\nHOST", {"HOST": "here"}, where=".env") == {"A": "1"}
 
 
-def test_a_variable_that_nobody_has_set_is_told() -> None:
+def test_an_unset_variable_is_reported_as_missing() -> None:
     missing: list[str] = []
-    found = parse_dotenv("V=pa$word\n", {}, where=".env", missing=missing.append)
-    assert (found, missing) == ({"V": "pa"}, ["word"])
+    variables = parse_dotenv("V=pa$word\n", {}, where=".env", missing=missing.append)
+    assert (variables, missing) == ({"V": "pa"}, ["word"])
 
 
 @pytest.mark.parametrize(

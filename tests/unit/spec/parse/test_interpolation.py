@@ -9,7 +9,7 @@ from funker.spec.parse.interpolation import interpolate_variables
 
 
 @pytest.mark.parametrize(
-    ("text", "made"),
+    ("text", "expected"),
     [
         ("${REG}/a:${TAG:-latest}", "here/a:latest"),
         ("${TAG-${REG:-x}}", "here"),
@@ -21,15 +21,15 @@ from funker.spec.parse.interpolation import interpolate_variables
         ("5 $ or $5", "5 $ or $5"),
     ],
 )
-def test_variables_are_filled_in(text: str, made: str) -> None:
-    assert interpolate_variables(text, {"REG": "here", "EMPTY": ""}) == made
+def test_variables_are_filled_in(text: str, expected: str) -> None:
+    assert interpolate_variables(text, {"REG": "here", "EMPTY": ""}) == expected
 
 
-def test_where_only_braces_are_known_a_bare_name_is_text() -> None:
+def test_without_bare_names_only_braced_variables_are_replaced() -> None:
     assert interpolate_variables("$REG ${REG}", {"REG": "here"}, bare=False) == "$REG here"
 
 
-def test_what_is_missing_is_told() -> None:
+def test_missing_variables_are_reported_and_invalid_expressions_are_errors() -> None:
     missing: list[str] = []
     assert interpolate_variables("${A}$B${C:-}", {}, missing=missing.append) == ""
     assert missing == ["A", "B"]

@@ -21,7 +21,7 @@ def sparse(path: Path, size: int) -> Path:
     return path
 
 
-def test_a_file_of_settings_past_its_limit_is_refused_unread(tmp_path: Path) -> None:
+def test_a_settings_file_over_its_size_limit_is_refused_unread(tmp_path: Path) -> None:
     large = sparse(tmp_path / "large", MAX_SETTINGS_BYTES + 1)
     for read in (Document, parse_env_file):
         with pytest.raises(FunkerError, match=r"large has more than 1 MiB"):

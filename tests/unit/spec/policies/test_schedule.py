@@ -73,7 +73,7 @@ def test_a_daily_run_happens_once_on_the_nights_when_clocks_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("", "empty"),
         ("* * *", "fields"),
@@ -86,8 +86,8 @@ def test_a_daily_run_happens_once_on_the_nights_when_clocks_change() -> None:
         ("0 0 31 2 *", "schedule"),
     ],
 )
-def test_what_is_no_schedule_is_refused(text: str, said: str) -> None:
-    with pytest.raises(SpecError, match=said) as caught:
+def test_an_invalid_schedule_is_refused(text: str, message: str) -> None:
+    with pytest.raises(SpecError, match=message) as caught:
         Schedule(text)
     assert caught.value.field == "schedule"
 

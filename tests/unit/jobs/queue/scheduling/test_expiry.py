@@ -71,7 +71,9 @@ def test_no_expired_job_starts_however_many_there_are(store):
     alive = store.add([NewJob("add")], NOW + 1)
     first, second, third = (begin(store, DEADLINE, 2, may_skip_expiry=True) for _ in range(3))
     assert (first.next_at, second.next_at) == (DEADLINE, DEADLINE)
-    assert [job.id for each in (first, second, third) for job in each.started] == alive
+    assert [
+        job.id for round_result in (first, second, third) for job in round_result.started
+    ] == alive
 
 
 def test_an_expired_job_frees_its_concurrency_key(store):

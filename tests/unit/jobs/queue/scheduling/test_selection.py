@@ -47,7 +47,9 @@ def test_each_function_fills_only_its_own_capacity():
     ],
 )
 def test_a_higher_priority_passes_the_calls_at_the_router(capacity, in_flight, priority, is_sent):
-    selection = Selection({"add": capacity}, [running(priority=each) for each in in_flight])
+    selection = Selection(
+        {"add": capacity}, [running(priority=sent_priority) for sent_priority in in_flight]
+    )
     assert selection.choose(due("add", 1, priority=priority)) == ["add0"] * is_sent
 
 

@@ -12,8 +12,8 @@ from funker_runtime.handlers.web.leases import ServerLeases
 from funker_runtime.settings import Settings
 
 
-class Door:
-    """Replaces the door, which would keep a port open until the process ends."""
+class FakePortForwarder:
+    """Replaces the port forwarder, which would keep a port open until the process ends."""
 
     port = 9
 
@@ -26,45 +26,45 @@ def lookups(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
     """The next results of DNS. None, or no result left: the name is unknown."""
     results: list[str | None] = []
 
-    def look_up(_: str) -> str:
+    def resolve(_: str) -> str:
         if results and (address := results.pop(0)):
             return address
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
-    monkeypatch.setattr(socket, "gethostbyname", look_up)
+    monkeypatch.setattr(socket, "gethostbyname", resolve)
     return results
 
 
 @pytest.fixture
-def visits(monkeypatch: pytest.MonkeyPatch) -> ServerLeases:
-    monkeypatch.setattr(port_forwarder, "PortForwarder", Door)
+def server_leases(monkeypatch: pytest.MonkeyPatch) -> ServerLeases:
+    monkeypatch.setattr(port_forwarder, "PortForwarder", FakePortForwarder)
     monkeypatch.setattr(leases, "LOOKUP_RETRY_DELAY_S", 0.001)
     return ServerLeases(8000, Settings(listen="tcp://*:1", router="tcp://funker-router:5571"))
 
 
-def address_for_gateway(visits: ServerLeases) -> str:
+def address_for_gateway(server_leases: ServerLeases) -> str:
     gateway, worker = socket.socketpair()
-    gateway.close()  # ends the visit
+    gateway.close()  # ends the lease
     with worker:
-        _, terms = visits.serve({"source": worker.dup().detach()})
-    return json.loads(terms)["host"]
+        _, body = server_leases.serve({"source": worker.dup().detach()})
+    return json.loads(body)["host"]
 
 
-def test_later_visits_need_no_dns(visits: ServerLeases, lookups: list[str | None]) -> None:
+def test_later_leases_need_no_dns(server_leases: ServerLeases, lookups: list[str | None]) -> None:
     lookups.append("127.0.0.1")
-    assert [address_for_gateway(visits) for _ in range(2)] == ["127.0.0.1"] * 2
+    assert [address_for_gateway(server_leases) for _ in range(2)] == ["127.0.0.1"] * 2
 
 
-def test_the_first_visit_waits_for_the_name_of_the_next_router(
-    visits: ServerLeases, lookups: list[str | None]
+def test_the_first_lease_waits_until_the_router_s_name_resolves(
+    server_leases: ServerLeases, lookups: list[str | None]
 ) -> None:
     lookups += [None, None, "127.0.0.1"]
-    assert address_for_gateway(visits) == "127.0.0.1"
+    assert address_for_gateway(server_leases) == "127.0.0.1"
 
 
 def test_a_name_that_stays_unknown_is_an_error_about_the_router(
-    visits: ServerLeases, lookups: list[str | None], monkeypatch: pytest.MonkeyPatch
+    server_leases: ServerLeases, lookups: list[str | None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(leases, "LOOKUP_TIMEOUT_S", 0.01)
     with pytest.raises(OSError, match="can't resolve the router's name funker-router"):
-        address_for_gateway(visits)
+        address_for_gateway(server_leases)

@@ -25,7 +25,7 @@ def forwarder() -> PortForwarder:
     return forwarder
 
 
-class Ends:
+class Endpoints:
     """The server behind the forwarder, and connections to it."""
 
     def __init__(self, forwarder: PortForwarder, sockets: ExitStack) -> None:
@@ -50,9 +50,9 @@ class Ends:
 
 
 @pytest.fixture
-def ends(forwarder: PortForwarder) -> Iterator[Ends]:
+def endpoints(forwarder: PortForwarder) -> Iterator[Endpoints]:
     with ExitStack() as sockets:
-        yield Ends(forwarder, sockets)
+        yield Endpoints(forwarder, sockets)
     until(lambda: not forwarder._sides, "the forwarder closes all connections")
 
 
@@ -62,20 +62,22 @@ def read_all(sock: socket.socket, size: int = -1) -> bytes:
 
 
 @pytest.mark.parametrize("key", [b"x" * KEY_BYTES, KEY + b"G"])
-def test_a_wrong_key_never_reaches_the_server(ends: Ends, key: bytes) -> None:
-    assert ends.connect(key).recv(1) == b""
-    ends.listener.setblocking(False)
+def test_a_wrong_key_never_reaches_the_server(endpoints: Endpoints, key: bytes) -> None:
+    assert endpoints.connect(key).recv(1) == b""
+    endpoints.listener.setblocking(False)
     with pytest.raises(BlockingIOError):
-        ends.listener.accept()
+        endpoints.listener.accept()
 
 
-def test_a_connection_that_the_server_refuses_is_not_confirmed(ends: Ends) -> None:
-    ends.listener.close()
-    assert ends.connect(KEY).recv(1) == b""
+def test_a_connection_that_the_server_refuses_is_not_confirmed(endpoints: Endpoints) -> None:
+    endpoints.listener.close()
+    assert endpoints.connect(KEY).recv(1) == b""
 
 
-def test_large_transfers_in_both_directions_at_once_arrive_whole(ends: Ends) -> None:
-    gateway, server = ends.pair()
+def test_large_simultaneous_transfers_in_both_directions_arrive_complete(
+    endpoints: Endpoints,
+) -> None:
+    gateway, server = endpoints.pair()
     up, down = (random.Random(seed).randbytes(20_000_000) for seed in (1, 2))
     with ThreadPoolExecutor(2) as threads:
         threads.submit(gateway.sendall, up)
@@ -84,28 +86,28 @@ def test_large_transfers_in_both_directions_at_once_arrive_whole(ends: Ends) -> 
         assert read_all(gateway, len(down)) == down
 
 
-def test_a_slow_reader_slows_only_its_own_sender_and_gets_every_byte(ends: Ends) -> None:
-    gateway, server = ends.pair()
+def test_a_slow_reader_slows_only_its_own_sender_and_gets_every_byte(endpoints: Endpoints) -> None:
+    gateway, server = endpoints.pair()
     server.settimeout(0.2)
     sent = 0
     with pytest.raises(TimeoutError):  # noqa: PT012
         while sent < 200_000_000:
             sent += server.send(bytes(65536))
     server.close()
-    other_gateway, other_server = ends.pair()
+    other_gateway, other_server = endpoints.pair()
     other_server.sendall(b"hello")
     assert other_gateway.recv(5) == b"hello"
     assert len(read_all(gateway)) == sent
 
 
 @pytest.mark.parametrize("end", [0, 1], ids=["gateway", "server"])
-def test_a_close_and_a_reset_reach_the_other_end_as_such(ends: Ends, end: int) -> None:
-    pair = ends.pair()
+def test_a_close_and_a_reset_reach_the_other_end_as_such(endpoints: Endpoints, end: int) -> None:
+    pair = endpoints.pair()
     pair[end].sendall(b"last")
     pair[end].close()
     assert read_all(pair[1 - end]) == b"last"
 
-    pair = ends.pair()
+    pair = endpoints.pair()
     pair[end].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     pair[end].close()
     with pytest.raises(ConnectionResetError):

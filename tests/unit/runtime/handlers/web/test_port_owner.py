@@ -32,14 +32,14 @@ def test_a_port_belongs_to_a_session_with_a_listening_process() -> None:
 
 @pytest.mark.parametrize("host", ["127.0.0.2", "127.0.0.1"])
 @pytest.mark.parametrize(("family", "prefix"), [(socket.AF_INET, ""), (socket.AF_INET6, "::ffff:")])
-def test_a_silent_server_is_told_where_it_listens(host, family, prefix):
+def test_the_diagnosis_names_the_address_on_which_the_server_listens(host, family, prefix):
     if prefix and not socket.has_dualstack_ipv6():
         pytest.skip("this machine has no IPv6")
     with socket.create_server(
         (prefix + host, 0), family=family, dualstack_ipv6=bool(prefix)
     ) as server:
         port = server.getsockname()[1]
-        ours = [each for each in port_owner.our_addresses() if each[1] == port]
+        ours = [address for address in port_owner.our_addresses() if address[1] == port]
     assert ours == [(host, port)]
     other_port, same_port = (ReadinessProbe("").explain(ProbeResult(), n, ours) for n in (1, port))
     assert f"127.0.0.1:1, but the server listens on {host}:{port}." in other_port

@@ -225,7 +225,7 @@ def test_a_response_of_starlette_keeps_its_status_headers_and_body(annotation):
     assert head["http"] == {"status": 307, "headers": [("location", "/login")]}
 
 
-def raising(error, how):
+def raising(error, handler_kind):
     def fail():
         raise error
 
@@ -238,14 +238,16 @@ def raising(error, how):
     def in_step():
         funker.step("check", fail)
 
-    return {"plain": fail, "async": in_coroutine, "stream": in_generator, "step": in_step}[how]
+    return {"plain": fail, "async": in_coroutine, "stream": in_generator, "step": in_step}[
+        handler_kind
+    ]
 
 
-@pytest.mark.parametrize("how", ["plain", "async", "stream", "step"])
-def test_an_http_exception_is_a_caller_error_only_with_the_option(how):
+@pytest.mark.parametrize("handler_kind", ["plain", "async", "stream", "step"])
+def test_an_http_exception_is_a_caller_error_only_with_the_option(handler_kind):
     error = HTTPException(409, "taken", headers={"X-Id": "7"})
-    with_option = funker.typed(result=True)(raising(error, how))
-    with funker.testing.functions(new=with_option, old=funker.typed(raising(error, how))):
+    with_option = funker.typed(result=True)(raising(error, handler_kind))
+    with funker.testing.functions(new=with_option, old=funker.typed(raising(error, handler_kind))):
         with pytest.raises(funker.CallerError, match=r"^taken$") as caught:
             funker.call("new")
         assert (caught.value.status, [*map(tuple, caught.value.headers)]) == (409, [("X-Id", "7")])

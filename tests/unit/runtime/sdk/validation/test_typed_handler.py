@@ -189,7 +189,7 @@ def test_a_validation_error_within_the_handler_is_its_own_failure():
         (*multipart(("city", "Oslo"), ("zip", "0150")), ""),
     ],
 )
-def test_the_only_required_model_may_be_the_whole_body(body, content_type, query):
+def test_the_fields_of_the_only_required_model_may_be_at_the_top_level(body, content_type, query):
     assert run(taking(Place), body, content_type, query=query) == repr(Place("Oslo", "0150"))
 
 

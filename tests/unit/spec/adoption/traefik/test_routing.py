@@ -59,7 +59,7 @@ def test_a_service_without_traefik_routes_has_the_default_routing(wiki):
 
 
 def test_the_labels_give_the_port_hosts_network_health_path_and_stickiness():
-    found = routing(
+    result = routing(
         adopted(
             "wiki",
             "routers.www.rule=Host(`www.test`) || Host(`wiki.test`)",
@@ -68,10 +68,10 @@ def test_the_labels_give_the_port_hosts_network_health_path_and_stickiness():
             "services.wiki.loadbalancer.sticky.cookie=true",
         )
     )
-    assert (found.port, found.hosts, found.network) == (80, ("wiki.test", "www.test"), "web")
-    assert (found.probe_path, found.is_sticky, found.leads_to_gateway) == ("/up", True, False)
-    assert found.is_routed
-    assert not found.obstacles + found.sleep_obstacles
+    assert (result.port, result.hosts, result.network) == (80, ("wiki.test", "www.test"), "web")
+    assert (result.probe_path, result.is_sticky, result.leads_to_gateway) == ("/up", True, False)
+    assert result.is_routed
+    assert not result.obstacles + result.sleep_obstacles
 
 
 @pytest.mark.parametrize(
@@ -164,10 +164,10 @@ def test_a_router_to_another_traefik_service_keeps_its_target(target):
         (["middlewares.m.plugin.p.a[0]=1", "middlewares.m.plugin.p.a[1].b=2"], "different kinds"),
     ],
 )
-def test_labels_that_cannot_be_copied_whole_are_an_obstacle(lines, expected):
-    found = routing(adopted("wiki", *lines))
-    assert found.routes is None
-    assert_findings(found.obstacles, expected)
+def test_labels_that_cannot_be_copied_completely_are_an_obstacle(lines, expected):
+    result = routing(adopted("wiki", *lines))
+    assert result.routes is None
+    assert_findings(result.obstacles, expected)
 
 
 @pytest.mark.parametrize(
@@ -200,8 +200,8 @@ def test_the_labels_of_another_service_can_be_an_obstacle(blog, expected):
 
 
 def test_conflicting_definitions_of_a_middleware_are_an_obstacle():
-    found = routing(adopted("wiki", USES_AUTH, AUTH), blog=plain("blog", AUTH + "z"))
-    assert_findings(found.obstacles, "blog and wiki define the middleware auth differently")
+    result = routing(adopted("wiki", USES_AUTH, AUTH), blog=plain("blog", AUTH + "z"))
+    assert_findings(result.obstacles, "blog and wiki define the middleware auth differently")
 
 
 @pytest.mark.parametrize(
@@ -231,7 +231,7 @@ def api(make, priority, *lines):
 
 
 @pytest.mark.parametrize(
-    ("rival", "is_copied"),
+    ("competitor", "is_copied"),
     [
         (api(plain, 0), True),
         (api(plain, 16), True),
@@ -248,10 +248,10 @@ def api(make, priority, *lines):
         (api(plain, 18, "routers.api.rule=HostRegexp(`.+`)"), False),
     ],
 )
-def test_a_copy_never_catches_up_with_a_competing_router(rival, is_copied):
-    found = routing(adopted("wiki", "routers.wiki.entrypoints=web"), api=rival)
-    assert (found.routes is not None) == is_copied
-    assert_findings(found.obstacles, "" if is_copied else "routers.api.priority=19 on api")
+def test_a_copy_never_reaches_the_priority_of_a_competing_router(competitor, is_copied):
+    result = routing(adopted("wiki", "routers.wiki.entrypoints=web"), api=competitor)
+    assert (result.routes is not None) == is_copied
+    assert_findings(result.obstacles, "" if is_copied else "routers.api.priority=19 on api")
 
 
 def test_a_service_that_loses_its_copy_is_not_overtaken_in_turn():
@@ -283,9 +283,9 @@ def test_labels_that_lead_to_the_gateway_need_no_copy(host):
     ],
 )
 def test_the_gateway_must_recognize_such_a_service_by_its_host(lines, expected):
-    found = routing(by_url("wiki", LBSWARM, *lines), blog=by_url("blog"))
-    assert found.leads_to_gateway
-    assert_findings(found.obstacles, expected)
+    result = routing(by_url("wiki", LBSWARM, *lines), blog=by_url("blog"))
+    assert result.leads_to_gateway
+    assert_findings(result.obstacles, expected)
 
 
 BLOG_USES_AUTH = "routers.blog.middlewares=auth@swarm"
@@ -326,25 +326,25 @@ DROPS_AUTH = "blog uses its middleware auth"
     ],
 )
 def test_a_service_stays_awake_if_traefik_needs_its_labels(wiki, others, expected):
-    found = routing(wiki, **others)
-    assert not found.obstacles
-    assert_findings(found.sleep_obstacles, expected)
+    result = routing(wiki, **others)
+    assert not result.obstacles
+    assert_findings(result.sleep_obstacles, expected)
 
 
 def test_no_labels_raise_an_exception():
     rng = random.Random(0)
-    parts = ["", "a", "a@b", "[0]", "a[0]", "]", "tls", "plugin", "chain", "errors", "service"]
-    parts += ["middlewares", "rule", "priority", "loadbalancer", "server", "port", "a." * 2000]
+    segments = ["", "a", "a@b", "[0]", "a[0]", "]", "tls", "plugin", "chain", "errors", "service"]
+    segments += ["middlewares", "rule", "priority", "loadbalancer", "server", "port", "a." * 2000]
     values = ["", "a", "true", "-1", "9" * 5000, "a,b", "a@swarm", "@", "(", "\ud800", GATEWAY]
     stems = ["traefik", "routers", "routers.a", "middlewares.a", "middlewares.a.plugin", "services"]
 
     def line():
-        name = [rng.choice(stems), *rng.choices(parts, k=rng.randrange(4))]
+        name = [rng.choice(stems), *rng.choices(segments, k=rng.randrange(4))]
         return f"{'.'.join(name)}={rng.choice(values)}"
 
     for _ in range(1000):
         services = {name: adopted(name, line(), line()) for name in "ab"}
         all_labels = TraefikLabels(services)
         for name in services:
-            found = all_labels.routing(name)
-            assert found.obstacles or json.dumps(found.routes, ensure_ascii=False).encode()
+            result = all_labels.routing(name)
+            assert result.obstacles or json.dumps(result.routes, ensure_ascii=False).encode()
