@@ -70,8 +70,8 @@ def shortest_duration(setting: str, text: str) -> float:
 
 
 #: To connect again after a broken connection: a caller, and a replica.
-CALLER_RECONNECT_S = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
-REPLICA_RECONNECT_S = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
+CALLER_CONNECT_S = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
+REPLICA_CONNECT_S = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
 #: Of other programs. Caddy closes idle connections, nginx silent ones, and web servers unused ones.
 CADDY_IDLE_TIMEOUT_S, NGINX_READ_TIMEOUT_S, SERVER_KEEP_ALIVE_S = 120, 60, 2
 #: A web app with the defaults, as its backend and its replicas see it.
@@ -104,9 +104,9 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a router probes a silent replica before it suspects the replica"),
         (liveness.SUSPECT_AFTER_S, liveness.LOST_AFTER_S,
             "a suspect replica may come back"),
-        (CALLER_RECONNECT_S, liveness.CALLER_RECONNECT_GRACE_S,
+        (CALLER_CONNECT_S, liveness.CALLER_RECONNECT_GRACE_S,
             "a caller may connect again"),
-        (heartbeat.SILENCE_TIMEOUT_S + REPLICA_RECONNECT_S, liveness.REPLICA_RECONNECT_GRACE_S,
+        (heartbeat.SILENCE_TIMEOUT_S + REPLICA_CONNECT_S, liveness.REPLICA_RECONNECT_GRACE_S,
             "a replica notices a broken connection, and connects again"),
         (connection.HEARTBEAT_INTERVAL_MS, connection.HEARTBEAT_TIMEOUT_MS,
             "ZeroMQ pings before it closes a silent connection"),
@@ -143,9 +143,9 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "idempotent calls run again before other calls fail as lost"),
         (recovery.REPLACED_REPLICA_WAIT_S, liveness.LOST_AFTER_S,
             "a missing replica counts as lost sooner if it was replaced"),
-        (heartbeat.SILENCE_TIMEOUT_S + CALLER_RECONNECT_S, heartbeat.RESEND_WINDOW_S,
+        (heartbeat.SILENCE_TIMEOUT_S + CALLER_CONNECT_S, heartbeat.RESEND_WINDOW_S,
             "a replica stays until callers have queried the next router"),
-        (heartbeat.SILENCE_TIMEOUT_S + CALLER_RECONNECT_S, recovery.FORWARDED_OUTCOME_RETENTION_S,
+        (heartbeat.SILENCE_TIMEOUT_S + CALLER_CONNECT_S, recovery.FORWARDED_OUTCOME_RETENTION_S,
             "a caller may query again for a forwarded outcome"),
         (connection.HEARTBEAT_TIMEOUT_MS / 1000 + liveness.REPLICA_RECONNECT_GRACE_S,
          OUTCOME_RETENTION_S,
@@ -212,11 +212,13 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "replicas that recover together with the preflight aren't restarted"),
     ],
     "the controller ends": [
-        (router_server.SHUTDOWN_GRACE_S + router_server.LINGER_MS / 1000, stop_grace_period("router"),
+        (router_server.SHUTDOWN_GRACE_S + router_server.LINGER_MS / 1000,
+         stop_grace_period("router"),
             "the router forwards its last outcomes"),
         (loop.SHUTDOWN_TIMEOUT_S, stop_grace_period("reconciler"),
             "the reconciler finishes its last calls"),
-        (collector.FINAL_FETCH_TIMEOUT_S + 2 * jobs_server.SHUTDOWN_TIMEOUT_S, stop_grace_period("jobs"),
+        (collector.FINAL_FETCH_TIMEOUT_S + 2 * jobs_server.SHUTDOWN_TIMEOUT_S,
+         stop_grace_period("jobs"),
             "the job service finishes its last calls and releases its lease"),
         (listener.SHUTDOWN_DELAY_S + listener.GRACEFUL_SHUTDOWN_TIMEOUT_S
          + listener.FORCED_SHUTDOWN_TIMEOUT_S + leases.CLOSE_TIMEOUT_S,
@@ -229,7 +231,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
     ],
     "what has stopped is noticed": [
         (watchdog.REPORT_INTERVAL_S, loop.JOB_SERVICE_REPORT_TIMEOUT_S,
-            "the reconciler doesn't diagnose a job service that reports"),
+            "the reconciler checks no job service that reports"),
         (watchdog.REPORT_INTERVAL_S, health_reports.REPORT_TTL_S,
             "a report counts until the next one"),
         (watchdog.CHECK_INTERVAL_S + watchdog.REPORT_INTERVAL_S,
@@ -285,7 +287,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "so does Docker in a stack"),
         (defaults.LOAD_FAILURE_DELAY_S, shortest_duration("monitor:", STACKS),
             "Docker sees a broken version end during a stack's update"),
-        (loop.POLL_INTERVAL_S + connection.KEY_REJECTED_BACKOFF_MAX_S + REPLICA_RECONNECT_S,
+        (loop.POLL_INTERVAL_S + connection.KEY_REJECTED_BACKOFF_MAX_S + REPLICA_CONNECT_S,
          rollout._REGISTRATION_TIMEOUT_S,
             "a new replica registers before a local deploy ends"),
         (tasks.PROGRESS_TIMEOUT_S, remote._DEPLOY_TIMEOUT_S,
@@ -301,7 +303,8 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "they reach a new router with this key"),
         (heartbeat.MAX_SILENCE_TIMEOUT_S, apply_up.JOBS_READY_TIMEOUT_S,
             "`funker up` waits until the job service has found the router"),
-        (stop_grace_period("gateway") + heartbeat.MAX_SILENCE_TIMEOUT_S, component_update.REPLICA_TIMEOUT_S,
+        (stop_grace_period("gateway") + heartbeat.MAX_SILENCE_TIMEOUT_S,
+         component_update.REPLICA_TIMEOUT_S,
             "and until an old replica has stopped, and the new one has found the router"),
         (component_update.REPLICA_TIMEOUT_S, component_update.REPLICA_DELAY_S,
             "`funker up` rolls a broken replica back before the swarm stops the next one"),
