@@ -18,7 +18,7 @@ def reported(platform, name: str) -> dict[str, Any]:
 
 
 @pytest.mark.release(on="swarm")
-def test_the_first_function_at_an_address_keeps_it(platform) -> None:
+def test_the_older_function_keeps_a_contested_host_and_path(platform) -> None:
     host = f"{platform.name('host')}.example.com"
     first = platform.deploy_new(http_host=host, http_path="/cart")
     backend = platform.backend

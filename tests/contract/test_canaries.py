@@ -30,7 +30,7 @@ from tests.waiting import until
         pytest.param(False, "container", marks=pytest.mark.release),
     ],
 )
-def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
+def test_a_canary_gets_some_calls_and_is_then_promoted_or_aborted(
     platform, background: Callable[..., Future[Any]], is_good: bool, isolation: str
 ) -> None:
     function = platform.deploy_new(isolation=isolation, env={"FILE": "/proc/version"}, replicas=2)
@@ -77,7 +77,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
 
 
 @pytest.mark.release(on="swarm")
-def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform) -> None:
+def test_removing_a_function_also_removes_its_canary(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")
     backend.deploy(as_canary(backend.deployed()[name].changed(timeout=9), 0.5))

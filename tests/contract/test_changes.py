@@ -46,7 +46,7 @@ def until_more(answers: list[Any], count: int) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_a_deploy_says_what_it_has_done(platform) -> None:
+def test_a_deploy_reports_created_unchanged_or_updated(platform) -> None:
     name = platform.name()
     made = platform.deploy(name)
     assert (made.name, made.outcome, made.replicas) == (name, "created", 1)
@@ -57,7 +57,7 @@ def test_a_deploy_says_what_it_has_done(platform) -> None:
     assert (changed.outcome, changed.restarted) == ("updated", True)
 
 
-def test_a_function_is_listed_shown_and_found(platform, function) -> None:
+def test_a_function_can_be_listed_inspected_and_found_by_name(platform, function) -> None:
     (listed,) = [each for each in platform.backend.functions() if each.name == function.name]
     assert (listed.wanted, listed.stack) == (3, "")
     assert listed.image.startswith((function.name, f"funker/{function.name}"))
@@ -88,7 +88,7 @@ def test_replicas_write_to_one_log(platform) -> None:
     assert all(line.replica.startswith(f"{function.name}.") for line in lines)
 
 
-def test_the_controller_remembers_calls_with_their_output(platform, function) -> None:
+def test_the_controller_records_a_call_with_its_output(platform, function) -> None:
     with pytest.raises(errors.FunctionError) as caught:
         function(act="raise", mark="told")
 
@@ -99,7 +99,7 @@ def test_the_controller_remembers_calls_with_their_output(platform, function) ->
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_calls_wait_their_turn_for_the_one_replica(platform, background: Background) -> None:
+def test_concurrent_calls_queue_for_a_single_replica(platform, background: Background) -> None:
     function = platform.deploy_new()
     calls = [background(function, number=number) for number in range(5)]
     assert [call.result(timeout=60)["number"] for call in calls] == list(range(5))
@@ -116,7 +116,7 @@ def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Back
 
 
 @pytest.mark.release(on="swarm")
-def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew(
+def test_a_manual_scale_pins_the_replica_count_until_an_unpin_or_a_deploy(
     platform,
 ) -> None:
     limits = {"ulimits": {"fsize": 1 << 30}}
@@ -153,7 +153,9 @@ def _scaling(platform, name: str) -> tuple[Any, bool, int]:
     return found.spec.scale, found.pinned, found.wanted
 
 
-def test_to_nothing_and_back(platform, background: Background) -> None:
+def test_a_call_waits_at_zero_replicas_and_runs_after_a_scale_up(
+    platform, background: Background
+) -> None:
     function = platform.deploy_new()
     platform.backend.scale(function.name, 0)
     function.until(running=0, free=0)
@@ -195,9 +197,7 @@ def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serv
     assert platform.backend.find(function.name).warnings == ()
 
 
-def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
-    platform, background: Background
-) -> None:
+def test_a_running_call_finishes_during_a_redeploy(platform, background: Background) -> None:
     function = platform.deploy_new(env={"VERSION": "1"})
     call = background(function, act="sleep", seconds=5)
     function.until(busy=1)
@@ -206,7 +206,7 @@ def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
-def test_a_call_that_runs_while_its_function_is_removed_is_finished(
+def test_a_running_call_finishes_when_its_function_is_removed(
     platform, background: Background
 ) -> None:
     function = platform.deploy_new()
@@ -257,7 +257,7 @@ def test_a_function_calls_another(platform, function, isolation: str) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform) -> None:
+def test_callers_get_the_import_error_until_a_deploy_fixes_it(platform) -> None:
     name = platform.name()
     function = platform.function(name)
     with pytest.raises(DeployFailed, match="a_library_that_is_missing") as failed:
@@ -275,7 +275,7 @@ def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform) ->
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_a_function_that_is_killed_whenever_it_loads_is_told_to_callers(platform) -> None:
+def test_callers_get_an_init_error_if_the_handler_is_killed_on_every_import(platform) -> None:
     name = platform.name()
     with pytest.raises(DeployFailed, match="killed by SIGKILL") as failed:
         platform.deploy(name, handler="hungry:handle")

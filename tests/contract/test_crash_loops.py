@@ -178,7 +178,9 @@ def test_a_version_that_crash_loops_is_rolled_back(
 
 
 @pytest.mark.release(on="swarm")
-def test_without_a_watch_period_the_crash_loop_shows_in_every_look(app: Callable[..., App]) -> None:
+def test_without_a_watch_period_ls_keeps_showing_the_crash_loop_until_a_redeploy(
+    app: Callable[..., App],
+) -> None:
     function = app("python", isolation="none", watch="off")
     function.deploy()
     function.deploy(CRASH="1")
@@ -203,7 +205,9 @@ def test_without_a_watch_period_the_crash_loop_shows_in_every_look(app: Callable
         pytest.param("container", marks=pytest.mark.release),
     ],
 )
-def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolation: str) -> None:
+def test_crashes_caused_by_calls_do_not_count_toward_a_crash_loop(
+    app: Callable[..., App], isolation: str
+) -> None:
     function = app("python", isolation=isolation, timeout=0.5)
     function.deploy()
     function.deploy(VERSION="2")
@@ -218,7 +222,7 @@ def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolatio
 
 
 @pytest.mark.release(on="swarm")
-def test_a_normal_exit_after_a_call_does_not_count(app: Callable[..., App]) -> None:
+def test_a_normal_exit_after_a_call_does_not_count_as_a_crash(app: Callable[..., App]) -> None:
     function = app("python", isolation="none")
     function.deploy()
     assert function.call(finish=True) == "hello"
@@ -228,7 +232,9 @@ def test_a_normal_exit_after_a_call_does_not_count(app: Callable[..., App]) -> N
 
 
 @pytest.mark.release
-def test_a_version_whose_whole_replica_dies_is_rolled_back(app: Callable[..., App]) -> None:
+def test_a_version_whose_replica_is_killed_repeatedly_is_rolled_back(
+    app: Callable[..., App],
+) -> None:
     function = app("python", isolation="none")
     function.deploy()
     function.deploy(CRASH="replica")

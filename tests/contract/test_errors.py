@@ -17,7 +17,7 @@ from tests.waiting import WAIT_TIMEOUT_S, result_of
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
 
-def test_an_exception_is_told_with_traceback_output_and_replica(function) -> None:
+def test_an_exception_is_reported_with_traceback_output_and_replica(function) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="raise", mark="looking")
 
@@ -32,7 +32,7 @@ def test_an_exception_is_told_with_traceback_output_and_replica(function) -> Non
     assert not error.retry_safe
 
 
-def test_several_exceptions_are_all_in_the_traceback(function) -> None:
+def test_the_traceback_has_all_exceptions_of_a_group(function) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="group")
 
@@ -51,7 +51,7 @@ def test_a_process_that_dies_is_a_crash_with_its_last_output(function) -> None:
     assert not caught.value.retry_safe
 
 
-def test_an_answer_that_cannot_be_sent_is_the_functions_error(function) -> None:
+def test_an_unserializable_result_is_a_function_error(function) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="object")
 
@@ -60,19 +60,19 @@ def test_an_answer_that_cannot_be_sent_is_the_functions_error(function) -> None:
 
 
 @pytest.mark.parametrize("body", [b"{", b"\xff", b'"half', b"[" * 100_000])
-def test_a_body_that_is_no_json_is_the_functions_error(function, body: bytes) -> None:
+def test_an_invalid_json_body_is_a_function_error(function, body: bytes) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function.send(body, JSON)
 
     assert "JSON" in caught.value.message
 
 
-def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited_function) -> None:
+def test_an_unexpected_argument_is_a_function_error(limited_function) -> None:
     with pytest.raises(errors.FunctionError, match="unexpected keyword argument 'nobody'"):
         limited_function(nobody=1)
 
 
-def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform) -> None:
+def test_a_queued_call_fails_at_its_deadline_and_is_safe_to_retry(platform) -> None:
     function = platform.deploy_new(replicas=0)
 
     with pytest.raises(errors.DeadlineExceeded) as caught:
@@ -81,12 +81,12 @@ def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platfo
     assert caught.value.retry_safe
 
 
-def test_the_function_s_own_time_out_holds_for_every_call(limited_function) -> None:
+def test_a_caller_cannot_raise_the_function_s_timeout(limited_function) -> None:
     with pytest.raises(errors.FunctionTimeout, match="1 s"):
         limited_function(act="loop", timeout=50)
 
 
-def test_a_call_that_runs_is_cancelled(function, background: Callable[..., Future[Any]]) -> None:
+def test_a_running_call_can_be_cancelled(function, background: Callable[..., Future[Any]]) -> None:
     cancel = threading.Event()
     with function.raises_and_recovers(errors.Cancelled):
         function.until(busy=0)
@@ -98,7 +98,7 @@ def test_a_call_that_runs_is_cancelled(function, background: Callable[..., Futur
     function.until(busy=0)
 
 
-def test_a_call_that_waits_is_cancelled_and_never_runs(
+def test_a_queued_call_that_is_cancelled_never_runs(
     platform, background: Callable[..., Future[Any]]
 ) -> None:
     function = platform.deploy_new()
@@ -115,7 +115,7 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 
 
-def test_a_body_over_the_limit_is_not_even_sent(function) -> None:
+def test_the_client_rejects_a_body_over_the_size_limit(function) -> None:
     with function.raises_and_recovers(errors.PayloadTooLarge) as caught:
         function(bytes(MAX_BODY + 1))
 
@@ -123,7 +123,7 @@ def test_a_body_over_the_limit_is_not_even_sent(function) -> None:
     assert not caught.value.replica
 
 
-def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function) -> None:
+def test_an_oversized_body_that_bypasses_the_client_s_check_is_refused(function) -> None:
     outcome = function.platform.transport.run(
         Call(
             id=secrets.token_hex(16),
@@ -139,14 +139,14 @@ def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function) ->
     function.assert_serves()
 
 
-def test_an_answer_over_the_limit_is_an_error_instead(function) -> None:
+def test_a_result_over_the_size_limit_is_an_error(function) -> None:
     with function.raises_and_recovers(errors.PayloadTooLarge) as caught:
         function(act="bytes", count=MAX_BODY + 1)
 
     assert not caught.value.retry_safe
 
 
-def test_a_function_may_have_a_limit_of_its_own(limited_function) -> None:
+def test_a_function_s_max_body_limits_arguments_and_results(limited_function) -> None:
     assert limited_function(bytes(1000)) == bytes(1000)
     with pytest.raises(errors.PayloadTooLarge, match="1024"):
         limited_function(bytes(2000))
@@ -154,7 +154,7 @@ def test_a_function_may_have_a_limit_of_its_own(limited_function) -> None:
         limited_function(act="bytes", count=2000)
 
 
-def test_output_beyond_measure_is_kept_by_its_end(function) -> None:
+def test_an_error_keeps_only_the_tail_of_very_long_output(function) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="raise", mark="é" * 100_000 + "the end")
 

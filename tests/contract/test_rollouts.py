@@ -253,7 +253,7 @@ def test_a_secret_that_works_reaches_new_replicas_without_a_failed_call(site: Si
 
 
 @pytest.mark.parametrize("state", ["awake"])
-def test_force_replaces_a_secret_that_no_trial_accepts(site: Site) -> None:
+def test_force_replaces_a_secret_although_the_preflight_would_fail(site: Site) -> None:
     assert site.deploy(1).code == 0
     site.break_with("crash at import")
     site.funker.ok("secret", "create", site.secret, "--replace", "--force", stdin=b"second")

@@ -44,7 +44,7 @@ def test_the_deployed_spec_can_be_read_back(platform) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_deploying_over_another_change_is_an_error(platform) -> None:
+def test_a_deploy_fails_if_the_function_changed_since_it_was_read(platform) -> None:
     name = platform.name()
     platform.deploy(name)
     seen = ExpectedState(platform.backend.deployed()[name])
@@ -135,7 +135,7 @@ def until_version(function, version: str) -> None:
     until(lambda: function(act="variables", names=["VERSION"])["VERSION"] == version)
 
 
-def test_a_version_is_known_if_its_deploy_was_killed(platform) -> None:
+def test_a_version_is_recorded_although_its_deploy_was_killed(platform) -> None:
     function, backend = platform.deploy_new(env={"VERSION": "1"}), platform.backend
     spec = backend.deployed()[function.name]
     second = spec.changed(env={"VERSION": "2"})
@@ -176,7 +176,7 @@ def test_no_rollback_chooses_a_version_that_never_worked(platform) -> None:
         pytest.param("none", marks=pytest.mark.release),
     ],
 )
-def test_after_a_rollback_no_call_starts_in_the_version_given_up(
+def test_after_a_rollback_no_call_starts_on_the_rolled_back_version(
     platform, background: Callable[..., Future[Any]], isolation: str
 ) -> None:
     function = platform.deploy_new(env={"VERSION": "1"}, replicas=2, isolation=isolation)

@@ -257,7 +257,7 @@ def cases():
 
 
 @pytest.mark.parametrize(("change", "direction", "state", "settings"), [*cases()])
-def test_no_version_responds_to_what_its_own_settings_forbid(
+def test_no_version_is_served_with_wider_access_than_its_settings_allow(
     platform, new_app, reconciler, change, direction, state, settings
 ):
     how = signal.SIGKILL if change in WITH_RESTART else signal.SIGCONT
@@ -320,7 +320,7 @@ def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(platform, 
 @pytest.mark.parametrize(
     ("interruption", "stays_closed"), [(signal.SIGKILL, True), (signal.SIGINT, False)]
 )
-def test_a_deploy_that_is_interrupted_after_it_has_narrowed_the_access(
+def test_narrowed_access_stays_after_a_killed_deploy_and_is_undone_after_ctrl_c(
     platform, new_app, interruption, stays_closed
 ):
     app = new_app()
@@ -357,9 +357,7 @@ def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("command", ["rollback {app} 1", "rm -y {app}--next"])
-def test_a_command_that_removes_a_private_canary_says_what_becomes_public(
-    platform, new_app, command
-):
+def test_removing_a_private_canary_warns_that_the_app_becomes_public(platform, new_app, command):
     app = new_app()
     change = Change(platform, app, "narrowed", barriers=())
     change.start_with("wide", "wide")
@@ -396,7 +394,7 @@ def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_a
 
 
 @pytest.mark.release(on="swarm")
-def test_keep_does_not_open_what_a_canary_has_closed(platform, new_app):
+def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
     with app.under_load():
@@ -411,7 +409,9 @@ def test_keep_does_not_open_what_a_canary_has_closed(platform, new_app):
 
 
 @pytest.mark.release(on="swarm")
-def test_a_project_deploy_that_skips_a_private_version_says_that_the_app_is_open(new_app, tmp_path):
+def test_a_project_deploy_that_skips_a_private_version_warns_that_the_app_is_public(
+    new_app, tmp_path
+):
     app = new_app()
 
     def deploy(version, access):

@@ -46,7 +46,7 @@ def installation(request):
         pytest.param([*SETTINGS], marks=pytest.mark.release, id="all"),
     ],
 )
-def test_no_restored_version_responds_to_what_its_own_settings_forbid(
+def test_no_restored_version_is_served_with_wider_access_than_its_settings_allow(
     installation, settings, tmp_path
 ):
     funker, address, destroy = installation

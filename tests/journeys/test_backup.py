@@ -189,7 +189,7 @@ def local_site(machine: Machine, https: int) -> Site:
     return Site(funker, "127.0.0.1", free_port(), https)
 
 
-def test_a_lost_machine_comes_back_in_another_directory(tmp_path: Path) -> None:
+def test_a_local_backup_is_restored_into_another_state_directory(tmp_path: Path) -> None:
     require_caddy()
     with TemporaryMachine() as machine:
         site = local_site(machine, free_port())
@@ -282,7 +282,9 @@ def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
 
 
 @pytest.mark.swarm
-def test_a_wiped_node_comes_back(engine: docker.DockerClient, tmp_path: Path) -> None:
+def test_a_wiped_node_is_restored_from_a_backup(
+    engine: docker.DockerClient, tmp_path: Path
+) -> None:
     with swarm(engine, nodes=1) as (site, _, manager):
         variables = {"FUNKER_CADDY_IMAGE": caddy_image(manager)}
         site.funker.ok("up", "--http", "8080", "--https", env=variables)
@@ -298,7 +300,7 @@ def test_a_wiped_node_comes_back(engine: docker.DockerClient, tmp_path: Path) ->
 
 @pytest.mark.swarm
 @pytest.mark.release
-def test_three_lost_nodes_come_back_at_other_addresses(
+def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     def share(image: str, cluster: Cluster, manager: docker.DockerClient) -> None:
@@ -350,7 +352,7 @@ def logged_digests(manager: docker.DockerClient, destination: str | Path) -> lis
 
 @pytest.mark.swarm
 @pytest.mark.release
-def test_a_wiped_node_comes_back_from_a_scheduled_backup_in_a_bucket(
+def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     def login(text: str) -> dict[str, str]:
@@ -400,7 +402,7 @@ def test_a_wiped_node_comes_back_from_a_scheduled_backup_in_a_bucket(
 
 @pytest.mark.swarm
 @pytest.mark.release
-def test_a_directory_is_on_one_manager_and_its_loss_only_stops_backups(
+def test_scheduled_backups_go_to_a_manager_s_directory_and_warn_if_it_is_missing(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     directory, key = tmp_path / "backups", tmp_path / "backup.key"

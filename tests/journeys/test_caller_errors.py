@@ -118,7 +118,7 @@ def test_a_job_fails_without_retries(platform, name, do):
 
 
 @both
-def test_a_parent_learns_the_status_of_its_child(platform, name):
+def test_a_parent_job_gets_the_status_of_its_child_s_caller_error(platform, name):
     assert funker.submit(name, do="child").result(WAIT_TIMEOUT_S) == 404
 
 
@@ -130,12 +130,12 @@ def test_the_result_of_a_job_over_http_has_the_status(platform):
     assert (status, json.loads(text)) == (404, BODY)
 
 
-def test_the_error_of_another_function_is_not_passed_on(platform):
+def test_a_caller_error_of_a_nested_call_becomes_a_500(platform):
     status, text = platform.request("/function/py?do=call")
     assert (status, "no such order" in text) == (500, False)
 
 
-def test_a_model_gets_a_tool_error(platform):
+def test_an_mcp_client_gets_a_caller_error_as_a_tool_error(platform):
     token = platform.funker.ok("mcp", "py", "--json").json["token"]
     params = {"name": "py", "arguments": {}}
     message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})

@@ -121,7 +121,9 @@ def test_a_parent_gets_results_that_exceed_one_response(platform, language) -> N
 
 
 @languages
-def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(platform, language) -> None:
+def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
+    platform, language
+) -> None:
     funker.submit(language, do="values").result(PATIENCE_S)
 
     def log() -> str:
@@ -133,7 +135,7 @@ def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(platform, l
     assert [log().count(f"each {name} becomes") for name in changes] == [1] * len(changes)
 
 
-def test_a_step_that_outlives_its_job_is_shown_as_run(platform) -> None:
+def test_a_step_that_outlives_its_job_still_records_its_result(platform) -> None:
     job = funker.submit("javascript", do="abandons")
     assert job.result(PATIENCE_S) == "declined"
 

@@ -167,7 +167,7 @@ ALWAYS = {("python-process", way) for way in WAYS} | {*zip(ROWS, WAYS * 2, stric
         for way in WAYS
     ],
 )
-def test_each_function_does_what_it_can(
+def test_each_language_and_isolation_works_with_each_way_of_calling(
     platform: Platform, row: str, way: Callable[..., Any]
 ) -> None:
     language = row.partition("-")[0]

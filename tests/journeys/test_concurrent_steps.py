@@ -188,7 +188,7 @@ def shop(local_platform: LocalPlatform) -> LocalPlatform:
 
 @pytest.mark.parametrize("isolation", ["none", "process"])
 @pytest.mark.parametrize("file", ["handler.py", "handler.mjs"])
-def test_each_runtime_conforms(
+def test_concurrent_steps_have_the_same_results_and_effects_in_each_runtime(
     shop: LocalPlatform, file: str, isolation: str, tmp_path: Path
 ) -> None:
     is_python = file == "handler.py"
@@ -221,7 +221,9 @@ def is_suspended_at(shop: LocalPlatform, job: str, wait: str) -> bool:
 
 
 @pytest.mark.parametrize("do", [do for do in CASES if do != "retry"])  # that needs a person
-def test_the_test_double_conforms(do: str, tmp_path: Path) -> None:
+def test_concurrent_steps_have_the_same_results_and_effects_under_funker_testing(
+    do: str, tmp_path: Path
+) -> None:
     module: dict[str, Any] = {"__name__": "handler"}
     exec(PYTHON, module)
     case, ledger = CASES[do], tmp_path / "ledger"

@@ -28,7 +28,7 @@ def platform(local_platform: LocalPlatform) -> LocalPlatform:
 
 
 @pytest.mark.parametrize("name", ["py", "js"])
-def test_an_invalid_body_is_the_client_s_mistake(platform, name):
+def test_an_invalid_body_gets_a_400_and_is_not_counted_as_an_error(platform, name):
     for path, body in ((name, '{"x": 1,}'), (f"{name}?x=%ff", None)):
         status, text = platform.request(f"/function/{path}", body, JSON)
         assert (status, json.loads(text)["error"]) == (400, "bad_request")
@@ -36,7 +36,7 @@ def test_an_invalid_body_is_the_client_s_mistake(platform, name):
     assert listed["recent"]["errors"] == 0
 
 
-def test_long_ids_reach_javascript_with_their_digits(platform):
+def test_integers_too_large_for_javascript_arrive_as_strings(platform):
     sent = '{"id": [-653247040368672768], "a": "1234567890123456789", "b": 0.12345678901234567}'
     got = json.loads(platform.request("/function/js", sent, JSON)[1])
     assert got == {**json.loads(sent), "id": ["-653247040368672768"]}

@@ -119,14 +119,18 @@ def deploy(platform: Platform, file: Path, *names: str) -> None:
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_name_means_the_environment_s_own_function_however_it_is_said(platform: Platform) -> None:
+def test_a_name_resolves_within_the_caller_s_environment_for_each_way_of_calling(
+    platform: Platform,
+) -> None:
     for name, where in (("cart", "production"), ("cart-staging", "staging")):
         assert {way: call(platform, name, way) for way in WAYS} == dict.fromkeys(WAYS, where)
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("platform", ["local"], indirect=True)
-def test_so_it_is_with_every_isolation_and_language(platform: Platform, shop: Path) -> None:
+def test_a_name_resolves_within_the_environment_in_each_isolation_and_language(
+    platform: Platform, shop: Path
+) -> None:
     callers = ("basket", "till", "page", "script")
     deploy(platform, shop, *callers)
     for suffix, where in (("", "production"), ("-staging", "staging")):
@@ -151,7 +155,7 @@ def test_events_stay_in_their_environment(platform: Platform) -> None:
     assert "there is no environment stagin" in wrong.stderr
 
 
-def test_what_an_environment_lacks_is_an_error_there_unless_it_is_shared(
+def test_a_function_missing_from_an_environment_is_an_error_unless_it_is_shared(
     platform: Platform, shop: Path
 ) -> None:
     platform.funker.ok("rm", "-y", "price", "-f", shop, "--environment", "staging")
@@ -168,7 +172,9 @@ def test_what_an_environment_lacks_is_an_error_there_unless_it_is_shared(
     )
 
 
-def test_an_environment_is_removed_as_a_whole(platform: Platform, shop: Path) -> None:
+def test_rm_removes_all_functions_of_an_environment_and_no_others(
+    platform: Platform, shop: Path
+) -> None:
     refused = platform.funker("rm", "-f", shop, "--environment", "staging")
     assert (refused.code, "Confirm with -y" in refused.stderr) == (2, True)
     platform.funker.ok("rm", "-y", "-f", shop, "--environment", "staging")

@@ -23,7 +23,7 @@ def app(platform):
     "replicas",
     [pytest.param(2, marks=pytest.mark.smoke), pytest.param(1, marks=pytest.mark.release)],
 )
-def test_a_sick_replica_is_replaced_without_a_failed_request(app, replicas):
+def test_an_unhealthy_replica_is_replaced_without_a_failed_request(app, replicas):
     app.deploy(*CHECKED, "--replicas", str(replicas))
     with continuous_requests(app):
         old = until(lambda: len(servers := app.servers()) == replicas and servers)

@@ -60,7 +60,7 @@ def approve(platform: Platform, job: str) -> str:
 
 
 @pytest.mark.release(on="swarm")
-def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Platform) -> None:
+def test_waiting_jobs_continue_after_their_key_is_replaced(shop: Platform) -> None:
     old = token_of(shop, "till")
     job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
     between, new = (token_of(shop, "till", "--replace") for _ in range(2))

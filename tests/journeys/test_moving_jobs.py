@@ -81,7 +81,7 @@ def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, t
     assert released.stdout == "[] 0\n" or "and this program knows" in released.stderr
 
 
-def test_jobs_that_stayed_behind_are_moved_later_and_back(machine, database):
+def test_jobs_left_in_the_old_store_can_be_moved_later_and_moved_back(machine, database):
     funker = machine.funker.ok
     first = delayed_job(machine)
     warned = said(funker(*UP, env={"FUNKER_STORE": database}))
@@ -113,7 +113,9 @@ def test_an_unreachable_store_changes_nothing_or_is_reported(machine):
     assert "warning: can't read postgresql" in said(machine.funker.ok(*UP, "--reset"))
 
 
-def test_a_running_job_ends_once_in_the_new_store(machine, database, tmp_path):
+def test_a_job_that_runs_during_a_move_runs_once_and_ends_in_the_new_store(
+    machine, database, tmp_path
+):
     funker = machine.funker.ok
     machine.up()
     machine.deploy(SLOW, "slow", isolation="none")
@@ -151,7 +153,7 @@ def kill_while_moving(url, words, environ):
         watcher.execute(f"SELECT pg_terminate_backend(pid, 5000) FROM ({waiting}) AS move")
 
 
-def test_a_killed_command_is_reported_and_can_be_repeated(machine, database):
+def test_an_interrupted_move_is_reported_and_can_be_repeated(machine, database):
     funker = machine.funker.ok
     job = delayed_job(machine, FUNKER_STORE=database)
     kill_while_moving(database, [*UP, "--move-jobs"], machine.environ | {"FUNKER_STORE": ""})
@@ -169,7 +171,7 @@ def test_a_killed_command_is_reported_and_can_be_repeated(machine, database):
 
 
 @pytest.mark.release
-def test_a_dump_that_is_loaded_before_the_restore_has_the_jobs(machine, database, tmp_path):
+def test_a_database_dump_loaded_before_a_restore_brings_back_the_jobs(machine, database, tmp_path):
     funker = machine.funker.ok
     funker(*UP, env={"FUNKER_STORE": database})
     machine.deploy(ORDER, "order")

@@ -169,7 +169,7 @@ def drained(swarm, node):
         swarm.change_node(node, Availability="active")
 
 
-def test_every_command_works_on_a_drained_manager_or_says_why_not(swarm):
+def test_every_command_works_on_a_drained_manager_or_explains_why_not(swarm):
     deploy(swarm)
     deploy(swarm)
     server = ("--command", "python3 -m http.server 8000", "--port", "8000")

@@ -113,7 +113,7 @@ def functions_in(described):
     return {path[10:] for path in described["paths"] if re.fullmatch(r"/function/\w+", path)}
 
 
-def test_a_reader_sees_the_functions_that_it_may_call(local_platform, token):
+def test_the_document_lists_only_the_functions_that_the_client_may_call(local_platform, token):
     for stranger in ("", "funker_unknown"):
         described = fetch(local_platform, stranger)
         assert functions_in(described) == {"scans"}

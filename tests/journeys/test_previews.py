@@ -178,7 +178,7 @@ def test_a_preview_has_its_own_host_name_and_secret_until_ci_removes_it(empty_sh
 
 
 @pytest.mark.release(on="swarm")
-def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
+def test_previews_are_deployed_isolated_removed_and_expired_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
     told = shop.deploy(1).stderr
@@ -263,7 +263,7 @@ def of_branch(branch):
 
 
 @pytest.mark.release(on="swarm")
-def test_the_key_can_do_nothing_else(shop: Shop):
+def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
     environ = getattr(shop.platform, "environ", os.environ)
     ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
     refused = [
@@ -306,7 +306,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
         pytest.param("gitlab", marks=pytest.mark.release),
     ],
 )
-def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
+def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
     """Runs the lines that need no forge."""
     jobs = YAML(typ="safe", pure=True).load(CI / f"{forge}-previews.yml")
     if forge == "gitlab":

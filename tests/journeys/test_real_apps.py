@@ -100,7 +100,7 @@ def test_a_slider_of_streamlit_changes_the_page(address, pattern, page):
 
 
 @pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
-def test_a_form_of_gradio_gets_its_answer(address, pattern, page):
+def test_a_gradio_form_gets_its_response(address, pattern, page):
     page.goto(address("gradio", pattern))
     page.get_by_label("name").fill("Ada")
     page.get_by_role("button", name="Submit").click()
@@ -126,7 +126,7 @@ def test_a_form_of_next_runs_its_action_on_the_server(address, pattern, page):
     expect(page.get_by_text("brie is ordered")).to_be_visible()
 
 
-def test_a_chat_stays_silent_and_goes_on(address, page):
+def test_idle_websockets_of_a_chat_outlast_the_gateway_s_timeouts(address, page):
     pages = [page.context.new_page() for _ in range(3)]
     for each, pattern in zip(pages, [*AT_A_HOST_NAME, BELOW_FUNCTION], strict=True):
         each.goto(address("chat", pattern))

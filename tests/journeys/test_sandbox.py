@@ -135,7 +135,7 @@ def run(sandbox: Sandbox) -> Callable[..., dict]:
 
 
 @pytest.mark.smoke
-def test_code_gets_files_and_gives_output_a_value_and_files(run):
+def test_code_reads_input_files_and_returns_output_a_value_and_files(run):
     code = (
         "import asyncio, os\nprint(open('given').read())\n"
         "asyncio.run(asyncio.sleep(0)); os.symlink('/etc/passwd', 'link')\n"
@@ -161,7 +161,7 @@ def test_a_file_of_the_call_may_have_the_name_of_a_module_of_the_sandbox(run):
     assert result == {"output": "", "value": "3"}
 
 
-def test_a_long_text_file_comes_back_whole(sandbox):
+def test_a_long_text_file_is_returned_complete(sandbox):
     code = "open('rows.csv', 'w').write('é,1\\n' * 30_000)"
     assert sandbox.run(code)["files"] == {"rows.csv": "é,1\n" * 30_000}
     text, file = sandbox.call_tool(code)["content"]
@@ -217,7 +217,7 @@ def test_sessions_need_a_directory(platform: Platform, run):
 
 
 @pytest.mark.parametrize("code", ATTEMPTS, ids=lambda code: code.splitlines()[-1][:40])
-def test_an_attempt_ends_with_a_clear_error(run, code):
+def test_forbidden_or_excessive_code_ends_with_a_clear_error(run, code):
     assert ATTEMPTS[code] in run(code)["error"]
     assert run("print(1)") == {"output": "1\n"}
 

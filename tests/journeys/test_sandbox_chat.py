@@ -165,7 +165,7 @@ def test_a_chat_turns_a_csv_file_into_two_charts_and_a_spreadsheet(
             assert "PermissionError" in denied["error"]
 
 
-def test_the_model_is_told_which_packages_exist(sandbox, client_environment):
+def test_the_tool_description_lists_the_installed_packages(sandbox, client_environment):
     with connect(sandbox, client_environment) as chat:
         listed = re.search(r"Installed: the standard library, (.+)\.", chat.tool["description"])
     packages = re.split(r", | and ", listed[1])

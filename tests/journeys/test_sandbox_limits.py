@@ -100,7 +100,7 @@ def test_code_may_reach_a_limit_and_not_exceed_it(sandbox, row, code, error):
     assert error in sandbox.run(f"import os\nn = {limit + 1}\n{code}")["error"]
 
 
-def test_the_memory_limit_is_all_for_the_code(sandbox):
+def test_the_code_can_use_the_full_memory_limit(sandbox):
     assert "error" not in sandbox.run(f"len(bytes({LIMITS['memory'] - 4 * MIB}))")
     assert "MemoryError" in sandbox.run(f"len(bytes({LIMITS['memory'] + 4 * MIB}))")["error"]
 
@@ -129,7 +129,7 @@ def test_disk_space_cant_be_reserved_beyond_the_size_of_a_file(sandbox):
     assert sandbox.run(code)["value"] == "0"
 
 
-def test_long_texts_lose_their_middle(sandbox):
+def test_long_output_and_values_are_truncated_in_the_middle(sandbox):
     limit = LIMITS["each text in a result"]
     assert sandbox.run(f"print('x' * {limit - 1})")["output"] == "x" * (limit - 1) + "\n"
     result = sandbox.run(f"print('x' * {limit})\n'x' * {limit - 1}")
@@ -137,7 +137,7 @@ def test_long_texts_lose_their_middle(sandbox):
     assert "… 1 characters left out …" in result["value"]
 
 
-def test_a_result_has_room_for_files_up_to_its_limit(sandbox):
+def test_a_result_includes_files_up_to_its_size_limit(sandbox):
     limit = LIMITS["files in a result"]
     code = f"open('a', 'wb').write(b'\\xff' * {limit}); open('b', 'w').write('b')"
     files = sandbox.run(code)["files"]

@@ -218,7 +218,7 @@ def age(sandbox: Sandbox, handle: str, seconds: float) -> None:
     os.utime(metadata, (last_use, last_use))
 
 
-def test_a_session_expires_a_day_after_its_last_use_and_frees_its_place(small):
+def test_a_session_expires_a_day_after_its_last_use_and_frees_its_slot(small):
     handle, url = small.new_session()
     _, other_url = small.new_session()
     assert "All 2 sessions are in use" in small.run("", session="new")["error"]
@@ -243,7 +243,7 @@ def test_a_session_of_another_format_is_refused(small):
     age(small, handle, DAY_S + 1)
 
 
-def test_a_name_from_macos_is_found_as_code_spells_it(sandbox):
+def test_an_uploaded_file_name_is_normalized_to_nfc(sandbox):
     handle, url = sandbox.new_session()
     assert send("PUT", f"{url}Ma%CC%88rz.csv", b"1").status == 201
     assert sandbox.run("open('M\\xe4rz.csv').read()", session=handle)["value"] == "'1'"

@@ -96,7 +96,9 @@ def test_an_invitation_opens_one_app_once(local_platform, tool, page: Page):
     invited(local_platform, page, "ada")
 
 
-def test_a_token_leads_to_the_wanted_address(local_platform, tool, page: Page, axe):  # noqa: F811
+def test_signing_in_with_a_token_redirects_to_the_requested_url(
+    local_platform, tool, page: Page, axe
+):  # noqa: F811
     other, right = (
         local_platform.funker.ok("keys", "create", f"of-{app}", "--call", app, "--json").json[
             "token"
@@ -136,7 +138,7 @@ def test_a_session_ends_with_its_key_while_a_page_is_open(local_platform, tool, 
     expect(page.get_by_text("the form wasn't sent")).to_be_visible()
 
 
-def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_platform, tool, page: Page):
+def test_another_app_on_the_domain_cannot_use_a_user_s_session(local_platform, tool, page: Page):
     invited(local_platform, page, "eve")
     page.goto(f"{tool.replace('tool', 'blog')}/?to={tool}")
     expect(page.locator("#who")).to_have_text("nobody")
@@ -148,7 +150,7 @@ def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_platform, 
     expect(page.locator("#who")).to_have_text("eve")
 
 
-def test_only_the_command_line_invites(local_platform, tool):
+def test_an_api_key_cannot_create_invitations(local_platform, tool):
     made = local_platform.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
     for body in (
         f'{{"do": "invite_to_app", "lasts": 60, "credential": "{"a" * 64}"}}',

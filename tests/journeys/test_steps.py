@@ -169,7 +169,7 @@ def effects(platform: Platform, job: str) -> Counter[str]:
 
 
 @pytest.mark.smoke
-def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(platform: Platform) -> None:
+def test_a_job_waits_for_a_signal_and_resumes_in_the_next_version(platform: Platform) -> None:
     deploy(platform, "order")
     job = submit(platform, "order", "order", idempotency_key="order-17")
     until_job(platform, job, awaits="approved")
@@ -200,7 +200,7 @@ def shop(local_platform: LocalPlatform) -> LocalPlatform:
 
 
 @pytest.mark.parametrize("isolation", ["container", "none"])
-def test_each_isolation_has_steps(shop: LocalPlatform, isolation: str) -> None:
+def test_steps_work_in_each_isolation(shop: LocalPlatform, isolation: str) -> None:
     deploy(shop, isolation, isolation=isolation)
     jobs = [submit(shop, isolation, "order") for _ in range(2)]
     for job, approved in zip(jobs, (True, False), strict=True):
@@ -241,7 +241,7 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalP
         pytest.param("gathered", "none", [0, 1, 2, 3, "early"], marks=pytest.mark.release),
     ],
 )
-def test_branches_go_on_while_one_sleeps(
+def test_other_branches_continue_while_one_sleeps(
     shop: LocalPlatform, handler: str, isolation: str, expected: list[Any]
 ) -> None:
     name = f"{handler}-{isolation}"
@@ -260,7 +260,7 @@ def test_branches_go_on_while_one_sleeps(
     assert effects(shop, asleep) == others
 
 
-def test_javascript_has_steps(shop: LocalPlatform) -> None:
+def test_steps_work_in_javascript(shop: LocalPlatform) -> None:
     source = shop.sources / "script"
     source.mkdir()
     (source / "handler.mjs").write_text(JAVASCRIPT)
@@ -309,19 +309,19 @@ def test_a_handler_that_catches_everything_waits_for_each_approval(
     assert result(shop, job) == "paid"
 
 
-def test_a_key_comes_before_the_first_digits_of_another_jobs_id(shop: LocalPlatform) -> None:
+def test_an_idempotency_key_takes_precedence_over_a_job_id_prefix(shop: LocalPlatform) -> None:
     other = submit(shop, "shop", "order", delay="1h")
     keyed = submit(shop, "shop", "order", delay="1h", idempotency_key=other[:8])
     assert shop.funker.ok("jobs", "inspect", other[:8]).json["id"] == keyed
     assert shop.funker.ok("jobs", "inspect", other[:9]).json["id"] == other
 
 
-def test_a_call_cannot_wait(shop: LocalPlatform) -> None:
+def test_a_call_outside_a_job_cannot_wait_for_a_signal(shop: LocalPlatform) -> None:
     said = shop.funker("call", "shop", "do=order")
     assert "only a job can wait" in said.stderr
 
 
-def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(
+def test_only_the_current_call_may_begin_a_step_and_other_keys_may_not_signal(
     shop: LocalPlatform,
 ) -> None:
     job = submit(shop, "shop", "order")
@@ -372,7 +372,7 @@ def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
     assert effects(shop, job) == {"charge": 1, "thanks": 1}
 
 
-def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalPlatform) -> None:
+def test_a_job_records_the_call_that_submitted_it(shop: LocalPlatform) -> None:
     job = submit(shop, "shop", "between", idempotent=True)
     result(shop, job)
     latest = call_jobs_api(shop, do="ls", function="effects", limit=1)[0]["id"]
@@ -381,7 +381,7 @@ def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalPlatform) -> None
     store.close()
 
 
-def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalPlatform) -> None:
+def test_a_client_that_waits_for_a_debounced_job_sees_it_cancelled(shop: LocalPlatform) -> None:
     first = submit(shop, "shop", "order", debounce="page", delay="1h")
     with ThreadPoolExecutor() as threads:
         told = threads.submit(call_jobs_api, shop, do="result", id=first, wait=60)
@@ -406,7 +406,7 @@ def test_debouncing_cancels_jobs_that_wait_for_a_replica_but_not_a_running_one(
     assert effects(shop, queued) == {}
 
 
-def test_shares_take_turns_and_progress_shows(shop: LocalPlatform) -> None:
+def test_concurrency_keys_are_scheduled_fairly_and_progress_is_shown(shop: LocalPlatform) -> None:
     deploy(shop, "reports", "--slots", "4")
     many = [submit(shop, "reports", "report", share="big") for _ in range(20)]
     assert result(shop, submit(shop, "reports", "declined", share="small")) == "ZeroDivisionError"

@@ -66,14 +66,14 @@ def stop_on(occasion, app):
         ),
     ],
 )
-def test_a_server_that_needs_eight_seconds_always_gets_them(platform, occasions):
+def test_a_slow_server_gets_its_stop_timeout_whatever_stops_the_replica(platform, occasions):
     apps = [EchoApp(platform, f"slow-{occasion}") for occasion in occasions]
     with ThreadPoolExecutor(len(apps)) as threads:
         list(threads.map(stop_on, occasions, apps))
 
 
 @pytest.mark.release
-def test_a_server_gets_its_time_when_the_local_controller_stops(platform, app):
+def test_a_server_gets_its_stop_timeout_when_the_local_controller_stops(platform, app):
     """This is the local backend's node drain. See `tests/swarm/test_drained_node.py`."""
     if not isinstance(platform.backend, Local):
         pytest.skip("a swarm's replicas outlive the controller")

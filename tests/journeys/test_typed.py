@@ -117,7 +117,7 @@ def test_invalid_arguments_are_no_failure_of_a_typed_function(platform, remind):
         pytest.param("container", marks=pytest.mark.release(on="swarm")),
     ],
 )
-def test_an_undecorated_handler_keeps_its_error_but_the_caller_is_at_fault(platform, isolation):
+def test_a_missing_argument_of_an_untyped_handler_is_a_400_and_no_failure(platform, isolation):
     code = (
         "import datetime as dt\ndef handle(code: str, due: dt.date = 0): return [code, dt.date.min]"
     )

@@ -72,7 +72,7 @@ def run_release(release: Path, environ: Mapping[str, str], *words: str | Path) -
     return Finished(done.returncode, out, err, done.stdout)
 
 
-def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) -> None:
+def test_functions_keys_jobs_and_calls_survive_an_upgrade(release: Path, machine: Machine) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(run_release, release, environ)
     before("up")
@@ -112,7 +112,7 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
     assert "version 3" in older.stderr
 
 
-def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) -> None:
+def test_jobs_that_wait_between_steps_survive_an_upgrade(machine: Machine, tmp_path: Path) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(run_release, unpacked(PREVIOUS, tmp_path), environ)
     before("up")
@@ -131,7 +131,9 @@ def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) ->
         assert approval == {"by": "ann"}
 
 
-def test_workflows_that_wait_for_children_go_on(machine: Machine, tmp_path: Path) -> None:
+def test_workflows_that_wait_for_children_survive_an_upgrade(
+    machine: Machine, tmp_path: Path
+) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     before("up")
@@ -162,7 +164,7 @@ def write_handler(handler: str, directory: Path) -> Path:
 
 
 @pytest.mark.swarm
-def test_a_job_of_a_swarm_that_waits_between_steps_goes_on(
+def test_a_swarm_s_job_that_waits_between_steps_survives_an_upgrade(
     swarm: Mapping[str, str], tmp_path: Path
 ) -> None:
     before, funker = partial(run_release, unpacked(PREVIOUS, tmp_path), swarm), Funker(swarm)
@@ -183,7 +185,7 @@ def test_a_job_of_a_swarm_that_waits_between_steps_goes_on(
 @pytest.mark.release
 @pytest.mark.swarm
 @pytest.mark.parametrize("commit", [FIRST, *RELEASES])
-def test_functions_and_jobs_of_a_swarm_go_on(
+def test_a_swarm_s_functions_and_jobs_survive_an_upgrade(
     commit: str, swarm: Mapping[str, str], tmp_path: Path
 ) -> None:
     before, funker = partial(run_release, unpacked(commit, tmp_path), swarm), Funker(swarm)
@@ -211,7 +213,9 @@ def start_canary(funker, machine, stack):
     return command
 
 
-def test_a_canary_that_the_last_release_has_started_ends(machine: Machine, tmp_path: Path) -> None:
+def test_a_canary_started_by_the_last_release_is_promoted_after_an_upgrade(
+    machine: Machine, tmp_path: Path
+) -> None:
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     before("up")

@@ -61,11 +61,11 @@ def test_other_paths_stay_private(private, path):
     assert private.request("GET", path).status == 401
 
 
-def test_a_public_path_opens_no_jobs(platform, private):
+def test_a_public_path_does_not_allow_anonymous_jobs(platform, private):
     assert platform.request("/async-function/tool/hooks", "{}")[0] == 401
 
 
-def test_the_second_header_leaves_authorization_to_the_app(private, bearer):
+def test_the_funker_authorization_header_leaves_authorization_to_the_app(private, bearer):
     headers = private.echo(Funker_Authorization=bearer, Authorization="AWS4 key")["headers"]
     assert (headers["authorization"], headers["x-forwarded-user"]) == ("AWS4 key", "ada")
     assert "funker-authorization" not in headers
@@ -131,7 +131,7 @@ def test_calls_show_method_path_and_status_and_a_500_has_failed(platform, privat
     until(lambda: "no stock" in platform.funker.ok("logs", "tool", "--call", call["id"]).stdout)
 
 
-def test_an_app_that_knows_its_base_path_gets_the_whole_path(app):
+def test_keep_prefix_passes_the_full_path_to_the_app(app):
     app.deploy("--public", "--http-path", "/wiki", "--keep-prefix", "--http-host", "alias.test")
     until(lambda: app.request("GET", "/wiki/").status == 200)
     for host in (app.host, "alias.test"):
@@ -160,7 +160,7 @@ def test_traffic_moves_only_when_the_health_path_succeeds(app):
     assert app.echo()["version"] == "2"
 
 
-def test_an_awake_app_answers_a_monitor_and_still_falls_asleep(platform, app):
+def test_an_uptime_monitor_reaches_an_awake_app_but_does_not_keep_it_awake(platform, app):
     app.deploy("--public", "--min", "0", "--idle", "5s")
 
     def monitor_reaches_app() -> bool:
@@ -187,7 +187,7 @@ def test_identity_headers_of_a_trusted_proxy_pass_only_by_opt_in(local_platform)
     until(lambda: expected <= app.echo(**identity)["headers"].items())
 
 
-def test_a_server_that_speaks_no_http_fails_its_deploy_with_the_alternative(local_platform):
+def test_a_server_that_does_not_speak_http_1_fails_its_deploy_with_a_hint(local_platform):
     server = """
         import os, socket
 

@@ -28,7 +28,7 @@ def app(platform: Platform) -> Iterator[EchoApp]:
     platform.funker("rm", "-y", app.name)
 
 
-def test_a_locked_app_is_told_about_stop_first_and_then_updates(platform, app):
+def test_an_app_with_a_lock_fails_with_a_hint_and_then_updates_with_stop_first(platform, app):
     app.deploy(*LOCKING, "--max", "1")
     failed = app.try_deploy(*LOCKING, "--max", "1", "-e", "VERSION=2")
     assert (failed.code, "--update-order stop-first" in failed.stderr) == (1, True), failed
@@ -98,7 +98,7 @@ def test_a_failed_release_command_leaves_the_old_version_serving(platform, app, 
     assert not platform.backend.find(app.name).pinned
 
 
-def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(platform, app):
+def test_sigterm_during_a_stop_first_release_command_lets_the_deploy_finish(platform, app):
     def write_project(version: int) -> None:
         env = {"DATA": str(app.data), "VERSION": str(version)}
         settings = {

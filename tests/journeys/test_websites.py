@@ -29,7 +29,7 @@ def site(platform: Platform, request: pytest.FixtureRequest) -> Website:
 
 
 @shops
-def test_the_app_knows_its_own_name_and_its_visitor(site: Website) -> None:
+def test_the_app_sees_its_host_name_and_the_client_s_address(site: Website) -> None:
     host, visitor = site.request("GET", "/visit").body.decode().split()
     assert host == site.host
     assert ipaddress.ip_address(visitor)
@@ -54,14 +54,14 @@ def test_the_app_checks_passwords_itself(site: Website) -> None:
 
 
 @all_apps
-def test_a_redirect_leads_where_the_app_says(site: Website) -> None:
+def test_the_app_s_redirect_is_passed_on_unchanged(site: Website) -> None:
     moved = site.request("GET", "/old")
     assert (moved.status, moved.headers["Location"]) == (301, "/new?from=old#top")
 
 
 @shops
 @pytest.mark.parametrize("has_length", [True, False])
-def test_a_large_upload_arrives_whole(site: Website, has_length: bool) -> None:
+def test_a_large_upload_arrives_complete(site: Website, has_length: bool) -> None:
     body = CATALOGUE if has_length else iter([CATALOGUE[:1000], CATALOGUE[1000:]])
     assert (
         site.request("PUT", "/upload", body).body.decode() == hashlib.sha256(CATALOGUE).hexdigest()
@@ -69,7 +69,7 @@ def test_a_large_upload_arrives_whole(site: Website, has_length: bool) -> None:
 
 
 @shops
-def test_a_client_may_ask_before_it_uploads(site: Website) -> None:
+def test_expect_100_continue_is_supported(site: Website) -> None:
     """As curl does."""
     with site.socket() as connection:
         head = f"PUT /upload HTTP/1.1\r\nHost: {site.host}\r\nContent-Length: 6\r\n"
@@ -80,7 +80,7 @@ def test_a_client_may_ask_before_it_uploads(site: Website) -> None:
 
 
 @shops
-def test_a_client_may_offer_another_protocol(site: Website) -> None:
+def test_an_offered_h2c_upgrade_is_ignored(site: Website) -> None:
     """As Java's does, which would like HTTP/2."""
     offer = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2_Settings": "AAMA"}
     answer = site.request("PUT", "/upload", b"apples", **offer)
@@ -88,7 +88,7 @@ def test_a_client_may_offer_another_protocol(site: Website) -> None:
 
 
 @all_apps
-def test_a_broken_download_can_go_on(site: Website) -> None:
+def test_a_download_can_be_resumed_with_a_range_request(site: Website) -> None:
     assert site.request("GET", "/catalogue.bin").body == CATALOGUE
     rest = site.request("GET", "/catalogue.bin", Range="bytes=1000000-")
     assert (rest.status, rest.body) == (206, CATALOGUE[1_000_000:])
@@ -96,7 +96,7 @@ def test_a_broken_download_can_go_on(site: Website) -> None:
 
 
 @all_apps
-def test_head_tells_the_length_of_a_file(site: Website) -> None:
+def test_head_returns_the_content_length(site: Website) -> None:
     told = site.request("HEAD", "/catalogue.bin")
     assert (told.status, told.headers["Content-Length"]) == (200, str(len(CATALOGUE)))
 
@@ -105,7 +105,7 @@ def test_head_tells_the_length_of_a_file(site: Website) -> None:
 
 
 @shops
-def test_events_arrive_at_once(site: Website) -> None:
+def test_server_sent_events_are_not_buffered(site: Website) -> None:
     connection = site.connection()
     connection.request("GET", "/events", headers={"Host": site.host})
     stream = connection.getresponse()
@@ -119,7 +119,7 @@ def test_events_arrive_at_once(site: Website) -> None:
 
 
 @shops
-def test_a_websocket_repeats_messages(site: Website) -> None:
+def test_a_websocket_echoes_messages(site: Website) -> None:
     with site.chat() as chat:
         for text in ("apples", "pears"):
             chat.send(text)
@@ -127,7 +127,7 @@ def test_a_websocket_repeats_messages(site: Website) -> None:
 
 
 @all_apps
-def test_requests_in_a_pipeline_get_their_answers_in_order(site: Website) -> None:
+def test_pipelined_requests_get_their_responses_in_order(site: Website) -> None:
     paths = ("/old", "/", "/me", "/old")
     with site.socket() as connection:
         for path in paths[:-1]:
@@ -194,7 +194,7 @@ AMBIGUOUS = {
 
 @shops
 @pytest.mark.parametrize("framing", AMBIGUOUS)
-def test_no_request_hides_in_another(site: Website, framing: str) -> None:
+def test_ambiguous_framing_cannot_smuggle_a_request(site: Website, framing: str) -> None:
     lines, body = AMBIGUOUS[framing]
     hidden = HIDDEN.replace(b"HOST", site.host.encode())
     body = body.replace(HIDDEN, hidden).replace(b"SIZE", b"%x" % len(hidden))

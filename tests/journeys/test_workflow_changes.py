@@ -106,7 +106,7 @@ def succeeds_quietly(finished):
 
 
 @pytest.mark.smoke
-def test_orders_survive_a_new_step_before_their_approval(platform):
+def test_a_new_step_breaks_waiting_jobs_unless_it_is_behind_a_patch(platform):
     name = "story-py"
     succeeds_quietly(deploy(platform, name, OLD))
     orders = [waiting_order(platform, name) for _ in range(2)]
@@ -232,7 +232,7 @@ SENDERS = {
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_nothing_runs_and_nothing_is_sent_during_the_check(local_platform, language, tmp_path):
+def test_the_replay_check_runs_no_step_and_sends_nothing(local_platform, language, tmp_path):
     name, ledger = f"quiet-{language}", tmp_path / "ledger"
     target = local_platform.write("def handle(*_, **__): pass", "target")
     local_platform.funker.ok("deploy", target, "--isolation", "none", "--subscribe", "order.*")
@@ -276,7 +276,7 @@ def test_nothing_runs_and_nothing_is_sent_during_the_check(local_platform, langu
         (PATCHED, ("--command", "cat", "--isolation", "process"), "only Python and JavaScript"),
     ],
 )
-def test_the_strict_check_refuses_what_it_cannot_verify(waiting, plan, options, reason):
+def test_the_strict_replay_check_refuses_what_it_cannot_verify(waiting, plan, options, reason):
     refused = deploy(waiting, "waiting-py", plan, "--replay-check", "error", *options)
     assert refused.code != 0
     assert reason in refused.stderr, refused
@@ -290,7 +290,7 @@ def waiting(local_platform):
     return local_platform
 
 
-def test_the_check_has_secrets_and_precedes_the_release_command(platform):
+def test_the_replay_check_has_secrets_and_precedes_the_release_command(platform):
     name = "secret-py"
     succeeds_quietly(deploy(platform, name, OLD))
     waiting_order(platform, name)
@@ -304,7 +304,7 @@ def test_the_check_has_secrets_and_precedes_the_release_command(platform):
     platform.funker.ok("secret", "rm", "-y", "token")
 
 
-def test_each_way_to_a_new_version_is_checked(local_platform):
+def test_each_kind_of_deploy_and_a_rollback_run_the_replay_check(local_platform):
     name, funker = "ways-py", local_platform.funker
     succeeds_quietly(deploy(local_platform, name, OLD))
     waiting_order(local_platform, name)

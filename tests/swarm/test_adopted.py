@@ -270,7 +270,7 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
 
 
 @pytest.mark.release
-def test_without_the_reconciler_a_service_serves_and_removed_labels_count_later(swarm):
+def test_without_the_reconciler_a_service_serves_and_label_changes_apply_on_its_return(swarm):
     stack = unique("site")
     names = ("awake", "released", "raised")
     services = {name: app(route(f"{stack}_{name}") | SLEEPS) for name in names}
@@ -396,7 +396,7 @@ def templates(*services):
 
 @pytest.mark.parametrize("entrypoint", ["/srv/entrypoint.sh", "/srv/s6-init.sh"])
 @concurrent
-def test_labels_alone_make_a_running_stack_sleep_and_wake_with_its_data(swarm, entrypoint):
+def test_labels_alone_make_a_running_stack_sleep_and_wake_with_its_data_intact(swarm, entrypoint):
     swarm.servers_image.result()
     stack = unique("wiki")
     own_labels = route(f"{stack}_web", 80)
@@ -765,7 +765,7 @@ def test_an_unchanged_deploy_leaves_a_busy_service_at_its_count(swarm):
 
 @pytest.mark.parametrize("label", ["funker.enable", "funker.scale.min"])
 @concurrent
-def test_removing_a_label_wakes_a_service_for_good(swarm, label):
+def test_removing_a_label_wakes_a_service_and_keeps_it_awake(swarm, label):
     with web_app(swarm, "blog", SLEEPS) as web:
         web.wait_until_asleep()
         web.update(f"--label-rm={label}")

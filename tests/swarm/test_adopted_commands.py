@@ -148,7 +148,7 @@ def request(stack, method, path, body=None):
             return error.code, error.read().decode()
 
 
-def test_up_joins_the_proxy_s_network_and_says_what_the_proxy_needs(engine, stack):
+def test_up_joins_the_proxy_network_and_prints_the_proxy_s_configuration(engine, stack):
     assert gateway_networks(engine) == {"funker", stack.network}
     assert f"the environment of {stack / 'proxy'}" in stack.instructions
     assert "funker_gateway:8082/traefik?label=traefik.enable=true\n" in stack.instructions
@@ -191,7 +191,9 @@ def test_up_refuses_an_unusable_network_before_any_change(engine, funker, stack,
         ("dev {source} -n {full}", 2),
     ],
 )
-def test_commands_for_functions_refuse_it(funker, stack, untouched, examples, command, code):
+def test_commands_for_functions_refuse_an_adopted_service(
+    funker, stack, untouched, examples, command, code
+):
     words = command.format(full=stack / "wiki", source=examples / "add").split()
     refused = funker(*words, timeout=60)
     assert (refused.code, f"{stack / 'wiki'} {REFUSAL}" in refused.stderr) == (code, True), refused
@@ -226,7 +228,7 @@ def test_scale_prints_the_docker_command(funker, stack, count, flags):
         ("POST", "/system/functions", {"service": "NAME", "image": BASE}, 400),
     ],
 )
-def test_apis_for_functions_refuse_it(stack, untouched, method, path, body, status):
+def test_apis_for_functions_refuse_an_adopted_service(stack, untouched, method, path, body, status):
     path, body = json.loads(json.dumps([path, body]).replace("NAME", stack / "wiki"))
     response = request(stack, method, path, body)
     assert (response[0], REFUSAL in response[1]) == (status, True), response
@@ -241,18 +243,20 @@ def test_apis_for_functions_refuse_it(stack, untouched, method, path, body, stat
         ("POST", "/function/funker.page", {"do": "tools"}),
     ],
 )
-def test_lists_of_functions_leave_it_out(stack, method, path, body):
+def test_lists_of_functions_omit_adopted_services(stack, method, path, body):
     status, text = request(stack, method, path, body)
     assert (status, stack.name in text) == (200, False)
 
 
-def test_a_secret_that_it_uses_isn_t_replaced(funker, stack, untouched):
+def test_a_secret_that_an_adopted_service_uses_cannot_be_replaced(funker, stack, untouched):
     refused = funker("secret", "create", "--replace", stack.secret, "-", stdin=b"new")
     assert (refused.code, f"adopted service {stack / 'wiki'} uses" in refused.stderr) == (2, True)
 
 
 @pytest.mark.parametrize(("command", "is_offered"), [("logs", True), ("rm", False)])
-def test_only_commands_that_accept_it_complete_its_name(funker, stack, command, is_offered):
+def test_only_commands_that_accept_an_adopted_service_complete_its_name(
+    funker, stack, command, is_offered
+):
     shell = {"_FUNKER_COMPLETE": "complete_bash", "COMP_WORDS": f"funker {command} shop"}
     offered = funker(env={**shell, "COMP_CWORD": "2"}).stdout.split()
     assert (stack / "wiki" in offered) == is_offered
@@ -262,7 +266,7 @@ def test_ls_prints_only_names_that_rm_accepts(funker, stack):
     assert stack / "wiki" not in funker.ok("ls", "-q").stdout.split()
 
 
-def test_ls_says_what_wakes_each_and_why_one_can_t_start(funker, stack):
+def test_ls_shows_what_wakes_each_service_and_why_one_cannot_start(funker, stack):
     def statuses():
         listed = {each["name"]: each for each in funker.ok("ls", "--json").json}
         return {
@@ -289,7 +293,7 @@ def test_inspect_shows_the_route_but_no_variables(funker, stack):
     assert "hunter2" not in inspected.stdout
 
 
-def test_its_requests_logs_and_replicas_are_shown(engine, funker, stack):
+def test_requests_logs_and_replicas_of_an_adopted_service_are_shown(engine, funker, stack):
     assert task_of(engine, stack / "proxy").run(GET) == 200
     (node,) = funker.ok("nodes", "--json").json
     assert node["functions"].keys() >= {stack / "wiki", stack / "db"}
@@ -301,7 +305,7 @@ def test_its_requests_logs_and_replicas_are_shown(engine, funker, stack):
     assert (call["function"], call["status"]) == (stack / "wiki", 200)
 
 
-def test_the_dashboard_offers_nothing_that_doesn_t_apply(funker, stack, page):
+def test_the_dashboard_hides_function_controls_for_an_adopted_service(funker, stack, page):
     link = funker.ok("open", "--no-browser").stdout.strip()
     page.goto(link)
     page.get_by_role("link", name=stack / "wiki").click()
@@ -321,7 +325,7 @@ def test_the_dashboard_offers_nothing_that_doesn_t_apply(funker, stack, page):
 @pytest.mark.parametrize(
     "has_reconciler", [True, pytest.param(False, marks=pytest.mark.release)], ids=["up", "dead"]
 )
-def test_down_wakes_companions_first_whether_the_reconciler_is(
+def test_down_wakes_dependencies_first_with_or_without_the_reconciler(
     engine, funker, stack, has_reconciler
 ):
     wiki, db = stack / "wiki", stack / "db"

@@ -100,7 +100,7 @@ def test_calls_and_probes_go_through_the_anchor(
     assert not any("relay" in " ".join(process) for process in anchor.top()["Processes"])
 
 
-def test_the_anchor_s_relay_uses_the_caller_s_limit_of_bodies(
+def test_the_anchor_s_relay_uses_the_caller_s_body_size_limit(
     swarm: Swarm, anchor: Container, function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FUNKER_MAX_BODY", str(MAX_BODY + 1000))
@@ -128,7 +128,7 @@ def test_an_anchor_killed_during_a_call_never_reports_a_safe_retry(
         assert later.value.retry_safe
 
 
-def test_an_error_without_a_router_says_how_to_start_it(
+def test_the_error_for_a_missing_router_suggests_funker_up(
     swarm: Swarm, anchor: Container, engine: DockerClient
 ) -> None:
     with swarm.controller() as controller, pytest.raises(NoController) as caught:

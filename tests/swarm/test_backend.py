@@ -117,7 +117,7 @@ def _call(swarm: Swarm, name: str, body: str = "{}") -> bytes:
 # --- deploying -----------------------------------------------------------------------------------
 
 
-def test_a_deploy_makes_a_service_on_the_network_that_answers(
+def test_a_deploy_creates_a_callable_service_on_the_funker_network(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     said: list[str] = []
@@ -164,7 +164,7 @@ def test_only_a_change_of_the_template_replaces_replicas(
     assert not _running(engine, spec.name) & after
 
 
-def test_a_forced_restart_isn_t_undone(
+def test_a_deploy_keeps_the_force_update_counter_of_a_service(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     none = spec.changed(replicas=0)  # only the count of restarts matters
@@ -223,7 +223,7 @@ def test_a_broken_update_leaves_the_old_version_alone(
 
 
 @pytest.mark.release
-def test_a_version_without_room_is_rolled_back(
+def test_a_version_whose_replicas_do_not_fit_is_rolled_back(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     swarm.deploy(spec)
@@ -236,7 +236,7 @@ def test_a_version_without_room_is_rolled_back(
 
 
 @pytest.mark.release
-def test_trials_of_killed_deploys_are_removed(
+def test_preflight_services_of_killed_deploys_are_removed(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def left() -> list[str]:
@@ -330,7 +330,7 @@ def test_a_constraint_without_a_node_is_an_error_before_anything_is_created(
         swarm.deploy(spec.changed(constraints=("node.labels.disk==ssd",)))
 
 
-def test_an_error_quotes_the_scheduler_and_a_new_function_is_removed(
+def test_an_unschedulable_new_function_is_removed_with_the_scheduler_s_reason(
     swarm: Swarm, spec: FunctionSpec
 ) -> None:
     with pytest.raises(NoNodeFits, match="insufficient resources") as caught:
@@ -361,7 +361,7 @@ def test_unique_short_names_find_functions_of_stacks(
     assert only in caught.value.hint
 
 
-def test_a_service_made_by_hand_is_a_function_with_advice(
+def test_a_manually_created_service_is_a_function_and_inspect_lists_its_missing_settings(
     swarm: Swarm, engine: DockerClient, names: Names, image: builder.Image
 ) -> None:
     name = names("hand")
@@ -450,7 +450,7 @@ def test_removing_waits_for_running_calls(
 
 
 @pytest.mark.release
-def test_many_threads_share_a_relay_that_leaves_nothing_behind(
+def test_threads_share_one_unprivileged_relay_container_that_is_removed_afterwards(
     swarm: Swarm, engine: DockerClient, served: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = _relays(monkeypatch)

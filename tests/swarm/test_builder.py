@@ -151,7 +151,7 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
     assert [file for file in files if not file.startswith(replica)] == []
 
 
-def test_an_image_tells_how_it_came_to_be(
+def test_an_image_s_labels_record_its_base_source_platform_and_handler(
     engine: DockerClient, function, build_here: Build, name: str
 ) -> None:
     image = build_here(function({"app.py": HANDLER}), handler="app:handle", tag=f"test/{name}:1")
@@ -196,7 +196,7 @@ def test_an_unchanged_function_is_not_rebuilt_and_a_changed_one_installs_nothing
     assert shared == layers(engine, first)[:-2]
 
 
-def test_packages_and_requirements_are_there_when_the_handler_runs(
+def test_apt_packages_and_requirements_are_installed_in_the_image(
     engine: DockerClient, function, build_here: Build
 ) -> None:
     image = build_here(
@@ -249,13 +249,13 @@ def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
     assert mine == []
 
 
-def test_a_broken_file_that_the_handler_may_never_import_is_no_reason_to_fail(
+def test_a_syntax_error_in_a_file_other_than_the_handler_does_not_fail_the_build(
     function, build_here: Build
 ) -> None:
     build_here(function({"handler.py": HANDLER, "template.py": "{{ name }} = ("}))
 
 
-def test_a_dockerfile_of_ones_own_becomes_a_function_too(
+def test_a_custom_dockerfile_builds_a_function_image(
     engine: DockerClient, function, build_here: Build, lines: list[str]
 ) -> None:
     dockerfile = (
@@ -294,7 +294,7 @@ def test_a_dockerfile_of_ones_own_becomes_a_function_too(
         ("FROM funker-python\nNONSENSE\n", "unknown instruction: NONSENSE", ""),
     ],
 )
-def test_a_dockerfile_that_makes_no_function_is_told_why(
+def test_an_unusable_dockerfile_fails_with_the_cause_and_a_hint(
     function, build_here: Build, name: str, dockerfile: str, problem: str, hint: str
 ) -> None:
     with pytest.raises(BuildError) as caught:
@@ -306,7 +306,7 @@ def test_a_dockerfile_that_makes_no_function_is_told_why(
     assert hint in caught.value.hint
 
 
-def test_secret_files_are_named_unless_the_dockerfiles_own_ignore_file_excludes_them(
+def test_a_build_warns_of_secret_files_unless_the_dockerfile_s_ignore_file_excludes_them(
     function, funker, name
 ):
     dockerfile = (
@@ -326,14 +326,14 @@ def test_secret_files_are_named_unless_the_dockerfiles_own_ignore_file_excludes_
 
 
 @pytest.mark.parametrize("options", [(), ("--port", "8000")])
-def test_functions_and_web_apps_refuse_an_ignored_flag(function, funker, options):
+def test_the_classic_builder_refuses_a_copy_flag_that_needs_buildkit(function, funker, options):
     directory = function({"Dockerfile": f"FROM {BASE}\nCOPY --exclude=.env . /app\n"})
     built = funker("build", directory, *options, env=CLASSIC)
     assert built.code == 1
     assert f"{directory}/Dockerfile:2: `COPY --exclude` needs BuildKit" in built.stderr
 
 
-def test_a_base_that_cannot_be_had_is_told_with_the_remedy(function, build_here: Build) -> None:
+def test_a_base_image_that_cannot_be_pulled_fails_with_a_hint(function, build_here: Build) -> None:
     with pytest.raises(BaseImageError, match=r"can't be pulled: .*refused") as caught:
         build_here(function({"handler.py": HANDLER}), base="127.0.0.1:9/nothing:1")
 
@@ -341,7 +341,9 @@ def test_a_base_that_cannot_be_had_is_told_with_the_remedy(function, build_here:
 
 
 @pytest.mark.release
-def test_the_image_of_this_project_is_its_command(engine: DockerClient, names: Names) -> None:
+def test_the_project_s_image_runs_the_funker_command_unprivileged(
+    engine: DockerClient, names: Names
+) -> None:
     tag = f"test/{names('command')}:1"
     engine.images.build(path=str(ROOT), buildargs={"BASE": BASE}, tag=tag, rm=True, forcerm=True)
     for left in engine.images.list(filters={"dangling": True}):

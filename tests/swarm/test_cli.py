@@ -27,7 +27,7 @@ def handle():
 
 
 @pytest.mark.release
-def test_the_first_ten_minutes(funker, name, tmp_path):
+def test_a_new_function_is_created_deployed_called_listed_and_removed(funker, name, tmp_path):
     made = funker.ok("new", name, cwd=tmp_path)
     deploy, call = [line.split()[1:] for line in made.stderr.splitlines()[1:]]
 
@@ -131,14 +131,14 @@ def test_a_build_that_fails_shows_the_step_and_its_output(funker, write_function
         (["deploy", "./no-such-directory"], 2, "no such directory"),
     ],
 )
-def test_mistakes_are_one_line(funker, words, code, error):
+def test_usage_errors_print_one_line_and_at_most_a_hint(funker, words, code, error):
     finished = funker(*words)
     assert (finished.code, finished.stdout) == (code, "")
     assert error in finished.stderr.splitlines()[0]
     assert len(finished.stderr.splitlines()) <= 2
 
 
-def test_without_an_engine_deploy_says_so_before_it_builds(funker, write_function, tmp_path):
+def test_without_an_engine_deploy_fails_before_it_builds(funker, write_function, tmp_path):
     directory = write_function("def handle(): ...\n")
     finished = funker("deploy", directory, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
     assert finished.code == 125

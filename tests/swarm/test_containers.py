@@ -96,7 +96,7 @@ def where(funker, module_names: Names, tmp_path_factory: pytest.TempPathFactory)
     return name
 
 
-def test_each_answer_comes_from_a_container_of_its_own(
+def test_each_call_runs_in_a_new_container(
     where: str, caller, events: Callable[..., Iterator[dict[str, Any]]]
 ) -> None:
     label = f"com.docker.swarm.service.name={where}"
@@ -137,7 +137,7 @@ def test_a_program_serves_under_docker_run_with_restart_always(
     assert restarts(served) >= 3
 
 
-def test_a_function_has_only_the_privileges_that_were_opened_by_name(
+def test_a_function_has_only_the_privileges_that_its_deploy_grants(
     funker, engine: DockerClient, name: str, write_function: Callable[..., Path]
 ) -> None:
     directory = write_function(PRIVILEGES, name=name)
@@ -173,7 +173,7 @@ def test_a_function_has_only_the_privileges_that_were_opened_by_name(
     assert limit() == 0
 
 
-def test_a_service_that_is_no_function_calls_one_by_its_service_name(
+def test_an_ordinary_service_calls_a_function_by_its_service_name(
     where: str,
     engine: DockerClient,
     name: str,

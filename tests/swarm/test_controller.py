@@ -176,7 +176,7 @@ def until_counted(funker, name: str, **counts: int) -> None:
 
 
 @pytest.mark.release
-def test_many_callers_on_few_replicas_get_each_their_own_answer(acts: str, caller) -> None:
+def test_many_callers_on_few_replicas_each_get_their_own_result(acts: str, caller) -> None:
     calls = [{"act": "echo", "number": number} for number in range(20)]
 
     answers = caller(acts, calls)
@@ -185,7 +185,9 @@ def test_many_callers_on_few_replicas_get_each_their_own_answer(acts: str, calle
     assert len({answer["where"] for answer in answers}) == 20, "a container served two calls"
 
 
-def test_the_routers_end_costs_no_call(acts: str, caller, engine: DockerClient) -> None:
+def test_killing_the_router_loses_and_repeats_no_call(
+    acts: str, caller, engine: DockerClient
+) -> None:
     """The router is killed while calls wait, run and end. Each call runs once and is answered."""
     calls = [
         {"act": "sleep", "seconds": 0.5 + 0.3 * number, "mark": f"outlives-{number}"}
@@ -203,7 +205,9 @@ def test_the_routers_end_costs_no_call(acts: str, caller, engine: DockerClient) 
         assert output.count(f"{call['mark']} in ") == 1, "it ran twice"
 
 
-def test_the_reconcilers_end_is_noticed_by_nobody(acts: str, caller, engine: DockerClient) -> None:
+def test_killing_the_reconciler_does_not_affect_calls(
+    acts: str, caller, engine: DockerClient
+) -> None:
     part(engine, "reconciler").kill()
 
     answers = caller(acts, [{"act": "echo", "number": number} for number in range(4)])
@@ -213,7 +217,7 @@ def test_the_reconcilers_end_is_noticed_by_nobody(acts: str, caller, engine: Doc
 
 
 @pytest.mark.release
-def test_what_became_of_a_call_is_known_when_its_container_is_gone(
+def test_a_call_s_outcome_and_output_outlive_its_container(
     acts: str, funker, engine: DockerClient
 ) -> None:
     failed = funker("call", acts, "act=abort", "mark=the-last-words", "-v")
@@ -227,7 +231,7 @@ def test_what_became_of_a_call_is_known_when_its_container_is_gone(
     assert re.search(rf"^{newest['id'][:12]} +{acts} +function_crashed ", table, re.MULTILINE)
 
 
-def test_live_state_is_shown_while_calls_wait_and_they_go_with_their_caller(
+def test_ls_counts_busy_and_queued_calls_which_end_when_their_caller_dies(
     acts: str, funker, start_caller: Callable[..., Any], engine: DockerClient
 ) -> None:
     """If a caller dies, its running calls are stopped, and its waiting calls never start."""
@@ -266,7 +270,7 @@ def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
 
 
 @pytest.mark.release
-def test_a_stack_s_version_that_can_t_be_loaded_is_taken_back(
+def test_a_stack_s_version_that_cannot_load_is_rolled_back(
     funker,
     examples: Path,
     engine: DockerClient,
@@ -342,7 +346,7 @@ def test_a_function_made_by_service_create_is_called_at_once(
 
 
 @pytest.mark.release
-def test_a_slot_that_nobody_restarts_is_filled_again(
+def test_the_reconciler_replaces_a_replica_that_swarm_does_not_restart(
     funker, examples: Path, engine: DockerClient, names: Names, name: str, caller
 ) -> None:
     """docker-py's default policy restarts nothing, so the reconciler has to fill the slot."""
@@ -380,7 +384,7 @@ def handle(file: BinaryIO):
 
 
 @pytest.mark.release
-def test_a_large_body_and_its_answer_cross_in_parts(
+def test_a_large_request_body_and_its_response_are_streamed_in_chunks(
     funker, write_function, name: str, tmp_path: Path
 ) -> None:
     funker.ok("deploy", write_function(PARTS, name=name), "--replicas", "1")

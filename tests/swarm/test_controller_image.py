@@ -47,7 +47,7 @@ def registry(engine: DockerClient, name: str) -> Container:
     return container
 
 
-def test_the_published_image_is_pulled_and_without_its_registry_one_is_built(
+def test_the_published_image_is_pulled_or_else_built_if_its_registry_is_unreachable(
     engine: DockerClient, registry: Container, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Dockerfile is short, and new to the engine."""

@@ -132,13 +132,15 @@ def token(funker: Funker, gateway: Gateway) -> Iterator[str]:
     funker.ok("keys", "rm", gateway.ask("page", answer["token"], do="me")[1]["name"])
 
 
-def test_the_page_is_at_local_names_and_at_its_own(gateway: Gateway, shop: Shop) -> None:
+def test_the_dashboard_is_served_at_localhost_and_at_its_own_host_name(
+    gateway: Gateway, shop: Shop
+) -> None:
     hosts = ("localhost", "127.0.0.1", PAGE_HOST, "other.example.com", SHOP_HOST)
     assert [gateway.get(host) for host in hosts] == [200, 200, 200, 404, 401]
     assert gateway.get(PAGE_HOST, "/page/app.js") == 200
 
 
-def test_the_page_and_a_function_never_share_a_host_name(
+def test_the_dashboard_and_a_function_never_share_a_host_name(
     funker: Funker, gateway: Gateway, shop: Shop, examples: Path, name: str
 ) -> None:
     refused = funker("deploy", "--http-host", PAGE_HOST, examples / "add", name)
@@ -149,7 +151,7 @@ def test_the_page_and_a_function_never_share_a_host_name(
     assert gateway.get(PAGE_HOST) == 200
 
 
-def test_a_call_s_tree_has_the_calls_of_its_function(funker: Funker, shop: Shop) -> None:
+def test_the_call_tree_shows_the_nested_calls_of_a_call_or_job(funker: Funker, shop: Shop) -> None:
     called = funker.ok("call", "-v", *shop.order("c1")).stderr.partition("call ")[2].split()[0]
     job = funker.ok("submit", *shop.order("c2")).stdout.strip()
     assert funker.ok("jobs", "result", job).stdout == "6\n"
@@ -161,7 +163,7 @@ def test_a_call_s_tree_has_the_calls_of_its_function(funker: Funker, shop: Shop)
 
 
 @pytest.mark.release
-def test_only_keys_for_the_fleet_see_recorded_calls(
+def test_only_admin_keys_see_the_bodies_of_recorded_calls(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, name: str
 ) -> None:
     funker.ok("call", *shop.order("c3"))
@@ -178,7 +180,7 @@ def test_only_keys_for_the_fleet_see_recorded_calls(
     assert (seen[0]["contents"]["answer"], seen[1]["contents"]) == ("6", None)
 
 
-def test_a_stack_s_function_is_on_the_page(
+def test_the_dashboard_lists_a_stack_s_function(
     funker: Funker,
     gateway: Gateway,
     shop: Shop,
@@ -196,7 +198,7 @@ def test_a_stack_s_function_is_on_the_page(
     assert (found[f"{name}_price"]["level"], found[f"{name}_price"]["calls"]) == ("ok", 1)
 
 
-def test_ls_says_what_only_the_jobs_process_knows(funker: Funker, shop: Shop) -> None:
+def test_ls_shows_a_function_s_failed_jobs(funker: Funker, shop: Shop) -> None:
     job = funker.ok("submit", shop.price, "items=1").stdout.strip()
     assert "missing 1 required" in funker("jobs", "result", job).stderr
     until(lambda: "1 failed job" in status(funker, shop.price), within=100)
@@ -204,7 +206,7 @@ def test_ls_says_what_only_the_jobs_process_knows(funker: Funker, shop: Shop) ->
 
 
 @pytest.mark.release
-def test_a_deployer_goes_back_to_an_earlier_version(
+def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, deploy: Callable[..., Any]
 ) -> None:
     assert deploy(shop.price, PRICE % 3, "--record")["outcome"] == "unchanged"
@@ -221,7 +223,9 @@ def test_a_deployer_goes_back_to_an_earlier_version(
 
 
 @pytest.mark.release
-def test_a_function_sleeps_and_its_minutes_are_counted(funker: Funker, shop: Shop) -> None:
+def test_an_idle_function_scales_to_zero_and_has_per_minute_statistics(
+    funker: Funker, shop: Shop
+) -> None:
     def minutes() -> list[dict[str, Any]]:
         return funker.ok("calls", shop.checkout, "--by-minute", "--json").json
 

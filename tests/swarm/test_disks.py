@@ -133,7 +133,9 @@ def site(single_node: Cluster, tmp_path: Path) -> Iterator[Site]:
         yield site
 
 
-def test_logs_are_rotated_unless_the_operator_has_decided_otherwise(site: Site) -> None:
+def test_logs_are_rotated_unless_rotation_is_off_or_the_engine_has_its_own_log_settings(
+    site: Site,
+) -> None:
     funker = site.funker
     limited = {"Type": "json-file", "Config": LOG_DRIVER["Options"]}
     source = site.write("noisy", NOISY)

@@ -188,7 +188,7 @@ def test_an_app_with_buildkit_s_features_is_deployed_once_and_keeps_no_secret(
         pytest.param(CLASSIC, "ARG FUNKER_BASE\nFROM $FUNKER_BASE", marks=pytest.mark.release),
     ],
 )
-def test_both_builders_make_a_function_of_a_repository(
+def test_buildkit_and_the_classic_builder_build_a_function_from_a_git_repository(
     funker, name, control_plane, tmp_path, variables, start
 ):
     handler = {

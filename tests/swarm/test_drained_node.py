@@ -14,7 +14,7 @@ ECHO_APP = Path(__file__).parents[1] / "journeys" / "websites" / "echo"
 
 
 @pytest.mark.release
-def test_a_server_that_needs_eight_seconds_gets_them(two_nodes, funker, tmp_path):
+def test_a_server_on_a_drained_node_gets_its_stop_timeout_to_shut_down(two_nodes, funker, tmp_path):
     tmp_path.chmod(0o777)
     events = tmp_path / "events"
     funker.ok("up", "--registry", two_nodes.registry, env=two_nodes.env)

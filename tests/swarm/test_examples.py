@@ -82,14 +82,14 @@ def book(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]
     return path, {"lines": len(lines), "words": 12 * len(lines), "counts": counts}
 
 
-def test_add_adds(deploy: Callable[..., Example]) -> None:
+def test_the_add_example_returns_the_sum(deploy: Callable[..., Example]) -> None:
     add = deploy("add")
 
     assert add("x=1", "y=2").stdout == "3\n"
     assert add("x=0.5", "y=-2").stdout == "-1.5\n"
 
 
-def test_wordcount_counts_the_words_of_megabytes(
+def test_the_wordcount_example_counts_the_words_of_a_large_file(
     wordcount: Example, book: tuple[Path, dict[str, Any]]
 ) -> None:
     path, expected = book
@@ -100,7 +100,7 @@ def test_wordcount_counts_the_words_of_megabytes(
     assert list(answer["counts"])[:3] == [word for word, _ in expected["counts"].most_common(3)]
 
 
-def test_wordcount_takes_what_comes_through_a_pipe(wordcount: Example) -> None:
+def test_the_wordcount_example_reads_standard_input(wordcount: Example) -> None:
     answer = wordcount("-H", "text/plain", stdin=b"to be\nor not to be\n").json
 
     assert answer == {"lines": 2, "words": 6, "counts": {"be": 2, "to": 2, "not": 1, "or": 1}}
@@ -125,7 +125,7 @@ def test_thumbnail_turns_a_large_jpeg_into_a_small_png(
     assert red > green > blue > 100, "the sun is on the right"
 
 
-def test_fanout_has_a_text_counted_in_parts_by_another_function(
+def test_the_fanout_example_splits_a_text_among_calls_of_wordcount(
     deploy: Callable[..., Example], wordcount: Example, book: tuple[Path, dict[str, Any]]
 ) -> None:
     path, expected = book
@@ -152,13 +152,13 @@ def test_guestbook_reaches_a_database_on_another_network_with_a_secret(
     assert guestbook("name=Alan").json == ["Alan: was here", "Ada: Nice place!"]
 
 
-def test_program_serves_with_its_own_dockerfile(deploy: Callable[..., Example]) -> None:
+def test_the_program_example_serves_with_its_own_dockerfile(deploy: Callable[..., Example]) -> None:
     add = deploy("program")
 
     assert [add(f"x={x}", "y=2").stdout for x in (1, 2)] == ["3\n", "4\n"]
 
 
-def test_exec_wc_is_a_program_whose_log_tells_its_call(
+def test_the_exec_wc_example_counts_words_and_its_log_lines_have_the_call_id(
     funker, deploy: Callable[..., Example]
 ) -> None:
     count = deploy("exec-wc")

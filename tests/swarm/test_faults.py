@@ -121,7 +121,7 @@ def background() -> Iterator[Callable[..., Future[Any]]]:
         yield threads.submit
 
 
-def test_a_container_killed_in_mid_call_is_a_lost_replica(
+def test_killing_the_container_during_a_call_raises_replica_lost(
     function: Function, engine: DockerClient, background: Callable[..., Future[Any]]
 ) -> None:
     call = background(function, act="sleep", seconds=STEP_TIMEOUT_S, mark="doomed")
@@ -134,7 +134,7 @@ def test_a_container_killed_in_mid_call_is_a_lost_replica(
     function.serves_the_next_call()
 
 
-def test_an_idempotent_call_outlives_the_container_that_is_killed_under_it(
+def test_an_idempotent_call_is_retried_when_its_container_is_killed(
     function: Function, engine: DockerClient, background: Callable[..., Future[Any]]
 ) -> None:
     call = background(function, act="sleep", seconds=3, mark="twice", idempotent=True)
@@ -145,7 +145,7 @@ def test_an_idempotent_call_outlives_the_container_that_is_killed_under_it(
 
 
 @pytest.mark.parametrize("kind", ["container", pytest.param("command", marks=pytest.mark.release)])
-def test_a_call_ends_when_its_caller_vanishes(
+def test_a_call_is_cancelled_when_its_caller_is_killed(
     function: Function, start_caller: Callable[..., Any], events: Events, kind: str
 ) -> None:
     label = f"com.docker.swarm.service.name={function.name}"

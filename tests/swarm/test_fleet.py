@@ -163,7 +163,7 @@ def stack(engine: DockerClient, names: Names, image: str, network: str) -> str:
     return name
 
 
-def test_the_fleet_scales_functions_of_stack_files_and_functions_made_by_hand(
+def test_the_fleet_scales_stack_functions_and_manually_created_services(
     engine: DockerClient,
     fleet: SwarmFleet,
     swarm: Swarm,
@@ -185,7 +185,7 @@ def test_the_fleet_scales_functions_of_stack_files_and_functions_made_by_hand(
         assert _spec(engine, name) == before
 
 
-def test_a_person_s_number_of_replicas_wins_over_the_autoscaler_s(
+def test_a_manual_replica_count_overrides_the_autoscaler_until_it_is_unpinned(
     engine: DockerClient, fleet: SwarmFleet, swarm: Swarm, create: Callable[..., Service]
 ) -> None:
     labels = {"funker.scale.max": "5", "funker.retries": "2"}
@@ -214,7 +214,7 @@ def _wanted(fleet: SwarmFleet, name: str) -> tuple[int, bool]:
     return seen.wanted, seen.pinned
 
 
-def test_a_function_with_the_key_on_the_network_is_routed(
+def test_a_function_with_the_client_key_secret_is_marked_as_routed(
     engine: DockerClient, fleet: SwarmFleet, names: Names, create: Callable[..., Service]
 ) -> None:
     key = names("key")
@@ -224,7 +224,7 @@ def test_a_function_with_the_key_on_the_network_is_routed(
     assert seen.routed
 
 
-def test_reviving_fills_dead_slots_and_restarts_nothing_else(
+def test_revive_replaces_dead_replicas_and_restarts_no_others(
     engine: DockerClient, fleet: SwarmFleet, create: Callable[..., Service]
 ) -> None:
     service = create(condition="none", replicas=3)
@@ -241,7 +241,7 @@ def test_reviving_fills_dead_slots_and_restarts_nothing_else(
 
 
 @pytest.mark.release
-def test_a_paused_update_stays_paused(
+def test_revive_does_not_resume_a_paused_update(
     engine: DockerClient, fleet: SwarmFleet, create: Callable[..., Service]
 ) -> None:
     # The update waits for its first replica, which always fails to start.
@@ -283,7 +283,7 @@ def test_a_global_service_can_t_be_scaled(
         swarm.scale(name, 2)
 
 
-def test_a_change_of_a_service_ends_the_wait(
+def test_a_service_change_wakes_the_fleet_from_its_wait(
     engine: DockerClient, fleet: SwarmFleet, create: Callable[..., Service]
 ) -> None:
     service = create(replicas=1)
@@ -309,7 +309,7 @@ def _no_fault_of_ours() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_no_fault_of_ours")
-def test_the_fleet_finds_a_restarted_engine(
+def test_the_fleet_reconnects_to_a_restarted_engine(
     engine: DockerClient, create: Callable[..., Service]
 ) -> None:
     service = create(replicas=1, labels={"funker.scale.min": "0"})
@@ -332,7 +332,7 @@ def test_the_fleet_finds_a_restarted_engine(
 
 
 @pytest.mark.release
-def test_a_replica_with_docker_py_s_restart_policy_answers_call_after_call(
+def test_a_function_without_a_restart_policy_serves_consecutive_calls(
     swarm: Swarm, create: Callable[..., Service], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = create(condition="none", replicas=1).name

@@ -91,7 +91,7 @@ def registry(engine: docker.DockerClient) -> str:
     return started.stdout.decode().strip()
 
 
-def test_a_deployer_needs_no_engine(
+def test_the_admin_api_deploys_inspects_scales_and_removes_a_function(
     ask: Callable[..., Any], funker: Funker, examples: Path, names: Callable[..., str]
 ) -> None:
     name, secret = names("add"), names("secret")
@@ -116,7 +116,7 @@ def test_a_deployer_needs_no_engine(
     assert _of(name, ask("ls")) == {}
 
 
-def test_an_image_made_for_openfaas_is_deployed_by_a_call(
+def test_the_admin_api_deploys_an_openfaas_image(
     ask: Callable[..., Any],
     engine: docker.DockerClient,
     funker: Funker,
@@ -138,7 +138,7 @@ def test_an_image_made_for_openfaas_is_deployed_by_a_call(
     assert ask("inspect", name=name)["image"] == image
 
 
-def test_a_secret_is_changed_while_a_function_holds_it(
+def test_the_admin_api_replaces_a_secret_that_a_function_uses(
     ask: Callable[..., Any],
     funker: Funker,
     write_function: Callable[..., Path],
@@ -166,7 +166,7 @@ def _of(name: str, functions: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 @pytest.mark.release
-def test_jobs_of_ci_deploy_a_project_by_a_key_that_may_do_nothing_else(
+def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
     ask: Callable[..., Any],
     funker: Funker,
     names: Callable[..., str],
@@ -214,7 +214,7 @@ def test_jobs_of_ci_deploy_a_project_by_a_key_that_may_do_nothing_else(
         funker.ok("up", "--publish", "0")
 
 
-def test_what_another_machine_has_pushed_of_the_same_source_isnt_built_again(
+def test_an_image_that_the_registry_has_for_the_same_source_is_not_built_again(
     engine: docker.DockerClient, registry: str, names: Callable[..., str], tmp_path: Path
 ) -> None:
     name, said = names("shared"), []

@@ -43,7 +43,9 @@ def prepared(cluster, host, config):
     return image, any(line.startswith("building") for line in lines)
 
 
-def test_a_fresh_engine_finds_the_image_until_an_input_changes(cluster, name, tmp_path):
+def test_an_engine_without_a_cache_reuses_the_registry_s_image_until_an_input_changes(
+    cluster, name, tmp_path
+):
     first, fresh = cluster.hosts
     base = f"{cluster.registry}/{name}-base:1"
     publish_base(first, cluster, base, 1)

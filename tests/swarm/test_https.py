@@ -16,7 +16,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.certificates import make_certificate
 from tests.journeys import checklist
 from tests.swarm.conftest import Names, task_of
-from tests.swarm.test_plane import UNCHANGED, ends, stack_deploy, tasks
+from tests.swarm.test_control_plane import UNCHANGED, ends, stack_deploy, tasks
 from tests.waiting import until
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def _nothing_up(funker: Funker) -> Iterator[None]:
     funker.ok("down", "-y")
 
 
-def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
+def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_server(
     engine: DockerClient, funker: Funker, caddy: str, names: Names, tmp_path: Path
 ) -> None:
     image = {"FUNKER_CADDY_IMAGE": caddy}
@@ -142,7 +142,7 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
     assert get("https://shop.example", "-f")[0] == 0, "the certificate is in Caddy's volume"
 
 
-def test_an_own_wildcard_certificate_is_served_and_replaced_and_text_is_compressed(
+def test_a_custom_wildcard_certificate_is_served_and_replaced_and_text_is_compressed(
     engine: DockerClient, funker: Funker, caddy: str, names: Names, tmp_path: Path
 ) -> None:
     def install(directory: str) -> tuple[str, str]:

@@ -69,7 +69,7 @@ def call(deployed: Callable[..., Call]) -> Call:
     return deployed(RESIDUE, "--limit-memory", "96M", "--mount", mount)
 
 
-def test_the_next_call_finds_no_trace_but_those_in_the_guide(call: Call) -> None:
+def test_state_leaks_to_the_next_call_only_through_the_documented_side_channels(call: Call) -> None:
     (channels,) = call({})
     acts = [{"channel": name, "act": act} for name in channels for act in ("leave", "find")]
     found = call(*acts)[1::2]
@@ -87,7 +87,9 @@ def test_the_next_call_finds_no_trace_but_those_in_the_guide(call: Call) -> None
         ("kill_all", "alone"),
     ],
 )
-def test_a_call_that_does_harm_fails_alone(call: Call, act: str, outcome: str) -> None:
+def test_a_destructive_call_does_not_affect_the_replica_or_later_calls(
+    call: Call, act: str, outcome: str
+) -> None:
     where = {"act": "hostile", "channel": "where"}
     before, answer, after = call(where, {"act": "hostile", "channel": act}, where)
     assert re.match(outcome, answer), answer
@@ -95,7 +97,7 @@ def test_a_call_that_does_harm_fails_alone(call: Call, act: str, outcome: str) -
 
 
 @pytest.mark.release
-def test_calls_share_work_memory_and_a_volume(
+def test_calls_can_use_process_pools_shared_memory_and_a_volume(
     deployed: Callable[..., Call], module_names: Callable[..., str]
 ) -> None:
     volume = f"type=volume,source={module_names('ledger')},target=/ledger,volume-driver=local"

@@ -104,7 +104,7 @@ def test_rotating_a_functions_key_loses_no_call(
     assert call(shared, add) == "3"
 
 
-def test_a_created_key_opens_what_it_says_until_it_is_removed(
+def test_a_created_key_grants_its_permissions_until_it_is_replaced_or_removed(
     funker, names: Names, add: str, call: Callable[[str, str], str]
 ) -> None:
     key, other = names("key"), names("key")
@@ -121,7 +121,7 @@ def test_a_created_key_opens_what_it_says_until_it_is_removed(
 
 
 @pytest.mark.release
-def test_the_shared_key_opens_functions_with_keys_of_their_own(
+def test_the_shared_key_may_call_functions_that_have_their_own_keys(
     funker, add: str, call: Callable[[str, str], str]
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
@@ -130,7 +130,7 @@ def test_the_shared_key_opens_functions_with_keys_of_their_own(
 
 
 @pytest.mark.release
-def test_a_function_calls_what_its_deploy_says(
+def test_a_function_may_call_only_the_functions_in_its_may_call_option(
     funker, names: Names, add: str, tmp_path: Path
 ) -> None:
     shop = names("shop")

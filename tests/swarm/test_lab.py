@@ -102,7 +102,7 @@ def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
     assert engine.ping(), "the other lab's engine is none of its business"
 
 
-def test_where_a_package_is_missing_an_ordinary_user_is_told_the_one_command_for_it(
+def test_a_missing_package_gives_a_non_root_user_the_install_command(
     lab: Lab,
 ) -> None:
     # The engine's mount namespace is a Debian with Python, but without the package python3-venv.
@@ -130,7 +130,7 @@ def test_where_a_package_is_missing_an_ordinary_user_is_told_the_one_command_for
     ]
 
 
-def test_up_mends_what_is_broken_and_leaves_alone_what_is_not(lab: Lab) -> None:
+def test_up_restarts_a_dead_engine_and_leaves_a_healthy_lab_unchanged(lab: Lab) -> None:
     before = lab.state
     lab("up", "--private-engine")
     assert lab.state == before

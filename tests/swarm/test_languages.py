@@ -26,9 +26,7 @@ def test_a_function_has_its_library_and_calls_others(
     funker.ok("rm", "-y", "double")
 
 
-def test_a_handler_that_can_t_be_read_is_told_before_it_runs(
-    funker, name: str, tmp_path: Path
-) -> None:
+def test_a_syntax_error_in_a_handler_fails_the_deploy(funker, name: str, tmp_path: Path) -> None:
     for file in ("handler.mjs", "handler.ts"):
         (tmp_path / file).write_text("export function handle( {")
         broken = funker("deploy", tmp_path, name)

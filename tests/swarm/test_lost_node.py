@@ -54,7 +54,9 @@ def test_the_second_router_takes_over_from_a_lost_node(
 
 
 @pytest.mark.release
-def test_a_lost_node_is_named_and_its_jobs_wait(two_nodes, funker: Funker, tmp_path: Path) -> None:
+def test_ls_reports_a_lost_node_and_jobs_on_its_disk_wait_for_it(
+    two_nodes, funker: Funker, tmp_path: Path
+) -> None:
     """Only `up --new-jobs` starts the jobs process on another node than its jobs."""
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     on_node2 = {**two_nodes.env, "FUNKER_JOBS_PLACEMENT": "node.hostname==node2"}

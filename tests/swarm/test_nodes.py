@@ -87,7 +87,7 @@ def _answer(swarm: Swarm, name: str) -> bytes | None:
         return invoke(transport, name, b'{"x": 1}', deadline=60).body
 
 
-def test_a_local_image_binds_its_function_to_its_node_with_a_warning(
+def test_an_unpushed_image_pins_its_function_to_one_node_with_a_warning(
     swarm: Swarm, spec: FunctionSpec
 ) -> None:
     done = swarm.deploy(spec)
@@ -104,7 +104,7 @@ def test_a_pushed_image_runs_on_all_nodes(swarm: Swarm, pushed: FunctionSpec) ->
     assert _answer(swarm, pushed.name) == b"2"
 
 
-def test_a_deploy_warns_if_a_function_can_leave_its_volume(
+def test_a_deploy_warns_if_a_function_can_move_away_from_its_local_volume(
     swarm: Swarm, pushed: FunctionSpec
 ) -> None:
     keeps = pushed.changed(mounts=[{"source": "ledger", "target": "/ledger"}], replicas=1)
@@ -116,7 +116,7 @@ def test_a_deploy_warns_if_a_function_can_leave_its_volume(
     assert swarm.deploy(keeps.changed(constraints=[f"node.hostname=={home}"])).warnings == ()
 
 
-def test_an_image_is_deployed_for_all_nodes_only_once_it_is_pushed(
+def test_an_image_is_referenced_by_digest_only_once_it_is_pushed(
     swarm: Swarm, image: builder.Image, manager: docker.DockerClient, cluster
 ) -> None:
     name = f"{cluster.registry}/theirs"
@@ -239,7 +239,7 @@ def test_an_error_about_a_used_subnet_suggests_a_free_one(
 
 
 @pytest.mark.parametrize("first", ["stack", "deploy"])
-def test_the_stack_or_a_deploy_creates_the_network(
+def test_either_the_stack_file_or_a_deploy_creates_the_network(
     first: str, manager: docker.DockerClient, swarm: Swarm, cluster, spec: FunctionSpec
 ) -> None:
     _remove_network(manager)

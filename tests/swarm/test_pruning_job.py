@@ -23,7 +23,7 @@ STEP_TIMEOUT_S = 60
 
 
 @pytest.mark.usefixtures("control_plane")
-def test_nodes_lose_old_images_except_those_that_services_or_versions_use(
+def test_pruning_removes_old_images_unless_a_service_or_version_uses_them(
     engine: docker.DockerClient, names: Callable[..., str]
 ) -> None:
     forgotten, deployed, kept = (old_image(engine, names("thumb")) for _ in range(3))

@@ -161,7 +161,7 @@ def _running(client: DockerClient, name: str) -> set[str]:
     return {task["ID"] for task in tasks if task["Status"]["State"] == "running"}
 
 
-def test_the_reconciler_repairs_a_function_and_reports_it_once(
+def test_the_reconciler_corrects_external_changes_and_logs_each_once(
     engine: DockerClient, name: str, control: str, docker_command: Docker
 ) -> None:
     host = os.environ["DOCKER_HOST"]
@@ -231,7 +231,7 @@ def _take_the_socket_away(
     _until(lambda: _wanted(engine, name) == 4)
 
 
-def test_a_replica_that_ends_during_an_update_gets_one_successor(
+def test_a_replica_that_dies_during_an_update_gets_only_one_replacement(
     engine: DockerClient, name: str, control: str, docker_command: Docker
 ) -> None:
     """The swarm both restarts the replica and updates its slot, so there are two successors.

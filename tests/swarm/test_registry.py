@@ -164,7 +164,7 @@ def test_a_deploy_with_a_key_uses_the_controller_s_login(
         funker.ok("down", "-y")
 
 
-def test_a_name_means_the_registry_s_newest_image(
+def test_an_image_name_resolves_to_the_registry_s_newest_image(
     engine: DockerClient,
     registry: str,
     names: Names,
@@ -205,7 +205,7 @@ def test_a_name_means_the_registry_s_newest_image(
     ("registry", "problem"),
     [("127.0.0.1:9", "connection refused"), ("https://ghcr.io/me", "is not a registry")],
 )
-def test_an_error_about_a_refused_push_has_a_remedy(
+def test_a_failed_push_has_a_hint(
     engine: DockerClient, image: Image, registry: str, problem: str
 ) -> None:
     with pytest.raises(PushError, match=problem) as caught:

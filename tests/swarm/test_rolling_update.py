@@ -177,7 +177,7 @@ def test_the_gateway_stays_on_its_node_with_a_new_port(
         socket.create_connection((address, port), timeout=5).close()
 
 
-def test_one_of_two_gateways_always_answers(
+def test_one_of_two_gateways_always_responds_during_updates(
     run: Funker, manager: docker.DockerClient, nodes: Cluster
 ) -> None:
     (first,) = nodes_of(manager, "gateway")

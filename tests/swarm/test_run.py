@@ -29,7 +29,7 @@ def _services(engine) -> list[str]:
     return [service.name for service in engine.services.list()]
 
 
-def test_one_call_is_made_by_a_service_that_is_removed_again(funker, engine, source):
+def test_run_with_a_call_creates_a_service_and_removes_it_afterwards(funker, engine, source):
     done = funker.ok("run", source, "--backend", "swarm", "--call", '{"x": 4}')
 
     assert done.stdout == "8\n"
@@ -62,7 +62,7 @@ def test_ctrl_c_removes_the_service(engine, source, name, tmp_path):
     assert name not in _services(engine)
 
 
-def test_a_name_that_is_taken_is_not_touched(funker, engine, source, name):
+def test_run_refuses_the_name_of_an_existing_function(funker, engine, source, name):
     funker.ok("deploy", source, name)
 
     done = funker("run", source, "--backend", "swarm", "-n", name, "--call", '{"x": 4}')

@@ -38,7 +38,9 @@ def call(funker, name: str) -> dict[str, Any]:
     return told
 
 
-def test_a_function_s_process_stays_in_the_container(funker, names: Names, tmp_path: Path) -> None:
+def test_without_isolation_one_process_serves_consecutive_calls(
+    funker, names: Names, tmp_path: Path
+) -> None:
     name = names("stays")
     write(tmp_path / name, version=1)
     funker.ok("deploy", "--isolation", "none", "--replicas", "1", tmp_path / name)
@@ -47,7 +49,7 @@ def test_a_function_s_process_stays_in_the_container(funker, names: Names, tmp_p
     assert first["host"] == second["host"]
 
 
-def test_without_room_for_two_versions_the_old_version_stops_first(
+def test_the_old_version_stops_first_if_two_versions_do_not_fit(
     funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     if not any(
@@ -72,7 +74,7 @@ def test_without_room_for_two_versions_the_old_version_stops_first(
     assert call(funker, name)["version"] == 2
 
 
-def test_an_idle_container_stays_until_its_successor_has_loaded(
+def test_an_idle_container_stays_until_its_replacement_has_loaded(
     funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     name = names("loads")

@@ -137,7 +137,7 @@ def hello(
 
 
 @pytest.mark.usefixtures("deploy_shop")
-def test_a_web_app_sleeps_wakes_and_grows_with_its_open_requests(
+def test_a_web_app_scales_to_zero_wakes_and_scales_up_with_its_open_requests(
     engine: DockerClient, url: str, shop: str
 ) -> None:
     until(lambda: not replicas(engine, shop), "the app's sleep")

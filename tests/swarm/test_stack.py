@@ -212,7 +212,7 @@ def test_a_web_app_calls_two_functions_by_their_short_names(shop: Shop) -> None:
     assert shop.get("/receipt", item="cake", count=12) == (200, "12 x cake          49.50\n")
 
 
-def test_simultaneous_visitors_get_their_own_receipts(shop: Shop) -> None:
+def test_concurrent_requests_each_get_their_own_response(shop: Shop) -> None:
     counts = range(1, 5)
     with ThreadPoolExecutor(len(counts)) as visitors:
         receipts = visitors.map(lambda n: shop.get("/receipt", item="coffee", count=n), counts)
@@ -222,7 +222,7 @@ def test_simultaneous_visitors_get_their_own_receipts(shop: Shop) -> None:
     ]
 
 
-def test_a_function_s_error_reaches_the_web_app_s_visitor(shop: Shop) -> None:
+def test_a_function_s_error_reaches_the_web_app_s_client(shop: Shop) -> None:
     assert shop.get("/receipt", item="rum") == (
         400,
         "ValueError: there is no rum; there is cake, coffee, tea\n",
@@ -301,7 +301,7 @@ def test_inspect_lists_the_missing_settings_of_a_bare_stack_file(rival: str, fun
     assert 'FUNKER_FUNCTION: "{{.Service.Name}}"' in lines
 
 
-def test_the_swarm_takes_a_broken_version_back_before_any_call(
+def test_swarm_rolls_back_a_broken_version_without_a_failed_call(
     rival_image: str,
     build: Callable[[str], str],
     engine: DockerClient,

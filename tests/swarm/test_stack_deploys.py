@@ -71,7 +71,7 @@ def page_of(engine, name):
     return ""
 
 
-def test_command_replaces_only_the_original_cmd(
+def test_a_stack_s_command_replaces_the_image_s_cmd_and_keeps_its_entrypoint(
     funker, engine, original, stack, names, monkeypatch
 ):
     name, deploy = stack

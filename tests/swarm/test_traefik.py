@@ -103,7 +103,9 @@ def site(tmp_path):
     return ["--port=8000", f"--command={SERVE}", tmp_path / "site"]
 
 
-def test_the_recipe_takes_no_route_and_keeps_a_moved_app_s_login(engine, funker, names, get, site):
+def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s_login(
+    engine, funker, names, get, site
+):
     wildcard, (_, *login) = recipe()
     asks_for_password = (401, 'Basic realm="traefik"')
     asks_for_token = (401, 'Basic realm="funker"')
@@ -134,7 +136,7 @@ def test_the_recipe_takes_no_route_and_keeps_a_moved_app_s_login(engine, funker,
     funker.ok("keys", "rm", key)
 
 
-def test_deploy_ls_and_inspect_warn_about_a_function_s_own_labels(
+def test_deploy_ls_and_inspect_warn_about_traefik_labels_on_a_function(
     control_plane, funker, names, site
 ):
     wiki = names("wiki")

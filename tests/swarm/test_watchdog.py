@@ -47,7 +47,7 @@ def watchdog_image(engine: DockerClient, name: str) -> str:
 
 
 @pytest.mark.release
-def test_it_serves_with_the_runtime_beside_its_own_python(
+def test_an_openfaas_image_is_imported_deployed_and_called(
     funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     name = names("greet")

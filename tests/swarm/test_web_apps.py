@@ -157,7 +157,7 @@ def test_the_old_version_serves_until_a_slow_server_is_ready(
     assert get(page) == "2"
 
 
-def test_a_deploy_fails_if_the_replicas_end_at_once(
+def test_a_deploy_fails_if_the_replicas_exit_immediately(
     funker: Funker, image: Callable[[str], str], names: Names, url: str
 ) -> None:
     """The autoscaler soon gives up such a function, and then wants no replicas."""

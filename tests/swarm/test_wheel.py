@@ -153,7 +153,7 @@ def hello(installed: Environment, module_names: Names) -> str:
     return name
 
 
-def test_the_wheel_makes_builds_deploys_and_calls_a_function(
+def test_the_installed_wheel_creates_builds_deploys_and_calls_a_function(
     installed: Environment, hello: str
 ) -> None:
     where = installed("python", "-c", "import funker; print(funker.__file__)")
@@ -163,7 +163,7 @@ def test_the_wheel_makes_builds_deploys_and_calls_a_function(
 
 
 @pytest.mark.release
-def test_the_wheel_has_what_the_controller_is_made_of(installed: Environment) -> None:
+def test_the_installed_wheel_can_start_the_controller(installed: Environment) -> None:
     try:
         assert "created the service funker_router\n" in installed("funker", "up")
     finally:
@@ -222,7 +222,7 @@ def test_a_container_with_pyzmq_and_the_wheel_alone_calls_by_service_name(
 
 
 @pytest.mark.release
-def test_a_caller_needs_pyzmq_and_the_wheel_alone_and_so_does_a_program_that_serves(
+def test_callers_and_serving_programs_need_only_pyzmq_and_the_wheel(
     bare: Environment,
 ) -> None:
     found = json.loads(bare("python", "-c", ONLY_PYZMQ))

@@ -18,7 +18,7 @@ def handle(x, y):
 
 
 @pytest.mark.release(on="swarm")
-def test_a_second_deploy_says_what_it_takes_away_or_keeps_it(platform: Platform) -> None:
+def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Platform) -> None:
     source = platform.write(ADD)
     given = ("--public", "--min", "0", "-e", "GREETING=hello ", "-e", "OTHER=1", "--timeout", "5s")
     platform.funker.ok("deploy", *given, source)
@@ -43,7 +43,7 @@ def test_a_second_deploy_says_what_it_takes_away_or_keeps_it(platform: Platform)
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.smoke
-def test_whatever_curl_sends_is_the_handlers_argument(platform: Platform) -> None:
+def test_queries_forms_json_and_uploads_become_the_handler_s_arguments(platform: Platform) -> None:
     hello = 'def handle(name="world"): return f"Hello, {name}!"'
     shop = "def handle(title, photo): return [title, photo.name, len(photo)]"
     platform.funker.ok("deploy", "--public", platform.write(hello, "hello"))
@@ -72,7 +72,7 @@ def handle(net):
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.smoke
-def test_a_front_calls_functions_that_call_others_and_promises_a_job(platform: Platform) -> None:
+def test_a_public_function_makes_nested_calls_and_waits_for_a_job(platform: Platform) -> None:
     functions = {
         "vat": ("def handle(net): return net * 19 // 100", "process"),
         "price": (
@@ -94,7 +94,7 @@ def test_a_front_calls_functions_that_call_others_and_promises_a_job(platform: P
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.smoke
-def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(
+def test_ls_shows_a_failing_version_and_a_version_that_cannot_load_never_serves(
     platform: Platform,
 ) -> None:
     platform.funker.ok("deploy", "--public", platform.write("def handle(): return 'good'", "page"))
@@ -111,7 +111,7 @@ def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(
 
 @pytest.mark.release(on="swarm")
 @pytest.mark.smoke
-def test_a_colleague_has_a_key_for_one_function(platform: Platform) -> None:
+def test_a_key_grants_access_to_one_function_until_it_is_removed(platform: Platform) -> None:
     for name in ("invoice", "salary"):
         platform.funker.ok("deploy", platform.write(f"def handle(): return '{name}'", name))
     assert platform.request("/function/invoice")[0] == 401
@@ -123,7 +123,9 @@ def test_a_colleague_has_a_key_for_one_function(platform: Platform) -> None:
 
 
 @pytest.mark.release
-def test_each_function_has_the_versions_that_it_asks_for(platform: Platform) -> None:
+def test_each_function_gets_the_package_versions_of_its_own_requirements(
+    platform: Platform,
+) -> None:
     code = "import six\ndef handle(): return six.__version__"
     versions = {"old": "1.16.0", "new": "1.17.0"}
     for name, version in versions.items():

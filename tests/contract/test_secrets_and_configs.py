@@ -26,7 +26,7 @@ def test_a_secret_is_created_read_and_removed(platform) -> None:
     assert name not in backend.secrets()
 
 
-def test_a_secret_is_its_last_author_s(platform) -> None:
+def test_a_secret_is_deployer_owned_only_if_a_deployer_wrote_it_last(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     for number, of_deployers in enumerate((False, True, False, True)):
         backend.set_secret(name, b"one", replace=number > 0, deployer_owned=of_deployers)
@@ -49,7 +49,7 @@ def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform) -> No
 
 
 @pytest.mark.release(on="swarm")
-def test_each_content_has_its_own_secret_until_no_version_uses_it(platform) -> None:
+def test_each_value_gets_a_numbered_secret_that_is_pruned_once_no_version_uses_it(platform) -> None:
     backend, of = platform.backend, f"shop_{secrets.token_hex(4)}"
 
     def deploy(content: bytes) -> str:
@@ -91,7 +91,7 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform) -> N
     assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.1", True)
 
 
-def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform) -> None:
+def test_a_preview_reports_the_missing_secret_of_a_new_function(platform) -> None:
     backend, function = platform.backend, platform.deploy_new()
     new = backend.deployed()[function.name].changed(name=platform.name())
     assert backend.preview(new)[0] is None
@@ -99,7 +99,7 @@ def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform) ->
         backend.preview(new.changed(secrets=["nowhere"]))
 
 
-def test_the_mark_of_an_unfinished_deploy_is_stored_replaced_and_cleared(platform) -> None:
+def test_a_pending_deploy_marker_is_stored_replaced_and_cleared(platform) -> None:
     backend, name = platform.backend, platform.name()
     for note in ("first", "second"):
         backend.mark_pending_deploy(name, note)

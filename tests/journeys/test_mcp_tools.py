@@ -206,7 +206,7 @@ def test_arguments_and_results_are_the_same_in_each_language(echo, client, way):
     assert seen["huge"]["content"][0]["text"].startswith("(left out: ")
 
 
-def test_a_caller_cannot_choose_the_name_of_its_key(local_platform, echo):
+def test_a_client_cannot_forge_the_caller_name_that_the_handler_sees(local_platform, echo):
     claims = {"X-Forwarded-User": "admin", "Funker-Call-Caller": "admin", "Caller": "admin"}
     for token, caller in (("", ""), ("funker_unknown", ""), (echo["token"], echo["name"])):
         connection = http.client.HTTPConnection(echo["url"].split("/")[2], timeout=60)
@@ -349,7 +349,7 @@ def test_an_invalid_cursor_or_id_gets_an_error(told):
     assert (status, json.loads(text)["error"]["code"]) == (400, -32600)
 
 
-def test_many_parts_give_few_notifications_and_the_whole_result(told):
+def test_many_chunks_give_few_progress_notifications_and_the_complete_result(told):
     call = {"name": "count", "arguments": {"to": 3000}, "_meta": {"progressToken": "a"}}
     started = time.monotonic()
     _, events = answer(send(told, "tools/call", **call))
@@ -463,13 +463,13 @@ def test_a_key_neither_sees_nor_calls_other_functions(local_platform, told):
     assert "funker mcp count mirror" in local_platform.funker("mcp").stderr
 
 
-def test_a_long_call_shows_signs_of_life(told):
+def test_a_long_tool_call_sends_progress_heartbeats(told):
     call = {"name": "slow", "arguments": {"seconds": 6}, "_meta": {"progressToken": "a"}}
     _, events = answer(send(told, "tools/call", **call))
     assert events.index("slow is running") < events.index('"text": "done"')
 
 
-def test_a_client_that_cancels_or_leaves_ends_the_call(local_platform, told):
+def test_a_client_that_cancels_or_disconnects_ends_the_call(local_platform, told):
     """Each message has its own connection, so most pairs reach both gateway processes."""
     session = {"Mcp-Session-Id": "a"}
     for id in range(8):
@@ -509,7 +509,7 @@ SCENARIOS = """server-initialize ping tools-list tools-call-simple-text tools-ca
 
 
 @pytest.mark.release
-def test_the_official_scenarios_for_a_server_of_tools_pass(local_platform, told, tmp_path):
+def test_the_official_mcp_conformance_scenarios_for_tools_pass(local_platform, told, tmp_path):
     for name, line in OF_SCENARIOS.items():
         source = local_platform.write(f"import funker\ndef handle(): {line}", name)
         local_platform.funker.ok("deploy", source, "--isolation=none")

@@ -212,7 +212,7 @@ def test_nothing_is_published_and_the_router_has_no_docker_socket(
         assert container.attrs["HostConfig"]["ReadonlyRootfs"]
 
 
-def test_stack_deploy_after_up_restarts_nothing_and_the_other_way_round(
+def test_up_and_stack_deploy_do_not_restart_each_other_s_services(
     engine: Engine, funker: Funker
 ) -> None:
     funker.ok("up")
@@ -258,7 +258,9 @@ def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -
 
 
 @pytest.mark.release
-def test_up_restores_a_removed_part_and_leaves_the_others(engine: Engine, funker: Funker) -> None:
+def test_up_restores_a_removed_component_and_leaves_the_others_running(
+    engine: Engine, funker: Funker
+) -> None:
     funker.ok("up")
     before = tasks(engine)
     engine.services.get("funker_anchor").remove()
@@ -276,7 +278,7 @@ def test_up_restores_a_removed_part_and_leaves_the_others(engine: Engine, funker
 
 
 @pytest.mark.release
-def test_a_published_port_answers_callers_with_the_key(
+def test_a_published_router_port_serves_only_callers_with_the_key(
     engine: Engine, funker: Funker, tmp_path: Path
 ) -> None:
     port = free_port(engine)
@@ -375,7 +377,7 @@ def test_up_never_replaces_another_service_of_the_same_name(
 
 @pytest.mark.release
 @nothing_up
-def test_a_missing_key_is_an_error_with_a_remedy(engine: Engine, funker: Funker) -> None:
+def test_a_missing_router_key_is_an_error_with_a_hint(engine: Engine, funker: Funker) -> None:
     secret = engine.secrets.create(name="funker-client-key", data=b"ROUTER_PUBLIC=x\n")
     try:
         for command in (["up"], ["keys", "init"]):
@@ -434,7 +436,7 @@ def test_down_keeps_network_and_keys_for_functions(
 
 
 @nothing_up
-def test_down_asks_on_a_terminal_and_needs_yes_elsewhere(funker: Funker) -> None:
+def test_down_without_a_terminal_requires_yes(funker: Funker) -> None:
     refused = funker("down")
     assert refused.code == 2, refused
     assert "Confirm with -y" in refused.stderr

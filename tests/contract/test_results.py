@@ -31,12 +31,12 @@ pytestmark = pytest.mark.release  # tests/conformance covers the runtime in ever
         "a" * 100_000,
     ],
 )
-def test_a_json_value_goes_there_and_comes_back_as_it_was(function, value) -> None:
+def test_a_json_value_survives_a_round_trip(function, value) -> None:
     assert function(act="answer", value=value) == value
 
 
 @pytest.mark.parametrize("body", [b"\x00\xff", os.urandom(100_000), b"{}"])
-def test_bytes_go_there_and_come_back_as_they_were(function, body: bytes) -> None:
+def test_bytes_survive_a_round_trip(function, body: bytes) -> None:
     assert function(body) == body
 
 
@@ -44,25 +44,27 @@ def test_a_call_without_a_body_has_no_arguments(function) -> None:
     assert function.send(b"", JSON) == {}
 
 
-def test_a_body_at_the_limit_goes_there_and_back(function) -> None:
+def test_a_body_at_the_size_limit_survives_a_round_trip(function) -> None:
     body = os.urandom(MAX_BODY)
 
     assert function(body) == body
 
 
-def test_an_answer_at_the_limit_comes_back(function) -> None:
+def test_a_result_at_the_size_limit_is_returned(function) -> None:
     assert len(function(act="bytes", count=MAX_BODY)) == MAX_BODY
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_what_a_call_leaves_behind_no_other_call_finds(platform, isolation: str) -> None:
+def test_globals_files_and_variables_of_a_call_do_not_leak_into_the_next(
+    platform, isolation: str
+) -> None:
     function = platform.deploy_new(isolation=isolation)
     for word in ("one", "two"):
         assert function(act="remember", word=word) == [[word], word]
         assert function(act="variables", names=["CONTRACT_WORD"]) == {"CONTRACT_WORD": None}
 
 
-def test_callers_at_the_same_time_get_each_their_own_outcome(
+def test_concurrent_callers_each_get_their_own_result_or_error(
     function, background: Callable[..., Future[Any]]
 ) -> None:
     expected = {"abort": errors.FunctionCrashed, "object": errors.FunctionError, "echo": None}

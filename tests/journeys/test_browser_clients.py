@@ -52,7 +52,9 @@ def deploy(local_platform: LocalPlatform, go: Path) -> Callable[..., str]:
     return run
 
 
-def test_a_page_shows_the_start_and_then_the_app(local_platform, deploy, go, page: Page):
+def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
+    local_platform, deploy, go, page: Page
+):
     url = deploy("nap", "--min", "0", "--idle", "1s")
     assert url.startswith("http://nap.localhost:")
     monitor = urllib.request.Request(
@@ -84,7 +86,9 @@ def test_a_page_shows_the_start_and_then_the_app(local_platform, deploy, go, pag
     expect(page.get_by_role("status")).to_be_hidden()
 
 
-def test_links_redirects_and_downloads_work_below_function(local_platform, deploy, page: Page):
+def test_links_redirects_and_downloads_work_under_the_function_path(
+    local_platform, deploy, page: Page
+):
     deploy("files")
     page.goto(f"{local_platform.url}/function/files")
     with page.expect_download() as download:
@@ -95,13 +99,13 @@ def test_links_redirects_and_downloads_work_below_function(local_platform, deplo
     expect(page).to_have_title("docs")
 
 
-def test_a_program_is_redirected_below_function_right_after_the_deploy(local_platform, deploy):
+def test_a_redirect_keeps_the_function_path_right_after_the_deploy(local_platform, deploy):
     deploy("fresh")
     with urllib.request.urlopen(f"{local_platform.url}/function/fresh/docs") as answer:
         assert answer.url == f"{local_platform.url}/function/fresh/docs/"
 
 
-def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(
+def test_only_an_allowed_origin_may_call_a_function_from_a_browser(
     local_platform, deploy, page: Page
 ):
     site = deploy("site")
