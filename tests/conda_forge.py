@@ -10,7 +10,7 @@ import pytest
 
 
 def conda_program(name: str, package: str, directory: Path) -> str:
-    """Return a program's path. Installs `package` below `directory` if needed, or skips the test."""
+    """Return a program's path. Installs `package` in `directory` if needed, or skips the test."""
     if program := shutil.which(name):
         return program
     if not shutil.which("micromamba"):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 
-#: Seconds. Longer than the patience of every test.
+#: Seconds. Longer than the timeout of every test.
 NEVER_S = 3600
 
 

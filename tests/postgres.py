@@ -47,7 +47,7 @@ class Postgres:
         return str(self._directory / "data")
 
     def start(self) -> None:
-        """Start the server, and wait until it answers."""
+        """Start the server, and wait until it accepts connections."""
         options = f"-k {self._directory} {self._options}"
         log = str(self._directory / "log")
         self._run("pg_ctl", "start", "--wait", "-D", self._data, "-l", log, "-o", options)

@@ -40,7 +40,7 @@ _ROOT = Path(__file__).resolve().parent.parent
 #: The installed command.
 FUNKER = Path(sys.executable).with_name("funker")
 #: The modules of replicas. Replicas fork for their calls, so they should have no others.
-_OF_REPLICAS = (
+_REPLICA_MODULES = (
     "funker_runtime.main_loop",
     "funker_runtime.handlers.web.server_handler",
     "funker_runtime.handlers.javascript_handler",
@@ -52,7 +52,7 @@ _OF_REPLICAS = (
     "funker_runtime.isolation.zygote",
 )
 #: The modules of all other programs.
-_LOADED = (
+_PROGRAM_MODULES = (
     "funker.backends.local.agent",
     "funker.backends.local.backend",
     "funker.backends.swarm.backend",
@@ -77,10 +77,10 @@ _LOADED = (
     "typer._adapters",
     "typer._click.decorators",
 )
-#: The largest order, in bytes: a command with its environment variables.
-_LONGEST = 1 << 17
+#: The largest request, in bytes: a command with its environment variables.
+_MAX_REQUEST_BYTES = 1 << 17
 #: Above all descriptors that a program inherits.
-_HIGH = 900
+_FIRST_SPARE_FD = 900
 #: `prctl(2)`: orphaned descendants become children of this process.
 _PR_SET_CHILD_SUBREAPER = 36
 _STARTING = threading.Lock()
@@ -103,16 +103,16 @@ class Popen(subprocess.Popen):
             super()._execute_child([*self._through, *args], *others)
             return
         theirs = (pipes[0], pipes[3], pipes[5])
-        files = [given if given >= 0 else own for own, given in enumerate(theirs)]
-        order = {
+        files = [fd if fd >= 0 else own for own, fd in enumerate(theirs)]
+        request = {
             "words": [*map(os.fspath, args)],
             "environ": dict(os.environ if env is None else env),
             "cwd": os.fspath(cwd or Path.cwd()),
             "descriptors": [0, 1, 2, *pass_fds],
             "is_leader": others[20],
         }
-        modules = _OF_REPLICAS if "funker_runtime" in args else _LOADED
-        self.pid = _fork(loaded(self._through, modules), order, [*files, *pass_fds])
+        modules = _REPLICA_MODULES if "funker_runtime" in args else _PROGRAM_MODULES
+        self.pid = _fork(loaded(self._through, modules), request, [*files, *pass_fds])
         self._child_created = True
         self._close_pipe_fds(*pipes)
 
@@ -121,30 +121,30 @@ def _is_ours(words: list[str], environ: Mapping[str, str]) -> bool:
     """Whether a command runs a program of this clone, and not of another release, or a user's."""
     path = environ.get("PYTHONPATH") or ""
     is_our_path = path == os.environ.get("PYTHONPATH", "") or all(
-        each.startswith(str(_ROOT)) for each in path.split(os.pathsep) if each
+        entry.startswith(str(_ROOT)) for entry in path.split(os.pathsep) if entry
     )
     if not (IS_ENABLED and is_our_path):
         return False
     return words[0] == str(FUNKER) or (words[0] == sys.executable and bool({"-m", "-c"} & {*words}))
 
 
-def _fork(forker: socket.socket, order: dict[str, Any], files: list[int]) -> int:
+def _fork(forker: socket.socket, request: dict[str, Any], files: list[int]) -> int:
     """Start a child of this process, and return its ID."""
     status, theirs = os.pipe()
     prctl = ctypes.CDLL(None).prctl
-    with open(status) as told, _STARTING:
+    with open(status) as pid_pipe, _STARTING:
         prctl(_PR_SET_CHILD_SUBREAPER, 1)  # we adopt the program when its parent ends
         try:
-            socket.send_fds(forker, [json.dumps(order).encode()], [*files, theirs])
+            socket.send_fds(forker, [json.dumps(request).encode()], [*files, theirs])
             os.close(theirs)
-            return int(told.read())
+            return int(pid_pipe.read())
         finally:
             prctl(_PR_SET_CHILD_SUBREAPER, 0)
 
 
 @functools.cache
-def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _LOADED) -> socket.socket:
-    """Return the socket for orders to the process that forks, which ends with this process."""
+def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _PROGRAM_MODULES) -> socket.socket:
+    """Return the socket for requests to the process that forks, which ends with this process."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     # Tests find leftover processes by these variables, and the new process outlives each test.
     environ = {
@@ -152,7 +152,7 @@ def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _LOADED) -> sock
         for name, value in os.environ.items()
         if not name.startswith("FUNKER_") and name != "PYTHONPATH"
     }
-    # `_show` writes the programs' command lines and variables into this memory.
+    # `_set_process_title` writes the programs' command lines and variables into this memory.
     words = (*through, sys.executable, "-P", __file__, " " * 4000, *modules)
     environ["ROOM"] = " " * 16_000
     with theirs:
@@ -163,9 +163,9 @@ def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _LOADED) -> sock
 
 
 def serve() -> None:
-    """Fork for each order received through stdin, until the tests close the socket.
+    """Fork for each request received through stdin, until the tests close the socket.
 
-    The last file of an order gets a line with the program's process ID. The file ends when the
+    The last file of a request gets a line with the program's process ID. The file ends when the
     program runs, as a child of the tests. If the program `is_followed`, it doesn't become their
     child, and another line has its exit status.
     """
@@ -175,37 +175,37 @@ def serve() -> None:
         importlib.import_module(module)
     gc.freeze()  # otherwise garbage collection copies all of this memory in each fork
     gc.enable()
-    while message := (received := socket.recv_fds(requests, _LONGEST, 99))[0]:
-        order, (*files, status) = json.loads(message), received[1]
-        is_followed = order.pop("is_followed", False)
-        if (between := os.fork()) == 0:
+    while message := (received := socket.recv_fds(requests, _MAX_REQUEST_BYTES, 99))[0]:
+        request, (*files, status) = json.loads(message), received[1]
+        is_followed = request.pop("is_followed", False)
+        if (intermediate := os.fork()) == 0:
             if pid := os.fork():
-                _tell(status, pid)
+                _write_line(status, pid)
                 if is_followed:
-                    _tell(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+                    _write_line(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
                 os._exit(0)
             requests.detach()
-            _run_and_exit(files, order)
+            _run_and_exit(files, request)
         if not is_followed:
-            os.waitpid(between, 0)
+            os.waitpid(intermediate, 0)
         for file in received[1]:
             os.close(file)
 
 
-def _tell(status: int, what: object) -> None:
+def _write_line(status: int, what: object) -> None:
     os.write(status, f"{what}\n".encode())
 
 
-def _run_and_exit(files: list[int], order: dict[str, Any]) -> NoReturn:
+def _run_and_exit(files: list[int], request: dict[str, Any]) -> NoReturn:
     """Run a program, and exit as Python does, but without freeing each object.
 
     Freeing would copy all memory of the fork, and take longer than most commands.
     """
     code = None
     try:
-        _run(files, **order)
-    except SystemExit as leaving:
-        code = leaving.code
+        _run(files, **request)
+    except SystemExit as exit_request:
+        code = exit_request.code
     if isinstance(code, str):
         print(code, file=sys.stderr)
         code = 1
@@ -225,12 +225,12 @@ def _run(
     descriptors: list[int],
     is_leader: bool,
 ) -> None:
-    """Become the program of an order."""
+    """Become the program of a request."""
     if is_leader:
         os.setsid()
-    _show(words, [f"{name}={value}" for name, value in environ.items()])
-    high = [fcntl.fcntl(file, fcntl.F_DUPFD, _HIGH) for file in files]
-    os.closerange(3, _HIGH)  # this tells the tests that the program runs
+    _set_process_title(words, [f"{name}={value}" for name, value in environ.items()])
+    high = [fcntl.fcntl(file, fcntl.F_DUPFD, _FIRST_SPARE_FD) for file in files]
+    os.closerange(3, _FIRST_SPARE_FD)  # this tells the tests that the program runs
     for file, descriptor in zip(high, descriptors, strict=True):
         os.dup2(file, descriptor)
         os.close(file)
@@ -263,7 +263,7 @@ def _run(
         exec(compile(what, "<string>", "exec"), module.__dict__)
 
 
-def _show(words: Iterable[str], variables: Iterable[str]) -> None:
+def _set_process_title(words: Iterable[str], variables: Iterable[str]) -> None:
     """Show this command line and these variables in `ps`, and to tests that look for processes."""
     # The name, in parentheses, may contain spaces. The third field follows.
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()

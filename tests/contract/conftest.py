@@ -35,7 +35,7 @@ from funker.spec import FunctionSpec
 from tests.swarm import kept_controller
 
 ACTS = Path(__file__).parent / "acts"
-#: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
+#: Seconds until a wait fails the test. Replacing a lone replica takes about 1 s.
 STEP_TIMEOUT_S = 60.0
 #: Part of the name of each function in this run.
 RUN = secrets.token_hex(3)
@@ -119,7 +119,7 @@ class Function:
         self.assert_serves()
 
     def assert_serves(self) -> None:
-        """Check that the function answers a call."""
+        """Check that the function serves a call."""
         number = secrets.randbelow(1000)
         assert self(number=number) == {"number": number}
 
@@ -131,7 +131,7 @@ class Function:
             status = functions.get(self.name, FunctionStatus())
             if all(getattr(status, key) == count for key, count in counts.items()):
                 return
-            assert time.monotonic() < deadline, f"never came to {counts}: {status}"
+            assert time.monotonic() < deadline, f"the counts never became {counts}: {status}"
             threading.Event().wait(0.02)
 
 

@@ -11,10 +11,10 @@ from funker.deploy.deployer import Deployer
 from tests.waiting import until
 
 
-def reported(platform, name: str) -> dict[str, Any]:
-    """Return what the gateway hears about the function's address."""
-    found: dict[str, Any] = platform.controller.query("status")["functions"].get(name, {})
-    return found.get("http") or {}
+def reported_route(platform, name: str) -> dict[str, Any]:
+    """Return the function's host and path, as the router reports them to the gateway."""
+    function: dict[str, Any] = platform.controller.query("status")["functions"].get(name, {})
+    return function.get("http") or {}
 
 
 @pytest.mark.release(on="swarm")
@@ -29,10 +29,10 @@ def test_the_older_function_keeps_a_contested_host_and_path(platform) -> None:
     Deployer(backend).deploy_spec(spec.changed(http_path="/price"))
     # As if both functions had been deployed at the same moment.
     backend.deploy(spec)
-    found = {function.name: function for function in backend.functions()}
-    assert found[first.name].http == {"host": host, "path": "/cart"}
-    assert found[spec.name].warnings == (f"{host}/cart belongs to {first.name}, which is older",)
-    until(lambda: not reported(platform, spec.name))
-    assert reported(platform, first.name) == {"host": host, "path": "/cart"}
+    by_name = {function.name: function for function in backend.functions()}
+    assert by_name[first.name].http == {"host": host, "path": "/cart"}
+    assert by_name[spec.name].warnings == (f"{host}/cart belongs to {first.name}, which is older",)
+    until(lambda: not reported_route(platform, spec.name))
+    assert reported_route(platform, first.name) == {"host": host, "path": "/cart"}
     backend.remove(first.name)
-    until(lambda: reported(platform, spec.name))
+    until(lambda: reported_route(platform, spec.name))

@@ -38,39 +38,39 @@ def test_a_canary_gets_some_calls_and_is_then_promoted_or_aborted(
     spec = backend.deployed()[name].changed(
         env={"FILE": "/proc/uptime" if is_good else "/nothing"}, labels={"team": "blue"}
     )
-    answers: Counter[str] = Counter()
+    outcomes: Counter[str] = Counter()
     stop = threading.Event()
 
     def call() -> None:
         while not stop.wait(pause(0.02)):
             try:
-                answer = function(act="read", variable="FILE", path="")
+                content = function(act="read", variable="FILE", path="")
             except FunctionError:
-                answers["failed"] += 1
+                outcomes["failed"] += 1
             else:
-                answers["old" if "version" in answer else "new"] += 1
+                outcomes["old" if "version" in content else "new"] += 1
 
-    calling = [background(call) for _ in range(4)]
+    callers = [background(call) for _ in range(4)]
     try:
-        with suppress(Overtaken):  # a bad version may be taken back before all its replicas are up
+        with suppress(Overtaken):  # a bad version may be aborted before all its replicas are up
             backend.deploy(as_canary(spec, 0.2, DeployInfo(by="ann", message="try this")))
         until(lambda: len(backend.versions(name)) > 1, "a decision")
-        tried = answers.copy()
+        during_canary = outcomes.copy()
         with backend.controller() as controller:
             until(lambda: canary_of(name) not in controller.query("status")["functions"], "its end")
     finally:
         stop.set()
-    for one in calling:
-        one.result(timeout=60)
+    for caller in callers:
+        caller.result(timeout=60)
     newest = backend.versions(name)[0]
-    assert tried["old"], "while it was tried the present version served, too"
+    assert during_canary["old"], "the stable version didn't serve during the canary"
     if is_good:
-        assert answers["failed"] == 0
+        assert outcomes["failed"] == 0
         assert newest.about.message.startswith("try this; promoted: 0 of ")
         assert backend.deployed()[name].labels == {"team": "blue"}
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/uptime"}
     else:
-        assert 3 <= answers["failed"] <= 0.5 * answers["old"]
+        assert 3 <= outcomes["failed"] <= 0.5 * outcomes["old"]
         assert "canary aborted" in newest.about.message
         assert newest.gives_up == newest.number - 1
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/version"}

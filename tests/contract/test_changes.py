@@ -23,33 +23,33 @@ Background = Callable[..., Future[Any]]
 
 @contextmanager
 def load(function, background: Background, callers: int = 3) -> Iterator[list[Any]]:
-    """Call the function all the time during the block. Yields the versions that answered."""
-    answers: list[Any] = []
+    """Call the function all the time during the block. Yields the versions that responded."""
+    versions: list[Any] = []
     stop = threading.Event()
 
     def call() -> None:
         while not stop.wait(pause(0.05)):
-            answers.append(function(act="variables", names=["VERSION"])["VERSION"])
+            versions.append(function(act="variables", names=["VERSION"])["VERSION"])
 
-    calling = [background(call) for _ in range(callers)]
+    futures = [background(call) for _ in range(callers)]
     try:
-        yield answers
+        yield versions
     finally:
         stop.set()
-    for one in calling:
-        one.result(timeout=60)
+    for future in futures:
+        future.result(timeout=60)
 
 
-def until_more(answers: list[Any], count: int) -> None:
-    seen = len(answers)
-    until(lambda: len(answers) >= seen + count, f"{count} more answers")
+def until_more(versions: list[Any], count: int) -> None:
+    seen = len(versions)
+    until(lambda: len(versions) >= seen + count, f"{count} more results")
 
 
 @pytest.mark.release(on="swarm")
 def test_a_deploy_reports_created_unchanged_or_updated(platform) -> None:
     name = platform.name()
-    made = platform.deploy(name)
-    assert (made.name, made.outcome, made.replicas) == (name, "created", 1)
+    deployment = platform.deploy(name)
+    assert (deployment.name, deployment.outcome, deployment.replicas) == (name, "created", 1)
     assert platform.deploy(name).outcome == "unchanged"
     labelled = platform.deploy(name, labels={"team": "blue"})
     assert (labelled.outcome, labelled.restarted) == ("updated", False)
@@ -58,16 +58,16 @@ def test_a_deploy_reports_created_unchanged_or_updated(platform) -> None:
 
 
 def test_a_function_can_be_listed_inspected_and_found_by_name(platform, function) -> None:
-    (listed,) = [each for each in platform.backend.functions() if each.name == function.name]
+    (listed,) = [item for item in platform.backend.functions() if item.name == function.name]
     assert (listed.wanted, listed.stack) == (3, "")
     assert listed.image.startswith((function.name, f"funker/{function.name}"))
     assert listed.created <= listed.updated <= time.time() + 5
     assert platform.backend.find(function.name).name == function.name
-    shown = platform.backend.inspect(function.name)
+    details = platform.backend.inspect(function.name)
     assert {"name", "stack", "image", "replicas", "settings", "tasks", "warnings", "advice"} <= set(
-        shown
+        details
     )
-    assert shown["replicas"]["wanted"] == 3
+    assert details["replicas"]["wanted"] == 3
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
@@ -76,11 +76,11 @@ def test_replicas_write_to_one_log(platform) -> None:
     for word in ("first", "second", "third"):
         function(mark=word)
 
-    give_up = time.monotonic() + 60
-    while True:  # a log line may arrive later than the answer
+    deadline = time.monotonic() + 60
+    while True:  # a log line may arrive later than the result
         lines = list(platform.backend.logs(function.name, tail=2))
         texts = [line.text for line in lines]
-        if texts == ["second", "third"] or time.monotonic() > give_up:
+        if texts == ["second", "third"] or time.monotonic() > deadline:
             break
         time.sleep(0.01)
     assert texts == ["second", "third"]
@@ -108,11 +108,11 @@ def test_concurrent_calls_queue_for_a_single_replica(platform, background: Backg
 @pytest.mark.release(on="swarm")
 def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Background) -> None:
     function = platform.deploy_new(replicas=2)
-    with load(function, background) as answers:
+    with load(function, background) as versions:
         for replicas in (3, 1):
             platform.backend.scale(function.name, replicas)
             assert platform.backend.find(function.name).wanted == replicas
-            until_more(answers, 3)
+            until_more(versions, 3)
 
 
 @pytest.mark.release(on="swarm")
@@ -122,35 +122,35 @@ def test_a_manual_scale_pins_the_replica_count_until_an_unpin_or_a_deploy(
     limits = {"ulimits": {"fsize": 1 << 30}}
     function = platform.deploy_new(**limits)
     name = function.name
-    told = function(act="variables", names=["FUNKER_ULIMITS"])
-    assert told == {"FUNKER_ULIMITS": "fsize=1073741824"}
+    variables = function(act="variables", names=["FUNKER_ULIMITS"])
+    assert variables == {"FUNKER_ULIMITS": "fsize=1073741824"}
     with pytest.raises(NoPolicy, match="fixed number"):
         platform.backend.unpin(name)
 
     scale = ScalePolicy(min=2, max=4, idle="90s", headroom=0.5)
     calls = CallPolicy(retries=2, backoff="1s", idempotent=True, max_inflight=8)
-    made = platform.deploy(name, scale=scale, calls=calls, **limits)
-    assert (made.outcome, made.restarted, made.replicas) == ("updated", False, 2)
+    deployment = platform.deploy(name, scale=scale, calls=calls, **limits)
+    assert (deployment.outcome, deployment.restarted, deployment.replicas) == ("updated", False, 2)
     assert _scaling(platform, name) == (scale, False, 2)
     assert platform.backend.find(name).spec.calls == calls
-    shown = platform.backend.inspect(name)
-    assert shown["scale"] == {"min": 2, "max": 4, "idle": 90.0, "headroom": 0.5}
-    assert (shown["calls"]["retries"], shown["isolation"]) == (2, "container")
+    details = platform.backend.inspect(name)
+    assert details["scale"] == {"min": 2, "max": 4, "idle": 90.0, "headroom": 0.5}
+    assert (details["calls"]["retries"], details["isolation"]) == (2, "container")
 
     platform.backend.scale(name, 1)
     assert _scaling(platform, name) == (scale, True, 1)
     platform.backend.unpin(name)
     assert _scaling(platform, name)[:2] == (scale, False)
     platform.backend.scale(name, 1)
-    made = platform.deploy(name, scale=scale, **limits)
-    assert (made.outcome, made.restarted, made.replicas) == ("updated", False, 2)
-    assert "is autoscaled again" in made.warnings[-1]
+    deployment = platform.deploy(name, scale=scale, **limits)
+    assert (deployment.outcome, deployment.restarted, deployment.replicas) == ("updated", False, 2)
+    assert "is autoscaled again" in deployment.warnings[-1]
     assert _scaling(platform, name)[:2] == (scale, False)
 
 
 def _scaling(platform, name: str) -> tuple[Any, bool, int]:
-    found = platform.backend.find(name)
-    return found.spec.scale, found.pinned, found.wanted
+    function = platform.backend.find(name)
+    return function.spec.scale, function.pinned, function.wanted
 
 
 def test_a_call_waits_at_zero_replicas_and_runs_after_a_scale_up(
@@ -169,11 +169,11 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
     platform, background: Background
 ) -> None:
     function = platform.deploy_new(replicas=2, env={"VERSION": "1"})
-    with load(function, background, callers=2) as answers:
-        until_more(answers, 2)
+    with load(function, background, callers=2) as versions:
+        until_more(versions, 2)
         platform.deploy(function.name, replicas=2, env={"VERSION": "2"})
-        until_more(answers, 4)
-    assert set(answers) == {"1", "2"}
+        until_more(versions, 4)
+    assert set(versions) == {"1", "2"}
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
@@ -182,18 +182,18 @@ def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serv
     platform, background: Background
 ) -> None:
     function = platform.deploy_new(replicas=2, env={"VERSION": "1"})
-    with load(function, background) as answers:
-        until_more(answers, 2)
+    with load(function, background) as versions:
+        until_more(versions, 2)
         with pytest.raises(DeployFailed, match="a_library_that_is_missing") as failed:
             platform.deploy(
                 function.name, replicas=2, handler="broken:handle", env={"VERSION": "2"}
             )
-        until_more(answers, 4)
+        until_more(versions, 4)
     assert 'broken.py", line 3' in failed.value.traceback
     assert failed.value.hint == (
         f"The version of {function.name} that was deployed before still serves."
     )
-    assert set(answers) == {"1"}
+    assert set(versions) == {"1"}
     assert platform.backend.find(function.name).warnings == ()
 
 
@@ -245,8 +245,8 @@ def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
     [
         "container",
         *(
-            pytest.param(each, marks=pytest.mark.release(on="swarm"))
-            for each in ("process", "none")
+            pytest.param(mode, marks=pytest.mark.release(on="swarm"))
+            for mode in ("process", "none")
         ),
     ],
 )

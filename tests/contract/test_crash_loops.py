@@ -74,14 +74,16 @@ class App:
     """A function that is deployed in several versions."""
 
     def __init__(self, platform, directory: Path, kind: str, **settings) -> None:
-        file, code, own = SOURCES[kind]
+        file, code, defaults = SOURCES[kind]
         # On a swarm, the process also has to outlive its container's first health check.
         lifetime_s = 2 if platform.backend.name == "local" else 5
         (directory / file).write_text(code.replace("LIFETIME_S", str(lifetime_s)))
         self.platform, self.backend, self.name = platform, platform.backend, platform.name(kind)
         self.call = platform.function(self.name)
         origin = {"source": str(directory), "base": os.environ.get("FUNKER_BASE")}
-        config = FunctionConfig(name=self.name, **origin, **with_implied_defaults(own | settings))
+        config = FunctionConfig(
+            name=self.name, **origin, **with_implied_defaults(defaults | settings)
+        )
         self._spec = build_spec(config, open_source(config), self.backend)
 
     def deploy(self, **env: str) -> None:
@@ -90,7 +92,7 @@ class App:
     def status(self) -> FunctionStatus:
         return RouterStatus.from_json(self.platform.controller.query("status")).functions[self.name]
 
-    def listed(self) -> str:
+    def ls_status(self) -> str:
         """Return the column STATUS of `funker ls`."""
         status = RouterStatus.from_json(self.platform.controller.query("status"))
         return function_status.live_statuses([self.backend.find(self.name)], status)[
@@ -101,7 +103,7 @@ class App:
         return "\n".join(line.text for line in self.backend.logs(self.name))
 
     def until_rolled_back(self) -> None:
-        until(lambda: "Rolled back" in self.listed(), "the rollback")
+        until(lambda: "Rolled back" in self.ls_status(), "the rollback")
         until(lambda: not self.status().updating, "the end of the rollback")
 
 
@@ -111,9 +113,9 @@ def app(platform, tmp_path: Path) -> Iterator[Callable[..., App]]:
     with contextlib.ExitStack() as cleanup:
 
         def make(kind: str, **settings) -> App:
-            made = App(platform, tmp_path, kind, **settings)
-            cleanup.callback(platform.backend.remove, made.name)
-            return made
+            created = App(platform, tmp_path, kind, **settings)
+            cleanup.callback(platform.backend.remove, created.name)
+            return created
 
         yield make
 
@@ -128,12 +130,12 @@ def steady_load(app: App, background: Callable[..., Future[Any]], callers: int) 
             with contextlib.suppress(CallError):
                 app.call(seconds=0.1)
 
-    calling = [background(call) for _ in range(callers)]
+    futures = [background(call) for _ in range(callers)]
     try:
         yield
     finally:
         stop.set()
-        for future in calling:
+        for future in futures:
             future.result()
 
 
@@ -169,7 +171,9 @@ def test_a_version_that_crash_loops_is_rolled_back(
     with steady_load(function, background, callers):
         function.deploy(CRASH="1")
         function.until_rolled_back()
-    assert "from version 2 to 1: crash loop: the process exited with status 7" in function.listed()
+    assert (
+        "from version 2 to 1: crash loop: the process exited with status 7" in function.ls_status()
+    )
     assert function.backend.deployed()[function.name].env == {}
     assert function.call() == "hello"
     assert function.status().crashes >= 3
@@ -187,14 +191,14 @@ def test_without_a_watch_period_ls_keeps_showing_the_crash_loop_until_a_redeploy
     crashes = until(lambda: function.status().crash_loop, "a crash loop").crashes
 
     def has_crashed_twice_more() -> bool:
-        assert function.listed() == "In a crash loop: the process exited with status 7"
+        assert function.ls_status() == "In a crash loop: the process exited with status 7"
         loop = function.status().crash_loop
         return loop is not None and loop.crashes >= crashes + 2
 
     until(has_crashed_twice_more)
     assert function.log().count("crash: the function's process exited with status 7") >= 3
     function.deploy()
-    until(lambda: function.listed() == "ok", "the end of the crash loop", within=25)
+    until(lambda: function.ls_status() == "ok", "the end of the crash loop", within=25)
 
 
 @pytest.mark.parametrize(
@@ -239,7 +243,7 @@ def test_a_version_whose_replica_is_killed_repeatedly_is_rolled_back(
     function.deploy()
     function.deploy(CRASH="replica")
     function.until_rolled_back()
-    assert "crash loop: the process was killed with its replica" in function.listed()
+    assert "crash loop: the process was killed with its replica" in function.ls_status()
 
 
 @pytest.mark.release
@@ -255,5 +259,5 @@ def test_a_version_that_stops_loading_is_rolled_back(
     blocker.touch()
     function.call()  # uses up the replica
     function.until_rolled_back()
-    assert "its handler can't be loaded: OSError: the database is gone" in function.listed()
+    assert "its handler can't be loaded: OSError: the database is gone" in function.ls_status()
     assert function.call() == "hello"

@@ -93,7 +93,7 @@ def test_a_running_call_can_be_cancelled(function, background: Callable[..., Fut
         call = background(function, act="loop", cancel=cancel)
         function.until(busy=1)
         cancel.set()
-        raise call.exception(timeout=WAIT_TIMEOUT_S) or AssertionError("it was answered")
+        raise call.exception(timeout=WAIT_TIMEOUT_S) or AssertionError("the call wasn't cancelled")
 
     function.until(busy=0)
 

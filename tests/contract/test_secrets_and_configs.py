@@ -28,10 +28,10 @@ def test_a_secret_is_created_read_and_removed(platform) -> None:
 
 def test_a_secret_is_deployer_owned_only_if_a_deployer_wrote_it_last(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
-    for number, of_deployers in enumerate((False, True, False, True)):
-        backend.set_secret(name, b"one", replace=number > 0, deployer_owned=of_deployers)
+    for number, is_deployer_owned in enumerate((False, True, False, True)):
+        backend.set_secret(name, b"one", replace=number > 0, deployer_owned=is_deployer_owned)
         assert name in backend.secrets()
-        assert (name in backend.secrets(deployer_owned=True)) is of_deployers
+        assert (name in backend.secrets(deployer_owned=True)) is is_deployer_owned
     backend.remove_secret(name)
     backend.set_secret(name, b"two")
     assert name not in backend.secrets(deployer_owned=True)
@@ -40,21 +40,23 @@ def test_a_secret_is_deployer_owned_only_if_a_deployer_wrote_it_last(platform) -
 
 def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform) -> None:
     """For example, two colleagues deploy a project, whose functions share a secret."""
-    of = f"shop_{secrets.token_hex(4)}"
+    base_name = f"shop_{secrets.token_hex(4)}"
     with ThreadPoolExecutor(8) as threads:
         names = list(
-            threads.map(lambda _: platform.backend.store_content("secret", of, b"one")[0], range(8))
+            threads.map(
+                lambda _: platform.backend.store_content("secret", base_name, b"one")[0], range(8)
+            )
         )
-    assert names == [f"{of}.1"] * 8
+    assert names == [f"{base_name}.1"] * 8
 
 
 @pytest.mark.release(on="swarm")
 def test_each_value_gets_a_numbered_secret_that_is_pruned_once_no_version_uses_it(platform) -> None:
-    backend, of = platform.backend, f"shop_{secrets.token_hex(4)}"
+    backend, base_name = platform.backend, f"shop_{secrets.token_hex(4)}"
 
     def deploy(content: bytes) -> str:
-        source, _ = backend.store_content("secret", of, content)
-        settings, _ = backend.store_content("config", of, content * 2)
+        source, _ = backend.store_content("secret", base_name, content)
+        settings, _ = backend.store_content("config", base_name, content * 2)
         platform.deploy(
             name,
             secrets=[f"source={source},target=token"],
@@ -72,23 +74,37 @@ def test_each_value_gets_a_numbered_secret_that_is_pruned_once_no_version_uses_i
             function(act="read", variable="APP_TOML_FILE", path="/app.toml"),
         )
 
-    assert deploy(b"one") == f"{of}.1"
-    assert backend.store_content("secret", of, b"one") == (f"{of}.1", False)
-    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.2", True)
+    assert deploy(b"one") == f"{base_name}.1"
+    assert backend.store_content("secret", base_name, b"one") == (f"{base_name}.1", False)
+    assert backend.store_content("secret", base_name, b"two", create=False) == (
+        f"{base_name}.2",
+        True,
+    )
     assert read() == ("one", "oneone")
-    assert deploy(b"two") == f"{of}.2"
+    assert deploy(b"two") == f"{base_name}.2"
     assert read() == ("two", "twotwo")
     backend.prune_contents()
-    assert backend.store_content("secret", of, b"one") == (f"{of}.1", False), "a version has it"
+    assert backend.store_content("secret", base_name, b"one") == (f"{base_name}.1", False), (
+        "a version has it"
+    )
     target = rollback_target(name, backend.versions(name))
     backend.roll_back(target, about=DeployInfo())
     assert read() == ("one", "oneone")
     backend.remove(name)
     backend.prune_contents()
-    assert backend.store_content("secret", of, b"one", create=False) == (f"{of}.3", True)
-    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.2", False)
-    backend.prune_contents({f"{of}.2"})
-    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.1", True)
+    assert backend.store_content("secret", base_name, b"one", create=False) == (
+        f"{base_name}.3",
+        True,
+    )
+    assert backend.store_content("secret", base_name, b"two", create=False) == (
+        f"{base_name}.2",
+        False,
+    )
+    backend.prune_contents({f"{base_name}.2"})
+    assert backend.store_content("secret", base_name, b"two", create=False) == (
+        f"{base_name}.1",
+        True,
+    )
 
 
 def test_a_preview_reports_the_missing_secret_of_a_new_function(platform) -> None:

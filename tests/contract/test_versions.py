@@ -18,7 +18,7 @@ from funker.spec.versions import DeployInfo, is_same, rollback_target
 from tests.contract.test_changes import load, until_more
 from tests.waiting import until
 
-ANN = DeployInfo(by="ann@laptop", message="a test", commit="9f3c2a1")
+DEPLOY_INFO = DeployInfo(by="ann@laptop", message="a test", commit="9f3c2a1")
 SETTINGS: dict[str, Any] = {
     "env": {"VERSION": "1", "BRACES": "{{ x }}"},
     "timeout": 20,
@@ -94,7 +94,7 @@ def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     with pytest.raises(Removed):
         backend.deploy(other, expected=ExpectedState(seen, is_exact=False))
     with pytest.raises(Removed):
-        backend.roll_back(version, about=ANN)
+        backend.roll_back(version, about=DEPLOY_INFO)
     with pytest.raises(FunctionNotFound):
         backend.scale(name, 2)
     assert name not in backend.deployed()
@@ -105,10 +105,10 @@ def test_versions_are_stored_until_the_function_is_removed(platform) -> None:
     name = platform.name()
     platform.deploy(name)
     spec = platform.backend.deployed()[name]
-    assert platform.backend.deploy(spec, about=ANN).outcome == "unchanged"
-    platform.backend.deploy(spec.changed(labels={"a": "b"}), about=ANN)
+    assert platform.backend.deploy(spec, about=DEPLOY_INFO).outcome == "unchanged"
+    platform.backend.deploy(spec.changed(labels={"a": "b"}), about=DEPLOY_INFO)
     newest, first = platform.backend.versions(name)
-    assert (newest.number, newest.about, first.number) == (2, ANN, 1)
+    assert (newest.number, newest.about, first.number) == (2, DEPLOY_INFO, 1)
     assert is_same(newest.spec, spec.changed(labels={"a": "b"}))
     platform.backend.remove(name)
     platform.deploy(name)
@@ -119,7 +119,7 @@ class Killed(BaseException):
     """Ends a command at once, as SIGKILL does."""
 
 
-def killed_by_a_step(platform, name: str) -> AbstractContextManager[None]:
+def killed_after_first_change(platform, name: str) -> AbstractContextManager[None]:
     """Kill the command once the command has changed the function."""
     before = platform.backend.deployed()[name]
 
@@ -131,7 +131,7 @@ def killed_by_a_step(platform, name: str) -> AbstractContextManager[None]:
 
 
 def until_version(function, version: str) -> None:
-    """Return when the function answers with this version."""
+    """Wait until the function responds with this version."""
     until(lambda: function(act="variables", names=["VERSION"])["VERSION"] == version)
 
 
@@ -139,20 +139,20 @@ def test_a_version_is_recorded_although_its_deploy_was_killed(platform) -> None:
     function, backend = platform.deploy_new(env={"VERSION": "1"}), platform.backend
     spec = backend.deployed()[function.name]
     second = spec.changed(env={"VERSION": "2"})
-    with killed_by_a_step(platform, function.name), pytest.raises(Killed):
-        backend.deploy(second, about=ANN)
+    with killed_after_first_change(platform, function.name), pytest.raises(Killed):
+        backend.deploy(second, about=DEPLOY_INFO)
     until_version(function, "2")
     newest, first = backend.versions(function.name)
-    assert (newest.number, newest.about, first.number) == (2, ANN, 1)
+    assert (newest.number, newest.about, first.number) == (2, DEPLOY_INFO, 1)
     assert is_same(newest.spec, second)
     backend.deploy(spec.changed(env={"VERSION": "3"}))
     versions = backend.versions(function.name)
     assert [version.number for version in versions] == [3, 2, 1]
-    assert (versions[1].about, versions[1].at) == (ANN, newest.at)
+    assert (versions[1].about, versions[1].at) == (DEPLOY_INFO, newest.at)
 
     target = rollback_target(function.name, versions)
-    with killed_by_a_step(platform, function.name), pytest.raises(Killed):
-        backend.roll_back(target, about=ANN)
+    with killed_after_first_change(platform, function.name), pytest.raises(Killed):
+        backend.roll_back(target, about=DEPLOY_INFO)
     until_version(function, "2")
     versions = backend.versions(function.name)
     assert (versions[0].number, versions[0].repeats, versions[0].gives_up) == (4, 2, 3)
@@ -181,24 +181,24 @@ def test_after_a_rollback_no_call_starts_on_the_rolled_back_version(
 ) -> None:
     function = platform.deploy_new(env={"VERSION": "1"}, replicas=2, isolation=isolation)
     platform.deploy(function.name, env={"VERSION": "2"}, replicas=2, isolation=isolation)
-    backend, back = platform.backend, threading.Event()
+    backend, is_rolled_back = platform.backend, threading.Event()
 
-    def late() -> None:
+    def call_after_rollback() -> None:
         """Start calls after the rollback."""
-        back.wait()
+        is_rolled_back.wait()
         for _ in range(5):
             assert function(act="variables", names=["VERSION"]) == {"VERSION": "1"}
 
-    calling = background(late)
-    with load(function, background) as answers:
-        until_more(answers, 3)
-        assert set(answers) == {"2"}
+    future = background(call_after_rollback)
+    with load(function, background) as versions:
+        until_more(versions, 3)
+        assert set(versions) == {"2"}
         target = rollback_target(function.name, backend.versions(function.name))
-        done = backend.roll_back(target, about=ANN)
-        back.set()
-        until_more(answers, 3)
-    calling.result(timeout=60)
+        done = backend.roll_back(target, about=DEPLOY_INFO)
+        is_rolled_back.set()
+        until_more(versions, 3)
+    future.result(timeout=60)
     assert (done.outcome, target.number) == ("updated", 1)
-    assert answers[-1] == "1", "and none was lost"
-    newest, left, first = backend.versions(function.name)
-    assert (newest.repeats, newest.gives_up) == (first.number, left.number)
+    assert versions[-1] == "1", "the last call ran on the abandoned version"
+    newest, abandoned, first = backend.versions(function.name)
+    assert (newest.repeats, newest.gives_up) == (first.number, abandoned.number)

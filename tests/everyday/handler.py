@@ -42,13 +42,13 @@ def put_square(lock, queue, number):
 
 
 def queue(start):
-    """Processes that take turns by a lock and answer through a queue."""
+    """Run processes that share a lock, and return their results through a queue."""
     context = multiprocessing.get_context(start)
-    lock, answers = context.Lock(), context.Queue()
-    processes = [context.Process(target=put_square, args=(lock, answers, n)) for n in range(5)]
+    lock, results = context.Lock(), context.Queue()
+    processes = [context.Process(target=put_square, args=(lock, results, n)) for n in range(5)]
     for process in processes:
         process.start()
-    found = sorted(answers.get() for _ in processes)
+    found = sorted(results.get() for _ in processes)
     for process in processes:
         process.join()
     return found
@@ -60,15 +60,15 @@ def manager():
 
 
 def share(text):
-    """Memory that two know by its name."""
+    """Pass the text to another process through named shared memory."""
     data = text.encode()
-    made = shared_memory.SharedMemory(create=True, size=len(data))
-    made.buf[:] = data
+    memory = shared_memory.SharedMemory(create=True, size=len(data))
+    memory.buf[:] = data
     code = "import sys, mmap; print(open(sys.argv[1]).read())"
-    path = os.path.join(SHARED_MEMORY, made.name)
+    path = os.path.join(SHARED_MEMORY, memory.name)
     read = subprocess.run([sys.executable, "-c", code, path], capture_output=True, check=True)
-    made.close()
-    made.unlink()
+    memory.close()
+    memory.unlink()
     return read.stdout.decode().strip()
 
 
@@ -76,7 +76,7 @@ def parallel(backend):
     import joblib
     import numpy
 
-    # More than what joblib sends through a pipe: it goes through a file that all map.
+    # Too large for joblib's pipe, so it goes through a memory-mapped file.
     ones = numpy.ones(500_000)
     tasks = (joblib.delayed(numpy.sum)(ones * factor) for factor in range(4))
     return [float(total) for total in joblib.Parallel(n_jobs=2, backend=backend)(tasks)]
@@ -90,7 +90,7 @@ def algebra():
 
 
 def book(path, journal, amounts):
-    """Write to a ledger, a transaction for each amount; how many lines it has then."""
+    """Insert each amount into SQLite in its own transaction. Returns the number of rows."""
     with sqlite3.connect(path, timeout=60, isolation_level="IMMEDIATE") as ledger:
         ledger.execute(f"pragma journal_mode = {journal}")
         ledger.execute("create table if not exists ledger (amount)")
@@ -115,13 +115,13 @@ server.serve_forever()
 
 
 def ask_server():
-    """Start a server that this doesn't stop; its port, and what it says."""
+    """Start a server and leave it running. Returns its port and its response."""
     server = subprocess.Popen([sys.executable, "-c", SERVER], stdout=subprocess.PIPE, text=True)
     port = int(server.stdout.readline())
     with open("page", "w") as page:
         page.write("hello")
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/page") as answer:
-        return [port, answer.read().decode()]
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/page") as response:
+        return [port, response.read().decode()]
 
 
 def is_served(port):
@@ -130,7 +130,7 @@ def is_served(port):
 
 
 def ask_socket():
-    """The same by a Unix socket, with a child that was forked."""
+    """Exchange a message with a forked child over a Unix socket."""
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind("server")
         listener.listen()
@@ -145,7 +145,7 @@ def ask_socket():
 
 
 def hold(name, gate):
-    """Make memory with a name, and look for it again once somebody has opened the gate, a FIFO."""
+    """Create named shared memory, wait for the FIFO `gate`, and return whether it still exists."""
     shared_memory.SharedMemory(name, create=True, size=10).close()
     with open(gate) as opened:
         opened.read()
@@ -157,7 +157,7 @@ def names():
 
 
 def own_threads():
-    """Set up threads and children of one's own, named by their numbers; the CPUs that they have."""
+    """Set the affinity and priority of a thread and a child by their IDs. Returns the settings."""
     cpu = min(os.sched_getaffinity(0))
     seen = []
 

@@ -64,7 +64,7 @@ class App:
             if isinstance(value, dict):
                 value = [f"{variable}={text}" for variable, text in value.items()]
             values = value if isinstance(value, list) else [value]
-            words += [flag] if value is True else [f"{flag}={each}" for each in values]
+            words += [flag] if value is True else [f"{flag}={item}" for item in values]
         return words
 
     def deploy(self, version, access, *options, **variables):
@@ -78,18 +78,18 @@ class App:
         try:
             connection.request("GET", f"/function/{name or self.name}/hook", headers=headers)
             response = connection.getresponse()
-            page = json.loads(response.read())
+            body = json.loads(response.read())
         except (OSError, http.client.HTTPException):
             return Response(0)
         finally:
             connection.close()
-        if "version" not in page:
+        if "version" not in body:
             return Response(response.status)
         is_wide = {
             "origin": response.getheader("Access-Control-Allow-Origin") == ORIGIN,
-            "identity": page["email"] is not None,
+            "identity": body["email"] is not None,
         }.get(self.setting, True)
-        return Response(response.status, page["version"], page["access"], is_wide)
+        return Response(response.status, body["version"], body["access"], is_wide)
 
     @contextlib.contextmanager
     def under_load(self, pause_s=0.04):
@@ -113,13 +113,19 @@ class App:
             for client in clients:
                 client.join()
         assert self.anonymous
-        forbidden = [each for each in self.anonymous if each.is_wide and each.access == "narrow"]
+        forbidden = [
+            response
+            for response in self.anonymous
+            if response.is_wide and response.access == "narrow"
+        ]
         assert not forbidden, self.anonymous
 
     def until_served_by(self, version):
         """Wait until a client has had a response from this version."""
         until(
-            lambda: any(each.version == version for each in [*self.authorized, *self.anonymous]),
+            lambda: any(
+                response.version == version for response in [*self.authorized, *self.anonymous]
+            ),
             (f"a response of version {version}", self.authorized),
         )
 

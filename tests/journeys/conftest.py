@@ -22,7 +22,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 
 
 class Platform:
-    """The tools of a user: a directory for sources, the command line and an HTTP client."""
+    """A backend with a running controller, a directory for sources, the CLI and an HTTP client."""
 
     url: str
     sources: Path
@@ -34,9 +34,9 @@ class Platform:
     def request(
         self, path: str, body: str | bytes | None = None, content_type: str = "", *, token: str = ""
     ) -> tuple[int, str]:
-        """Send a request like curl, and return the answer's status and text.
+        """Send a request like curl, and return the response's status and text.
 
-        Without a `kind`, the body has curl's default content type.
+        Without a `content_type`, the body has curl's default content type.
         """
         data = body.encode() if isinstance(body, str) else body
         headers = (

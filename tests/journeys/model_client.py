@@ -17,15 +17,15 @@ IS_NEW = hasattr(mcp, "Client")
 
 
 @contextlib.asynccontextmanager
-async def connected(way, told):
-    if way == "stdio":
-        (program,) = json.loads(told["clients"]["claude-desktop"])["mcpServers"].values()
+async def connected(transport_name, settings):
+    if transport_name == "stdio":
+        (program,) = json.loads(settings["clients"]["claude-desktop"])["mcpServers"].values()
         transport = mcp.stdio_client(mcp.StdioServerParameters(**program))
     else:
         http = __import__("httpx2" if IS_NEW else "httpx")
-        headers = {"Authorization": f"Bearer {told['token']}"}
+        headers = {"Authorization": f"Bearer {settings['token']}"}
         client = http.AsyncClient(headers=headers, trust_env=False, timeout=60)
-        transport = streamable_http_client(told["url"], http_client=client)
+        transport = streamable_http_client(settings["url"], http_client=client)
     if IS_NEW:
         async with mcp.Client(transport) as session:
             yield session
@@ -35,23 +35,23 @@ async def connected(way, told):
             yield session
 
 
-async def main(way, told):
+async def main(transport_name, settings):
     progress = {}
 
-    async def note(name, _progress, _total, message):
+    async def record_progress(name, _progress, _total, message):
         progress[name].append(message)
 
-    async with connected(way, json.loads(told)) as session:
-        seen = {"list": await session.list_tools()}
+    async with connected(transport_name, json.loads(settings)) as session:
+        results = {"list": await session.list_tools()}
         for name, (tool, arguments) in json.load(sys.stdin).items():
             progress[name] = []
-            callback = functools.partial(note, name) if name.endswith("parts") else None
-            seen[name] = await session.call_tool(tool, arguments, progress_callback=callback)
-    seen = {
-        name: each.model_dump(mode="json", by_alias=True, exclude_none=True)
-        for name, each in seen.items()
+            callback = functools.partial(record_progress, name) if name.endswith("parts") else None
+            results[name] = await session.call_tool(tool, arguments, progress_callback=callback)
+    results = {
+        name: result.model_dump(mode="json", by_alias=True, exclude_none=True)
+        for name, result in results.items()
     }
-    print(json.dumps({**seen, "progress": progress}))
+    print(json.dumps({**results, "progress": progress}))
 
 
 asyncio.run(main(*sys.argv[1:]))

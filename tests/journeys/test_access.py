@@ -78,7 +78,7 @@ class Change:
         self._barriers = barriers
 
     @contextlib.contextmanager
-    def reconciler_as_in_the_case(self):
+    def reconciler_paused_if_down(self):
         for barrier in self._barriers[:1]:
             barrier.wait(2 * WAIT_TIMEOUT_S)
         yield
@@ -98,7 +98,7 @@ class Change:
     def run(self, command, *, before, after):
         """Run a command that replaces the version `before` with `after`."""
         app = self.app
-        with self.reconciler_as_in_the_case():
+        with self.reconciler_paused_if_down():
             done = command()
             if self.is_refused:
                 assert done.code == 125, done
@@ -109,14 +109,16 @@ class Change:
                 is_enforced = self.new == "wide" and not self._barriers
                 assert app.request().is_wide == is_enforced, "the change applies at once"
         if self.is_refused:
-            assert {each.version for each in [*app.authorized]} == {before}
+            assert {response.version for response in [*app.authorized]} == {before}
             app.until_settled(before, is_wide=True)
         else:
             app.until_settled(after, is_wide=self.new == "wide")
         return done
 
     def assert_no_request_failed(self):
-        assert {each.status for each in [*self.app.authorized]} == {200}, self.app.authorized
+        assert {response.status for response in [*self.app.authorized]} == {200}, (
+            self.app.authorized
+        )
 
     @contextlib.contextmanager
     def canary(self, share, **variables):
@@ -140,14 +142,14 @@ def deploy(change):
 
 def project_deploy(change):
     app = change.app
-    place = change.platform.sources / app.name
-    place.mkdir()
+    directory = change.platform.sources / app.name
+    directory.mkdir()
 
     def deploy_project(version, access):
         function = {"source": str(APP), **app.fields(version, access, START_S="1")}
         project = {"name": app.name, "functions": {app.name: function}}
-        (place / "funker.yaml").write_text(json.dumps(project))
-        return app.funker("deploy", cwd=place)
+        (directory / "funker.yaml").write_text(json.dumps(project))
+        return app.funker("deploy", cwd=directory)
 
     assert (done := deploy_project(1, change.old)).code == 0, done
     with app.under_load():
@@ -159,7 +161,7 @@ def failed_deploy(change):
     app = change.app
     change.start_with(change.old)
     with app.under_load():
-        with change.reconciler_as_in_the_case():
+        with change.reconciler_paused_if_down():
             done = app.deploy(2, change.new, FAULT="no start")
         assert done.code == (125 if change.is_refused else 1), done
         assert (f"{app.name} is still open" in done.stderr) == (change.old == "wide")
@@ -181,19 +183,22 @@ def automatic_rollback(change):
     lifetime_s = 3 if change.platform.backend.name == "local" else 8
     change.start_with(change.new, change.old, FAULT=f"crash after {lifetime_s}")
 
-    def note():
+    def rollback_message():
         rows = app.funker.ok("ls", "-o", "json").json
         (row,) = [row for row in rows if row["name"] == app.name]
-        return next((each["says"] for each in row["troubles"] if each["kind"] == "rollback"), "")
+        return next(
+            (condition["says"] for condition in row["troubles"] if condition["kind"] == "rollback"),
+            "",
+        )
 
     with app.under_load():
-        with change.reconciler_as_in_the_case():
+        with change.reconciler_paused_if_down():
             app.until_more_requests(10)
-        text = until(note, "the rollback", within=2 * WAIT_TIMEOUT_S)
+        text = until(rollback_message, "the rollback", within=2 * WAIT_TIMEOUT_S)
         app.until_settled(1, is_wide=False)
     assert text.startswith("Rolled back from version 2 to 1: ")
     assert ("the narrower access stays, without `--" in text) == (change.new == "wide")
-    assert not any(each.is_wide and each.version == 1 for each in app.anonymous)
+    assert not any(response.is_wide and response.version == 1 for response in app.anonymous)
     kept = app.funker.ok("deploy", "--keep", "-e", "VERSION=3", "-e", "FAULT=", APP, app.name)
     assert not app.request().is_wide, kept
 
@@ -204,7 +209,7 @@ def canary(change):
     change.start_with(change.old)
     # Too slowly for a promotion, and for the gateway to reuse a lease of either version.
     with app.under_load(pause_s=0.6), change.canary("30%") as command:
-        with change.reconciler_as_in_the_case():
+        with change.reconciler_paused_if_down():
             assert not app.request().is_wide
             done = app.funker.ok("rollback", app.name)
         assert ("is open again" in done.stderr) == (change.old == "wide")
@@ -216,7 +221,7 @@ def promotion(change):
     app = change.app
     change.start_with(change.old)
     with app.under_load(), change.canary("70%") as command:
-        with change.reconciler_as_in_the_case():
+        with change.reconciler_paused_if_down():
             pass
         _, stderr = command.communicate(timeout=3 * WAIT_TIMEOUT_S)
         assert command.returncode == 0, stderr
@@ -229,7 +234,7 @@ def abort(change):
     app = change.app
     change.start_with(change.old)
     with app.under_load(), change.canary("70%", FAULT="errors") as command:
-        with change.reconciler_as_in_the_case():
+        with change.reconciler_paused_if_down():
             pass
         _, stderr = command.communicate(timeout=WAIT_TIMEOUT_S)
         assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
@@ -296,7 +301,7 @@ def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_
 
     with ThreadPoolExecutor(len(apps)) as threads:
         responses = list(threads.map(check, apps))
-    assert [(each.status, each.is_wide) for each in responses] == [
+    assert [(response.status, response.is_wide) for response in responses] == [
         (401, False),
         (401, False),
         (200, False),

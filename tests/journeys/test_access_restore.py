@@ -23,9 +23,9 @@ DIRECTIONS = (("narrow", "wide"), ("wide", "narrow"))
 def installation(request):
     """Yields the command, the gateway's address, and a function that destroys everything."""
     if request.param == "swarm":
-        with test_backup.swarm(request.getfixturevalue("engine"), nodes=1) as (site, _, manager):
-            site.funker.ok("up", "--http", "8080", env=TRUSTED_PROXIES)
-            yield site.funker, f"{site.host}:8080", lambda: test_backup.wipe(site, manager)
+        with test_backup.swarm(request.getfixturevalue("engine"), nodes=1) as (swarm, _, manager):
+            swarm.funker.ok("up", "--http", "8080", env=TRUSTED_PROXIES)
+            yield swarm.funker, f"{swarm.host}:8080", lambda: test_backup.wipe(swarm, manager)
         return
     with TemporaryMachine() as machine:
         machine.environ["FUNKER_BACKEND"] = "local"

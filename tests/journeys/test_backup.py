@@ -54,7 +54,7 @@ functions:
 
 
 @dataclass
-class Site:
+class Installation:
     """An installation, as its operator and its clients reach it."""
 
     funker: Funker
@@ -72,7 +72,7 @@ class Site:
         with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return json.load(response)
 
-    def visit(self) -> tuple[bytes, bytes] | None:
+    def web_response(self) -> tuple[bytes, bytes] | None:
         """Return the web app's certificate and page, or None if it isn't served yet."""
         context = ssl.create_default_context()
         context.check_hostname = False
@@ -99,82 +99,88 @@ class Site:
 class Shop:
     """What the operator and the clients know from before the disaster."""
 
-    place: Path
+    directory: Path
     token: str
     job: str
     payment: str
-    visit: tuple[bytes, bytes]
+    web_response: tuple[bytes, bytes]
     created: dict[str, str]
     backup: Finished
 
     @property
     def restore(self) -> tuple[str | Path, ...]:
-        return "restore", self.place / "shop.age", "--key", self.place / "backup.key"
+        return "restore", self.directory / "shop.age", "--key", self.directory / "backup.key"
 
 
-def write(place: Path, name: str, text: str) -> Path:
-    (place / name).parent.mkdir(exist_ok=True)
-    (place / name).write_text(text)
-    return (place / name).parent
+def write(directory: Path, name: str, text: str) -> Path:
+    (directory / name).parent.mkdir(exist_ok=True)
+    (directory / name).write_text(text)
+    return (directory / name).parent
 
 
-def creation_times(site: Site) -> dict[str, str]:
-    return {entry["name"]: entry["created"] for entry in site.funker.ok("ls", "--json").json}
+def creation_times(installation: Installation) -> dict[str, str]:
+    return {
+        entry["name"]: entry["created"] for entry in installation.funker.ok("ls", "--json").json
+    }
 
 
-def deploy_pay(site: Site, place: Path, version: int) -> Finished:
-    source = write(place, "pay/handler.py", PAY.format(version=version))
-    return site.funker.ok("deploy", source, "--secret", "password", "--isolation", "process")
+def deploy_pay(installation: Installation, directory: Path, version: int) -> Finished:
+    source = write(directory, "pay/handler.py", PAY.format(version=version))
+    return installation.funker.ok(
+        "deploy", source, "--secret", "password", "--isolation", "process"
+    )
 
 
-def open_shop(site: Site, place: Path, *web_options: str, with_preview: bool = True) -> Shop:
+def deploy_and_back_up_shop(
+    installation: Installation, directory: Path, *web_options: str, with_preview: bool = True
+) -> Shop:
     """Deploy a shop with an order between two steps, and back it up."""
-    funker = site.funker
+    funker = installation.funker
     funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
-    deploy_pay(site, place, 1)
-    deploy_pay(site, place, 2)
-    funker.ok("deploy", write(place, "order/handler.py", ORDER), "--isolation", "process")
+    deploy_pay(installation, directory, 1)
+    deploy_pay(installation, directory, 2)
+    funker.ok("deploy", write(directory, "order/handler.py", ORDER), "--isolation", "process")
     command = "sh -c 'exec python3 -m http.server -b 127.0.0.1 $PORT'"
     server = ("--port", "8000", "--command", command)
-    web = write(place, "web/index.html", "Open")
+    web = write(directory, "web/index.html", "Open")
     funker.ok("deploy", web, *server, "--public", "--http-host", "shop.localhost", *web_options)
     if with_preview:
-        project = write(place, "bakery/funker.yaml", PROJECT) / "funker.yaml"
+        project = write(directory, "bakery/funker.yaml", PROJECT) / "funker.yaml"
         funker.ok("deploy", "--file", project, "--environment", "preview/42")
     token = funker.ok("keys", "create", "till", "--call", "pay,order", "--json").json["token"]
     job = funker.ok("submit", "order").stdout.strip()
-    until(lambda: site.job(job).get("awaits") == "approved", "the order's first step")
+    until(lambda: installation.job(job).get("awaits") == "approved", "the order's first step")
     payment = funker.ok("jobs", "steps", job, "--json").json[0]["value"]
-    visit = until(site.visit, "the web app")
+    web_response = until(installation.web_response, "the web app")
 
-    funker.ok("backup", "--new-key", place / "backup.key")
-    backup = funker.ok("backup", place / "shop.age", "--json")
+    funker.ok("backup", "--new-key", directory / "backup.key")
+    backup = funker.ok("backup", directory / "shop.age", "--json")
     assert PASSWORD not in str(backup)
     functions = 4 if with_preview else 3
     counts = {"functions": functions, "versions": functions + 1, "keys": 1, "secrets": 1, "jobs": 1}
     assert backup.json["contents"].items() >= counts.items()
-    return Shop(place, token, job, payment, visit, creation_times(site), backup)
+    return Shop(directory, token, job, payment, web_response, creation_times(installation), backup)
 
 
-def check_restored(site: Site, shop: Shop) -> None:
-    funker = site.funker
-    assert site.call("pay", shop.token) == [2, PASSWORD]
-    assert until(site.visit, "the web app") == shop.visit
-    assert "unchanged" in deploy_pay(site, shop.place, 2).stderr
+def check_restored(installation: Installation, shop: Shop) -> None:
+    funker = installation.funker
+    assert installation.call("pay", shop.token) == [2, PASSWORD]
+    assert until(installation.web_response, "the web app") == shop.web_response
+    assert "unchanged" in deploy_pay(installation, shop.directory, 2).stderr
     funker.ok("rollback", "pay")
-    assert site.call("pay", shop.token) == [1, PASSWORD]
-    assert creation_times(site) == shop.created
+    assert installation.call("pay", shop.token) == [1, PASSWORD]
+    assert creation_times(installation) == shop.created
     if "oven-42" in shop.created:
         assert "bakery/preview/42" in funker.ok("ls").stdout
 
     funker.ok("jobs", "signal", shop.job, "approved")
-    until(lambda: "paused" in site.problems(), "the warning about the pause")
-    refused = funker(*shop.restore, env=site.variables)
+    until(lambda: "paused" in installation.problems(), "the warning about the pause")
+    refused = funker(*shop.restore, env=installation.variables)
     assert (refused.code, "in use" in refused.stderr) == (2, True), refused
-    assert site.job(shop.job)["state"] == "waiting"
-    funker.ok("up", "--resume", env=site.variables)
+    assert installation.job(shop.job)["state"] == "waiting"
+    funker.ok("up", "--resume", env=installation.variables)
     assert funker.ok("jobs", "result", shop.job).stdout.strip() == shop.payment
-    until(lambda: "paused" not in site.problems(), "the end of the warning")
+    until(lambda: "paused" not in installation.problems(), "the end of the warning")
 
 
 def require_caddy() -> str:
@@ -184,27 +190,30 @@ def require_caddy() -> str:
     return path
 
 
-def local_site(machine: Machine, https: int) -> Site:
+def local_installation(machine: Machine, https: int) -> Installation:
     funker = Funker({**machine.environ, "FUNKER_BACKEND": "local"})
-    return Site(funker, "127.0.0.1", free_port(), https)
+    return Installation(funker, "127.0.0.1", free_port(), https)
 
 
 def test_a_local_backup_is_restored_into_another_state_directory(tmp_path: Path) -> None:
     require_caddy()
     with TemporaryMachine() as machine:
-        site = local_site(machine, free_port())
-        ports = {"FUNKER_HTTPS_PORT": str(site.https), "FUNKER_REDIRECT_PORT": str(free_port())}
-        site.funker.ok("up", "--http", str(site.http), "--https", env=ports)
-        shop = open_shop(site, tmp_path)
+        installation = local_installation(machine, free_port())
+        ports = {
+            "FUNKER_HTTPS_PORT": str(installation.https),
+            "FUNKER_REDIRECT_PORT": str(free_port()),
+        }
+        installation.funker.ok("up", "--http", str(installation.http), "--https", env=ports)
+        shop = deploy_and_back_up_shop(installation, tmp_path)
     assert not machine.root.exists()
 
     with TemporaryMachine() as machine:
-        site = local_site(machine, site.https)
-        with socket.create_server(("127.0.0.1", site.http)):
-            failed = site.funker(*shop.restore, "--http", str(site.http))
+        installation = local_installation(machine, installation.https)
+        with socket.create_server(("127.0.0.1", installation.http)):
+            failed = installation.funker(*shop.restore, "--http", str(installation.http))
         assert "the controller didn't start" in failed.stderr
-        site.funker.ok(*shop.restore, "--http", str(site.http))
-        check_restored(site, shop)
+        installation.funker.ok(*shop.restore, "--http", str(installation.http))
+        check_restored(installation, shop)
 
 
 # -- on a swarm --------------------------------------------------------------------------------
@@ -221,14 +230,14 @@ def engine() -> Iterator[docker.DockerClient]:
 
 
 @contextlib.contextmanager
-def swarm(engine: docker.DockerClient, nodes: int) -> Iterator[tuple[Site, Cluster, Any]]:
+def swarm(engine: docker.DockerClient, nodes: int) -> Iterator[tuple[Installation, Cluster, Any]]:
     """Yield a new swarm, and a client of its manager."""
     with (
         another_lab(engine, nodes=nodes) as cluster,
         contextlib.closing(docker.DockerClient(cluster.hosts[0], timeout=300)) as manager,
     ):
         funker = Funker({**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"})
-        yield Site(funker, manager.info()["Swarm"]["NodeAddr"], 8080, 443), cluster, manager
+        yield Installation(funker, manager.info()["Swarm"]["NodeAddr"], 8080, 443), cluster, manager
 
 
 def caddy_image(manager: docker.DockerClient) -> str:
@@ -257,7 +266,7 @@ def remove_containers(manager: docker.DockerClient) -> int:
     return len(containers)
 
 
-def wipe(site: Site, manager: docker.DockerClient) -> None:
+def wipe(installation: Installation, manager: docker.DockerClient) -> None:
     """Replace a swarm of one node with a new one, without volumes and functions' images."""
     for container in manager.containers.list(ignore_removed=True):
         with contextlib.suppress(docker.errors.APIError):  # it has ended
@@ -269,15 +278,15 @@ def wipe(site: Site, manager: docker.DockerClient) -> None:
     for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
         for image in manager.images.list(name):
             manager.images.remove(image.id, force=True)
-    manager.swarm.init(advertise_addr=site.host)
+    manager.swarm.init(advertise_addr=installation.host)
 
 
-def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
+def interrupt_restore(installation: Installation, shop: Shop, at: str) -> None:
     """Kill a restore when it reports this step."""
-    with site.funker.started(*shop.restore, env=site.variables) as process:
+    with installation.funker.started(*shop.restore, env=installation.variables) as process:
         assert any(at.encode() in line for line in process.stderr)
         process.kill()
-    refused = site.funker("up", env=site.variables)
+    refused = installation.funker("up", env=installation.variables)
     assert (refused.code, "restore was interrupted" in refused.stderr) == (2, True), refused
 
 
@@ -285,17 +294,19 @@ def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
 def test_a_wiped_node_is_restored_from_a_backup(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
-    with swarm(engine, nodes=1) as (site, _, manager):
+    with swarm(engine, nodes=1) as (installation, _, manager):
         variables = {"FUNKER_CADDY_IMAGE": caddy_image(manager)}
-        site.funker.ok("up", "--http", "8080", "--https", env=variables)
-        shop = open_shop(site, tmp_path, "--mount", "src=uploads,dst=/uploads", with_preview=False)
+        installation.funker.ok("up", "--http", "8080", "--https", env=variables)
+        shop = deploy_and_back_up_shop(
+            installation, tmp_path, "--mount", "src=uploads,dst=/uploads", with_preview=False
+        )
         assert shop.backup.json["omitted"] == ["the volume uploads of web"]
-        assert not [each for each in manager.services.list() if "backup" in each.name]
+        assert not [service for service in manager.services.list() if "backup" in service.name]
 
-        wipe(site, manager)
-        interrupt_restore(site, shop, at="restoring the images")
-        site.funker.ok(*shop.restore)
-        check_restored(site, shop)
+        wipe(installation, manager)
+        interrupt_restore(installation, shop, at="restoring the images")
+        installation.funker.ok(*shop.restore)
+        check_restored(installation, shop)
 
 
 @pytest.mark.swarm
@@ -308,10 +319,10 @@ def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
             with contextlib.closing(docker.DockerClient(host, timeout=300)) as worker:
                 shared_images.copy([image], manager, worker)
 
-    with swarm(engine, nodes=3) as (site, cluster, manager), contextlib.ExitStack() as old:
-        site.variables = {"FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
+    with swarm(engine, nodes=3) as (installation, cluster, manager), contextlib.ExitStack() as old:
+        installation.variables = {"FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
         lost, lost_cluster, lost_manager = old.enter_context(swarm(engine, nodes=3))
-        assert lost.host != site.host
+        assert lost.host != installation.host
         shared_images.copy(["test/registry:1"], manager, lost_manager)
         share(caddy_image(lost_manager), lost_cluster, lost_manager)
         # The manager has neither the jobs nor the certificates.
@@ -326,16 +337,16 @@ def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
         lost_manager.networks.create("backend", driver="overlay")
         node_id = lost_manager.nodes.get("node2").id
         web_options = ("--constraint", f"node.id=={node_id}", "--network", "backend")
-        shop = open_shop(lost, tmp_path, *web_options)
+        shop = deploy_and_back_up_shop(lost, tmp_path, *web_options)
         assert shop.backup.json["omitted"] == []
         old.close()
 
-        interrupt_restore(site, shop, at="restoring the volume funker_registry")
-        restored = site.funker.ok(*shop.restore, env=site.variables)
+        interrupt_restore(installation, shop, at="restoring the volume funker_registry")
+        restored = installation.funker.ok(*shop.restore, env=installation.variables)
         assert "FUNKER_JOBS_PLACEMENT=node.hostname==node2 is dropped" in restored.stderr
         (gateway,) = manager.services.get("funker_gateway").tasks({"desired-state": "running"})
-        site.gateway_host = manager.nodes.get(gateway["NodeID"]).attrs["Status"]["Addr"]
-        check_restored(site, shop)
+        installation.gateway_host = manager.nodes.get(gateway["NodeID"]).attrs["Status"]["Addr"]
+        check_restored(installation, shop)
         (task,) = manager.services.get("web").tasks({"desired-state": "running"})
         assert task["NodeID"] == manager.nodes.get("node2").id
 
@@ -359,11 +370,11 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
         return {"FUNKER_BACKUP_LOGIN": text}
 
     with (
-        swarm(engine, nodes=1) as (site, _, manager),
+        swarm(engine, nodes=1) as (installation, _, manager),
         s3_server(address_for_containers(manager)) as s3,
         webhook(address_for_containers(manager)) as monitor,
     ):
-        funker, url, key = site.funker, s3.url("shop"), tmp_path / "backup.key"
+        funker, url, key = installation.funker, s3.url("shop"), tmp_path / "backup.key"
         assert "there is no key" in funker("up", "--backup", url, env=login(LOGIN)).stderr
         funker.ok("backup", "--new-key", key)
         refused = funker("up", "--backup", url, env=login(READ_ONLY_LOGIN))
@@ -371,7 +382,7 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
         assert (manager.services.list(), manager.secrets.list()) == ([], [])
 
         funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
-        deploy_pay(site, tmp_path, 1)
+        deploy_pay(installation, tmp_path, 1)
         options = ("--backup", url, "--backup-keep", "1", "--heartbeat", monitor.heartbeat_url)
         first = funker.ok("up", *options, env=login(LOGIN))
         until(lambda: manager.services.list(filters={"name": "funker-scheduled"}), "the backup")
@@ -382,9 +393,9 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
             lambda: logged_digests(manager, url), "the archive", within=2 * WAIT_TIMEOUT_S
         )
         assert SECRET not in f"{refused}{first}{second}{visible}{reconciler_log(manager)}"
-        assert not [each for each in manager.services.list() if "backup" in each.name]
+        assert not [service for service in manager.services.list() if "backup" in service.name]
 
-        wipe(site, manager)
+        wipe(installation, manager)
         stored, heartbeats = s3.bucket("shop").file_names(), monitor.heartbeats
         restored = funker.ok("restore", url, "--key", key, "--json", env=login(READ_ONLY_LOGIN))
         assert [restored.json["sha256"]] == digests
@@ -397,7 +408,7 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
         until(lambda: stored[0] not in s3.bucket("shop").file_names(), "the retention")
         until(lambda: manager.services.list(filters={"name": "funker-scheduled"}), "a backup")
         funker.ok("down", "-y")
-        assert [each.name for each in manager.services.list()] == ["pay"]
+        assert [service.name for service in manager.services.list()] == ["pay"]
 
 
 @pytest.mark.swarm
@@ -406,8 +417,8 @@ def test_scheduled_backups_go_to_a_manager_s_directory_and_warn_if_it_is_missing
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     directory, key = tmp_path / "backups", tmp_path / "backup.key"
-    with swarm(engine, nodes=1) as (site, _, manager):
-        funker = site.funker
+    with swarm(engine, nodes=1) as (installation, _, manager):
+        funker = installation.funker
         funker.ok("backup", "--new-key", key)
         refused = funker("up", "--backup", directory)
         assert "does not exist" in refused.stderr, refused
@@ -424,7 +435,7 @@ def test_scheduled_backups_go_to_a_manager_s_directory_and_warn_if_it_is_missing
         assert "has failed" not in reconciler_log(manager)
 
         directory.rename(tmp_path / "unmounted")
-        until(lambda: "the scheduled backup has failed" in site.problems(), "the warning")
+        until(lambda: "the scheduled backup has failed" in installation.problems(), "the warning")
         funker.ok("up", "--backup-keep", "3")  # restarts the reconciler
         funker.ok("up", "--backup", "off")
-        until(lambda: "backup" not in site.problems(), "the end of the warning")
+        until(lambda: "backup" not in installation.problems(), "the end of the warning")

@@ -46,8 +46,8 @@ def deploy(local_platform: LocalPlatform, go: Path) -> Callable[..., str]:
         (source / "docs").mkdir()
         (source / "docs" / "index.html").write_text("<title>docs</title>")
         server = ("--port", str(free_port()), "--command", "python3 app.py", "-e", f"GO={go}")
-        told = local_platform.funker.ok("deploy", "--public", source, *server, *options).stderr
-        return re.findall(r"http://\S+", told)[0]
+        output = local_platform.funker.ok("deploy", "--public", source, *server, *options).stderr
+        return re.findall(r"http://\S+", output)[0]
 
     return run
 
@@ -60,14 +60,14 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     monitor = urllib.request.Request(
         f"{local_platform.url}/function/nap/", None, {"User-Agent": "Gatus"}
     )
-    for words in ("This may take a moment|This takes about", r"This takes about \d+ s"):
+    for pattern in ("This may take a moment|This takes about", r"This takes about \d+ s"):
         until_status(local_platform, "nap", lambda nap: not nap.replicas and not nap.wanted)
         go.unlink()
         page.goto("about:blank")
         assert page.goto(f"{url}/?a=b#part", wait_until="commit").status == 503
-        expect(page.get_by_role("status")).to_contain_text(re.compile(words))
-        with urllib.request.urlopen(monitor) as answer:
-            assert answer.read() == b"nap is asleep\n"
+        expect(page.get_by_role("status")).to_contain_text(re.compile(pattern))
+        with urllib.request.urlopen(monitor) as response:
+            assert response.read() == b"nap is asleep\n"
         go.touch()
         expect(page).to_have_title("shop")
         assert page.url == f"{url}/?a=b#part"
@@ -76,9 +76,9 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     go.unlink()
     page.goto(url, wait_until="commit")
     expect(page.get_by_role("status")).to_be_visible()
-    hurried = urllib.request.Request(monitor.full_url, None, {"X-Timeout": "1s"})
+    short_timeout = urllib.request.Request(monitor.full_url, None, {"X-Timeout": "1s"})
     with pytest.raises(urllib.error.HTTPError) as refused:
-        urllib.request.urlopen(hurried)
+        urllib.request.urlopen(short_timeout)
     assert "the app is starting" in refused.value.read().decode()
     go.with_name("new").write_text("no database")
     go.with_name("new").rename(go)
@@ -101,23 +101,25 @@ def test_links_redirects_and_downloads_work_under_the_function_path(
 
 def test_a_redirect_keeps_the_function_path_right_after_the_deploy(local_platform, deploy):
     deploy("fresh")
-    with urllib.request.urlopen(f"{local_platform.url}/function/fresh/docs") as answer:
-        assert answer.url == f"{local_platform.url}/function/fresh/docs/"
+    with urllib.request.urlopen(f"{local_platform.url}/function/fresh/docs") as response:
+        assert response.url == f"{local_platform.url}/function/fresh/docs/"
 
 
 def test_only_an_allowed_origin_may_call_a_function_from_a_browser(
     local_platform, deploy, page: Page
 ):
-    site = deploy("site")
+    origin = deploy("site")
     source = local_platform.write("def handle(x): return 2 * x", "double")
-    local_platform.funker.ok("deploy", source, "--isolation", "none", "--allow-origin", f"{site}/")
-    told = local_platform.funker.ok("keys", "create", "site", "--call", "double").stderr
+    local_platform.funker.ok(
+        "deploy", source, "--isolation", "none", "--allow-origin", f"{origin}/"
+    )
+    output = local_platform.funker.ok("keys", "create", "site", "--call", "double").stderr
     url, token = (
         f"{local_platform.url}/function/double?x=21",
-        "Bearer " + re.findall(r"funker_\S+", told)[0],
+        "Bearer " + re.findall(r"funker_\S+", output)[0],
     )
-    page.goto(site)
+    page.goto(origin)
     assert page.evaluate(FETCH, [url, token]) == "42"
     assert "unauthorized" in page.evaluate(FETCH, [url, "Bearer wrong"])
-    page.goto(site.replace("site.localhost", "localhost") + "/healthz")
+    page.goto(origin.replace("site.localhost", "localhost") + "/healthz")
     assert page.evaluate(FETCH, [url, token]) == "TypeError"

@@ -64,7 +64,7 @@ export async function handle({do: action}, {step, startChild}) {
 }
 """
 BODY = {"error": "bad_request", "message": "no such order", "hint": ""}
-both = pytest.mark.parametrize("name", ["py", "js"])
+both_languages = pytest.mark.parametrize("name", ["py", "js"])
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -83,7 +83,7 @@ def refusal(action):
     return caught.value.status, caught.value.message
 
 
-@both
+@both_languages
 def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(platform, name):
     with pytest.raises(urllib.error.HTTPError) as caught:
         urllib.request.urlopen(f"{platform.url}/function/{name}", timeout=WAIT_TIMEOUT_S)
@@ -101,14 +101,14 @@ def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(platform
     assert 404 in [call.get("status") for call in calls]
 
 
-@both
+@both_languages
 def test_a_stream_ends_with_the_error(platform, name):
     chunks = iter(funker.stream(name, do="stream"))
     assert next(chunks) == "first"
     assert refusal(lambda: next(chunks)) == (404, "no such order")
 
 
-@both
+@both_languages
 @pytest.mark.parametrize("do", ["refuse", "step"])
 def test_a_job_fails_without_retries(platform, name, do):
     job = funker.function(name).later(retries=5).submit(do=do)
@@ -117,7 +117,7 @@ def test_a_job_fails_without_retries(platform, name, do):
     assert (status["state"], status["attempt"]) == ("dead", 1)
 
 
-@both
+@both_languages
 def test_a_parent_job_gets_the_status_of_its_child_s_caller_error(platform, name):
     assert funker.submit(name, do="child").result(WAIT_TIMEOUT_S) == 404
 
@@ -144,8 +144,8 @@ def test_an_mcp_client_gets_a_caller_error_as_a_tool_error(platform):
         status, text = platform.request("/mcp", message, "application/json", token=token)
         return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
 
-    answer = until(result)
-    assert (answer["isError"], answer["content"][0]["text"]) == (True, "no such order")
+    tool_result = until(result)
+    assert (tool_result["isError"], tool_result["content"][0]["text"]) == (True, "no such order")
 
 
 def test_a_released_client_gets_the_message(platform, tmp_path):

@@ -7,7 +7,7 @@ import pytest
 import funker
 from tests.waiting import until
 
-PATIENCE_S = 90
+RESULT_TIMEOUT_S = 90
 PART = """
 import time
 def handle(number, nap=0, size=0, fails=False):
@@ -98,23 +98,23 @@ def platform(local_platform):
 @pytest.mark.parametrize("do", ["settled", "gathered"])
 def test_a_parent_resumes_once_for_all_its_children(platform, language, do) -> None:
     job = funker.submit(language, do=do, count=6, nap=0.2)
-    assert job.result(PATIENCE_S) == [*range(6)]
+    assert job.result(RESULT_TIMEOUT_S) == [*range(6)]
     assert job.status()["attempt"] <= 2
 
 
 @languages
 def test_a_failed_child_ends_a_wait_that_fails_fast(platform, language) -> None:
-    assert funker.submit(language, do="fails").result(PATIENCE_S) == "caught"
+    assert funker.submit(language, do="fails").result(RESULT_TIMEOUT_S) == "caught"
 
 
 def test_a_promise_with_two_subscribers_resumes_the_job_for_either(platform) -> None:
-    assert funker.submit("javascript", do="shared", count=2, nap=0.5).result(PATIENCE_S) == 0
+    assert funker.submit("javascript", do="shared", count=2, nap=0.5).result(RESULT_TIMEOUT_S) == 0
 
 
 @languages
 def test_a_parent_gets_results_that_exceed_one_response(platform, language) -> None:
     job = funker.submit(language, do="gathered", count=101, size=250_000)
-    assert job.result(PATIENCE_S) == [250_000] * 101
+    assert job.result(RESULT_TIMEOUT_S) == [250_000] * 101
     listed = job.steps()
     assert [step["state"] for step in listed] == ["done"] * 103
     assert any("omitted" in step for step in listed)
@@ -124,7 +124,7 @@ def test_a_parent_gets_results_that_exceed_one_response(platform, language) -> N
 def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
     platform, language
 ) -> None:
-    funker.submit(language, do="values").result(PATIENCE_S)
+    funker.submit(language, do="values").result(RESULT_TIMEOUT_S)
 
     def log() -> str:
         logs = platform.funker.ok("logs", language)
@@ -137,7 +137,7 @@ def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
 
 def test_a_step_that_outlives_its_job_still_records_its_result(platform) -> None:
     job = funker.submit("javascript", do="abandons")
-    assert job.result(PATIENCE_S) == "declined"
+    assert job.result(RESULT_TIMEOUT_S) == "declined"
 
     def charge():
         (step,) = (step for step in job.steps() if step["name"] == "charge")
@@ -169,7 +169,7 @@ def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(platform) -> None
 def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(platform) -> None:
     source = platform.write("def handle(): pass", "quick")
     platform.funker.ok("deploy", source, "--isolation", "none", "--replicas", "1")
-    funker.submit("quick").result(PATIENCE_S)
+    funker.submit("quick").result(RESULT_TIMEOUT_S)
     funker.call("funker.jobs", do="submit_many", jobs=[{"function": "quick", "value": {}}] * 500)
     cancelled = funker.call("funker.jobs", do="cancel_all", function="quick")["cancelled"]
     counts = funker.call("funker.jobs", do="count", function="quick")

@@ -113,32 +113,32 @@ def _rows(platform: Platform) -> None:
         )
 
 
-def by_python(_: Platform, name: str, given: dict[str, Any]):
-    return funker.function(name, deadline=WAIT_TIMEOUT_S)(**given)
+def by_python(_: Platform, name: str, arguments: dict[str, Any]):
+    return funker.function(name, deadline=WAIT_TIMEOUT_S)(**arguments)
 
 
-def by_command(platform: Platform, name: str, given: dict[str, Any]):
-    done = platform.funker("call", name, *(f"{key}={value}" for key, value in given.items()))
+def by_command(platform: Platform, name: str, arguments: dict[str, Any]):
+    done = platform.funker("call", name, *(f"{key}={value}" for key, value in arguments.items()))
     if done.code:
         raise funker.FunctionError(done.stderr)
     return done.stdout
 
 
-def by_http(platform: Platform, name: str, given: dict[str, Any]):
-    status, answer = platform.request(f"/function/{name}", json.dumps(given), "application/json")
+def by_http(platform: Platform, name: str, arguments: dict[str, Any]):
+    status, text = platform.request(f"/function/{name}", json.dumps(arguments), "application/json")
     if status != 200:
-        raise funker.FunctionError(answer)
-    return answer
+        raise funker.FunctionError(text)
+    return text
 
 
-def by_job(_: Platform, name: str, given: dict[str, Any]):
-    return funker.submit(name, **given).result(WAIT_TIMEOUT_S)
+def by_job(_: Platform, name: str, arguments: dict[str, Any]):
+    return funker.submit(name, **arguments).result(WAIT_TIMEOUT_S)
 
 
-def by_event(_: Platform, name: str, given: dict[str, Any]):
+def by_event(_: Platform, name: str, arguments: dict[str, Any]):
     """Publish an event. Each function subscribes to events with its own name as their type."""
-    told = funker.call("funker.jobs", do="publish", events=[an_event(name, given)])
-    return funker.Job(told[0]["jobs"][name]).result(WAIT_TIMEOUT_S)
+    published = funker.call("funker.jobs", do="publish", events=[an_event(name, arguments)])
+    return funker.Job(published[0]["jobs"][name]).result(WAIT_TIMEOUT_S)
 
 
 def an_event(kind: str, data) -> dict[str, Any]:
@@ -171,12 +171,12 @@ def test_each_language_and_isolation_works_with_each_way_of_calling(
     platform: Platform, row: str, way: Callable[..., Any]
 ) -> None:
     language = row.partition("-")[0]
-    answers = {
+    results = {
         act: str(way(platform, row, {"act": act, "value": 7})).replace("\n", "").replace(" ", "")
         for act, languages in ACTS.items()
         if language in languages
     }
     expected = {"answer": "7", "thread": "7", "call": "14", "gather": "[14,14,14]", "submit": "14"}
-    assert answers == {act: expected[act] for act in answers}
+    assert results == {act: expected[act] for act in results}
     with pytest.raises(funker.CallError, match=r"KeyError|Error: x|status 3"):
         way(platform, row, {"act": "fail", "value": 7})

@@ -227,8 +227,8 @@ def test_concurrent_steps_have_the_same_results_and_effects_under_funker_testing
     module: dict[str, Any] = {"__name__": "handler"}
     exec(PYTHON, module)
     case, ledger = CASES[do], tmp_path / "ledger"
-    answers = {signal: True for _, signal in case.signals}
+    signals = {signal: True for _, signal in case.signals}
     with funker.testing.functions(invert=lambda n: 1 / n):
-        run = funker.testing.job(module["handle"], do=do, ledger=str(ledger), answers=answers)
+        run = funker.testing.job(module["handle"], do=do, ledger=str(ledger), answers=signals)
     assert (run.value, effects(ledger)) == (case.value, Counter(case.effects.split()))
     assert len(run.sent.jobs) == (3 if do == "children" else 0)

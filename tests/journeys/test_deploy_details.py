@@ -32,7 +32,7 @@ def test_an_invalid_body_gets_a_400_and_is_not_counted_as_an_error(platform, nam
     for path, body in ((name, '{"x": 1,}'), (f"{name}?x=%ff", None)):
         status, text = platform.request(f"/function/{path}", body, JSON)
         assert (status, json.loads(text)["error"]) == (400, "bad_request")
-    (listed,) = [each for each in platform.funker.ok("ls", "--json").json if each["name"] == name]
+    (listed,) = [row for row in platform.funker.ok("ls", "--json").json if row["name"] == name]
     assert listed["recent"]["errors"] == 0
 
 
@@ -50,8 +50,8 @@ def test_an_event_that_is_sent_again_runs_its_subscribers_once(platform):
     def send(key: str, body: bytes):
         headers = {"Authorization": f"Bearer {token}", "Idempotency-Key": key, "Content-Type": JSON}
         request = urllib.request.Request(f"{platform.url}/events/paid", body, headers)
-        with urllib.request.urlopen(request) as answer:
-            return json.load(answer)[0]["jobs"]["py"]
+        with urllib.request.urlopen(request) as response:
+            return json.load(response)[0]["jobs"]["py"]
 
     assert send("a", b"1") == send("a", b"1")
     assert len({send("a", b"1"), send("a", b"2"), send("b", b"1")}) == 3
@@ -81,7 +81,7 @@ def test_exceptions_of_a_dockerignore_reach_into_excluded_directories(tmp_path, 
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).touch()
     (tmp_path / ".dockerignore").write_text(patterns)
-    files = [each.path for each in select_files(tmp_path) if each.kind == "file"]
+    files = [entry.path for entry in select_files(tmp_path) if entry.kind == "file"]
     assert files == sorted([".dockerignore", *kept])
 
 
@@ -91,7 +91,7 @@ def test_uv_gets_the_indexes_of_pip(tmp_path, monkeypatch):
     monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
     monkeypatch.delenv("PIP_EXTRA_INDEX_URL", raising=False)
     monkeypatch.delenv("UV_EXTRA_INDEX_URL", raising=False)
-    tree = Tree({each.path: each for each in select_files(tmp_path)})
+    tree = Tree({entry.path: entry for entry in select_files(tmp_path)})
     script = (
         f"uv() {{ echo $UV_EXTRA_INDEX_URL; }}; "
         f"{packages(tree, (), requirements_only=False).step.command}"

@@ -89,8 +89,8 @@ environments:
 WAYS = ("call", "await", "job", "http", "http later")
 
 
-def call(platform: Platform, name: str, way: str, **given: str):
-    words = [f"{key}={value}" for key, value in given.items()]
+def call(platform: Platform, name: str, way: str, **arguments: str):
+    words = [f"{key}={value}" for key, value in arguments.items()]
     done = platform.funker("call", name, f"way={way}", *words, "-o", "json")
     return json.loads(done.stdout) if done.code == 0 else done.stderr
 
@@ -134,11 +134,11 @@ def test_a_name_resolves_within_the_environment_in_each_isolation_and_language(
     callers = ("basket", "till", "page", "script")
     deploy(platform, shop, *callers)
     for suffix, where in (("", "production"), ("-staging", "staging")):
-        answers = {
+        results = {
             name: platform.funker.ok("call", name + suffix, "way=call").stdout.strip()
             for name in callers
         }
-        assert answers == dict.fromkeys(callers, where)
+        assert results == dict.fromkeys(callers, where)
 
 
 @pytest.mark.usefixtures("shop")
@@ -160,12 +160,12 @@ def test_a_function_missing_from_an_environment_is_an_error_unless_it_is_shared(
 ) -> None:
     platform.funker.ok("rm", "-y", "price", "-f", shop, "--environment", "staging")
     for way in WAYS:
-        answer = call(platform, "cart-staging", way)
-        assert "the environment staging has no function price" in str(answer), way
+        result = call(platform, "cart-staging", way)
+        assert "the environment staging has no function price" in str(result), way
     assert call(platform, "cart", "call") == "production"
     shop.write_text(PROJECT + "    shared: [price]\n")
     platform.funker.ok("deploy", "-f", shop, "--environment", "staging", "cart")
-    # The deploy replaces no replicas. The router hears of the change a moment later.
+    # The deploy replaces no replicas. The router learns of the change a moment later.
     until(lambda: call(platform, "cart-staging", "call") == "production")
     assert {way: call(platform, "cart-staging", way) for way in WAYS} == dict.fromkeys(
         WAYS, "production"

@@ -20,25 +20,35 @@ def handle(x, y):
 @pytest.mark.release(on="swarm")
 def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Platform) -> None:
     source = platform.write(ADD)
-    given = ("--public", "--min", "0", "-e", "GREETING=hello ", "-e", "OTHER=1", "--timeout", "5s")
-    platform.funker.ok("deploy", *given, source)
-    sum_of = ("/function/add", json.dumps({"x": 1, "y": 2}), "application/json")
-    assert platform.request(*sum_of) == (200, "hello 3")
+    options = (
+        "--public",
+        "--min",
+        "0",
+        "-e",
+        "GREETING=hello ",
+        "-e",
+        "OTHER=1",
+        "--timeout",
+        "5s",
+    )
+    platform.funker.ok("deploy", *options, source)
+    add_request = ("/function/add", json.dumps({"x": 1, "y": 2}), "application/json")
+    assert platform.request(*add_request) == (200, "hello 3")
 
     kept = platform.funker.ok("deploy", "--keep", "--replicas", "2", "-e", "OTHER=2", source)
     assert "add loses options of its last deploy: --min 0. " in kept.stderr
-    assert platform.request(*sum_of) == (200, "hello 3")
+    assert platform.request(*add_request) == (200, "hello 3")
     add = platform.backend.find("add")
     assert (add.env, add.wanted) == ({"GREETING": "hello ", "OTHER": "2"}, 2)
 
     again = platform.funker.ok("deploy", "--timeout", "6s", source)
-    said = "add loses options of its last deploy: --env GREETING, --env OTHER, --public"
-    assert said in again.stderr
-    assert platform.request(*sum_of)[0] == 401
+    warning = "add loses options of its last deploy: --env GREETING, --env OTHER, --public"
+    assert warning in again.stderr
+    assert platform.request(*add_request)[0] == 401
     assert "loses" not in platform.funker.ok("deploy", "--timeout", "6s", "--public", source).stderr
-    assert platform.request(*sum_of) == (200, "3")
+    assert platform.request(*add_request) == (200, "3")
     assert "loses" not in platform.funker.ok("deploy", "--keep", "--no-public", source).stderr
-    assert platform.request(*sum_of)[0] == 401
+    assert platform.request(*add_request)[0] == 401
 
 
 @pytest.mark.release(on="swarm")
@@ -57,8 +67,8 @@ def test_queries_forms_json_and_uploads_become_the_handler_s_arguments(platform:
         '--x\r\nContent-Disposition: form-data; name="title"\r\n\r\nSunset\r\n--x\r\n'
         'Content-Disposition: form-data; name="photo"; filename="sun.jpg"\r\n\r\n12345\r\n--x--\r\n'
     )
-    status, said = platform.request("/function/shop", form, "multipart/form-data; boundary=x")
-    assert (status, json.loads(said)) == (200, ["Sunset", "sun.jpg", 5])
+    status, text = platform.request("/function/shop", form, "multipart/form-data; boundary=x")
+    assert (status, json.loads(text)) == (200, ["Sunset", "sun.jpg", 5])
 
 
 ORDER = """
@@ -86,8 +96,8 @@ def test_a_public_function_makes_nested_calls_and_waits_for_a_job(platform: Plat
         platform.funker.ok(
             "deploy", "--public", "--isolation", isolation, platform.write(code, name)
         )
-    status, said = platform.request("/function/order", "net=100")
-    assert (status, json.loads(said)) == (200, [119, "YOU PAY 119"])
+    status, text = platform.request("/function/order", "net=100")
+    assert (status, json.loads(text)) == (200, [119, "YOU PAY 119"])
     listed = {row["name"]: row for row in platform.funker.ok("ls", "--json").json}
     assert {listed[name]["recent"]["errors"] for name in functions} == {0}
 
@@ -105,8 +115,8 @@ def test_ls_shows_a_failing_version_and_a_version_that_cannot_load_never_serves(
     for _ in range(3):
         assert platform.request("/function/page")[0] == 500
     # The call of the previous version may still count.
-    said = r"(Every call fails|75 % fail)( since version \d)?: KeyError: 'x'"
-    assert re.search(said, platform.funker.ok("ls").stdout)
+    pattern = r"(Every call fails|75 % fail)( since version \d)?: KeyError: 'x'"
+    assert re.search(pattern, platform.funker.ok("ls").stdout)
 
 
 @pytest.mark.release(on="swarm")

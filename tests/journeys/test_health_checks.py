@@ -27,10 +27,12 @@ def test_an_unhealthy_replica_is_replaced_without_a_failed_request(app, replicas
     app.deploy(*CHECKED, "--replicas", str(replicas))
     with continuous_requests(app):
         old = until(lambda: len(servers := app.servers()) == replicas and servers)
-        sick = old.pop()
-        (app.data / f"sick-{sick}").touch()
+        unhealthy = old.pop()
+        (app.data / f"sick-{unhealthy}").touch()
         new = until(
-            lambda: sick not in (servers := app.servers()) and len(servers) == replicas and servers
+            lambda: (
+                unhealthy not in (servers := app.servers()) and len(servers) == replicas and servers
+            )
         )
     assert old < new
     assert len(app.events()) == 3  # the only replica is replaced after a preflight

@@ -41,14 +41,14 @@ def token_of(platform: Platform, name: str, *options: str) -> str:
     return platform.funker.ok("keys", "create", name, *options, "--json").json["token"]
 
 
-def ask_as(platform: Platform, token: str, **fields) -> tuple[int, Any]:
+def call_jobs_api_as(platform: Platform, token: str, **fields) -> tuple[int, Any]:
     body = json.dumps(fields)
     status, text = platform.request("/function/funker.jobs", body, "application/json", token=token)
     return status, json.loads(text)
 
 
 def waiting_order(platform: Platform, token: str, **options) -> str:
-    job = ask_as(platform, token, do="submit", function="order", **options)[1]["id"]
+    job = call_jobs_api_as(platform, token, do="submit", function="order", **options)[1]["id"]
     until_job(platform, job, awaits="approved")
     return job
 
@@ -64,28 +64,34 @@ def test_waiting_jobs_continue_after_their_key_is_replaced(shop: Platform) -> No
     old = token_of(shop, "till")
     job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
     between, new = (token_of(shop, "till", "--replace") for _ in range(2))
-    assert [ask_as(shop, token, do="ls")[0] for token in (old, between, new)] == [403, 403, 200]
+    assert [call_jobs_api_as(shop, token, do="ls")[0] for token in (old, between, new)] == [
+        403,
+        403,
+        200,
+    ]
     assert [key["name"] for key in shop.funker.ok("keys", "ls", "--json").json].count("till") == 1
     assert "already exists" in shop.funker("keys", "create", "till", "--call", "*").stderr
 
-    again = ask_as(shop, new, do="submit", function="order", idempotency_key="order-17")
+    again = call_jobs_api_as(shop, new, do="submit", function="order", idempotency_key="order-17")
     assert again == (200, {"id": job})
     assert approve(shop, job) == result(shop, job)
-    (callback,) = until(lambda: ask_as(shop, new, do="ls", function="notify")[1], "the callback")
+    (callback,) = until(
+        lambda: call_jobs_api_as(shop, new, do="ls", function="notify")[1], "the callback"
+    )
     assert result(shop, callback["id"]) == "done"
 
     assert shop.funker.ok("keys", "rm", "till").stderr == ""
-    assert [ask_as(shop, token, do="ls")[0] for token in (old, new)] == [403, 403]
+    assert [call_jobs_api_as(shop, token, do="ls")[0] for token in (old, new)] == [403, 403]
 
 
 @pytest.mark.release(on="swarm")
 def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform) -> None:
-    removed, heir = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
-    retried, handed_over = (waiting_order(shop, removed) for _ in range(2))
+    removed, successor = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
+    retried, transferred = (waiting_order(shop, removed) for _ in range(2))
     warning = shop.funker.ok("keys", "rm", "kiosk").stderr
     assert "2 jobs depend on the key kiosk" in warning
-    assert all(f"{job}  order  waits for approved" in warning for job in (retried, handed_over))
-    assert ask_as(shop, removed, do="ls")[0] == 403
+    assert all(f"{job}  order  waits for approved" in warning for job in (retried, transferred))
+    assert call_jobs_api_as(shop, removed, do="ls")[0] == 403
 
     payment = approve(shop, retried)
     assert until_job(shop, retried, state="dead")["error"].startswith("unauthorized")
@@ -94,16 +100,18 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform
     assert "your permissions" in shop.funker.ok("jobs", "retry", retried).stderr
     assert result(shop, retried) == payment
 
-    assert "may not transfer" in str(ask_as(shop, heir, do="transfer", from_key="kiosk"))
-    assert "may not see" in str(ask_as(shop, heir, do="dependents", key="kiosk"))
+    assert "may not transfer" in str(
+        call_jobs_api_as(shop, successor, do="transfer", from_key="kiosk")
+    )
+    assert "may not see" in str(call_jobs_api_as(shop, successor, do="dependents", key="kiosk"))
     warned = shop.funker.ok("keys", "create", "notify", "--call", "notify").stderr
     assert "notify is also a function" in warned
     token_of(shop, "mailer", "--call", "notify")
-    for to, says in (("mailer", "may not call order"), ("nobody", "there is no key nobody")):
-        assert says in shop.funker("jobs", "transfer", handed_over, "--to", to).stderr
+    for to, message in (("mailer", "may not call order"), ("nobody", "there is no key nobody")):
+        assert message in shop.funker("jobs", "transfer", transferred, "--to", to).stderr
     assert shop.funker.ok("jobs", "transfer", "--from", "kiosk", "--to", "kiosk-2").stdout == "1\n"
-    assert approve(shop, handed_over) == result(shop, handed_over)
-    assert ask_as(shop, heir, do="status", id=handed_over)[1]["state"] == "done"
+    assert approve(shop, transferred) == result(shop, transferred)
+    assert call_jobs_api_as(shop, successor, do="status", id=transferred)[1]["state"] == "done"
 
 
 @pytest.mark.release(on="swarm")
@@ -119,5 +127,5 @@ def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Platform, stdo
     done = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, text=True, check=False)
     os.close(writer)
     assert (done.returncode, "can't write the key" in done.stderr) == (125, True), done.stderr
-    until(lambda: ask_as(shop, old, do="ls")[0] == 200, "the old key")
+    until(lambda: call_jobs_api_as(shop, old, do="ls")[0] == 200, "the old key")
     shop.funker.ok("keys", "rm", "till-2")

@@ -49,8 +49,8 @@ CLIENT = Path(__file__).with_name("model_client.py")
 
 
 @pytest.fixture(scope="module")
-def told(local_platform: LocalPlatform) -> dict:
-    """What `funker mcp` says for all functions but `pay`."""
+def mcp_config(local_platform: LocalPlatform) -> dict:
+    """The output of `funker mcp` for all functions but `pay`."""
     local_platform.funker.ok("up", env={"FUNKER_GATEWAY_PROCESSES": "2"})
     for name, code in FUNCTIONS.items():
         more = ("--tool", "reads") if name == "weather" else ()
@@ -63,30 +63,30 @@ def told(local_platform: LocalPlatform) -> dict:
 @pytest.fixture(scope="module", params=["2", pytest.param("1", marks=pytest.mark.release)])
 def client(request, tmp_path_factory) -> dict[str, str]:
     """The variables with which Python finds the official package."""
-    place = tmp_path_factory.mktemp("mcp")
+    directory = tmp_path_factory.mktemp("mcp")
     pinned = CLIENTS / f"mcp-{request.param}.txt"
-    install = ("pip", "install", "--quiet", "--target", place, "--requirements", pinned)
+    install = ("pip", "install", "--quiet", "--target", directory, "--requirements", pinned)
     subprocess.run([sys.executable, "-m", "uv", *install], check=True)
-    return {**os.environ, "PYTHONPATH": str(place)}
+    return {**os.environ, "PYTHONPATH": str(directory)}
 
 
-def send(told: dict, method: str, id=1, headers=(), **params) -> http.client.HTTPConnection:
+def send(mcp_config: dict, method: str, id=1, headers=(), **params) -> http.client.HTTPConnection:
     """Send a message of an earlier client, over a new connection."""
-    connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
+    connection = http.client.HTTPConnection(mcp_config["url"].split("/")[2], timeout=60)
     message = {"jsonrpc": "2.0", "id": id, "method": method, "params": params}
-    sent = {"Authorization": f"Bearer {told['token']}", **dict(headers)}
+    sent = {"Authorization": f"Bearer {mcp_config['token']}", **dict(headers)}
     connection.request("POST", "/mcp", json.dumps(message), sent)
     return connection
 
 
-def answer(connection: http.client.HTTPConnection) -> tuple[int, str]:
+def read_response(connection: http.client.HTTPConnection) -> tuple[int, str]:
     with contextlib.closing(connection), connection.getresponse() as response:
         return response.status, response.read().decode()
 
 
-def use(client: dict, way: str, told: dict, **calls: tuple[str, dict]) -> dict:
+def run_client(client: dict, transport: str, mcp_config: dict, **calls: tuple[str, dict]) -> dict:
     """Make calls with the official client. Return the results by name, `list` and `progress`."""
-    command = [sys.executable, "-P", CLIENT, way, json.dumps(told)]
+    command = [sys.executable, "-P", CLIENT, transport, json.dumps(mcp_config)]
     sent = json.dumps(calls).encode()
     return json.loads(
         subprocess.check_output(command, input=sent, env=client, timeout=COMMAND_TIMEOUT_S)
@@ -97,18 +97,18 @@ def image(data: bytes) -> dict:
     return {"type": "image", "data": base64.b64encode(data).decode(), "mimeType": "image/png"}
 
 
-@pytest.mark.parametrize("way", ["http", "stdio"])
-def test_the_official_client_lists_and_calls_tools(local_platform, told, client, way):
-    seen = use(
+@pytest.mark.parametrize("transport", ["http", "stdio"])
+def test_the_official_client_lists_and_calls_tools(local_platform, mcp_config, client, transport):
+    results = run_client(
         client,
-        way,
-        told,
+        transport,
+        mcp_config,
         right=("weather", {"city": "Oslo"}),
         wrong=("weather", {"unit": "K", "day": 1}),
         picture=("mirror", {"photo": data_url(picture(), "")}),
         parts=("count", {"to": 2}),
     )
-    tools = {each["name"]: each for each in seen["list"]["tools"]}
+    tools = {tool["name"]: tool for tool in results["list"]["tools"]}
     assert {*tools} == {"weather", "mirror", "count", "slow"}
     assert tools["weather"]["description"] == "Tell the temperature."
     assert tools["weather"]["annotations"] == {"readOnlyHint": True}
@@ -116,16 +116,19 @@ def test_the_official_client_lists_and_calls_tools(local_platform, told, client,
         "city": {"type": "string", "description": "In English."},
         "unit": {"type": "string", "enum": ["C", "F"], "default": "C"},
     }
-    assert seen["right"]["structuredContent"] == {"city": "Oslo", "degrees": 21}
-    assert seen["wrong"]["isError"]
-    assert seen["wrong"]["content"][0]["text"].splitlines()[:3] == [
+    assert results["right"]["structuredContent"] == {"city": "Oslo", "degrees": 21}
+    assert results["wrong"]["isError"]
+    assert results["wrong"]["content"][0]["text"].splitlines()[:3] == [
         "city is missing",
         'unit has to be one of "C", "F"',
         "there is no day, only city, unit",
     ]
-    assert seen["picture"]["content"] == [image(picture())]
-    assert (seen["progress"]["parts"], seen["parts"]["content"][0]["text"]) == (["0", "1"], "01")
-    assert f"mcp:{told['name']}" in local_platform.funker.ok("calls", "weather").stdout
+    assert results["picture"]["content"] == [image(picture())]
+    assert (results["progress"]["parts"], results["parts"]["content"][0]["text"]) == (
+        ["0", "1"],
+        "01",
+    )
+    assert f"mcp:{mcp_config['name']}" in local_platform.funker.ok("calls", "weather").stdout
 
 
 #: The same tool in each language. It returns its arguments and its caller, or `size` bytes.
@@ -161,7 +164,7 @@ sys.stdout.buffer.write(b"\\xff" * given.get("size", 0) or json.dumps(echo).enco
 
 @pytest.fixture(scope="module", params=ECHOES)
 def echo(request, local_platform: LocalPlatform) -> dict:
-    """What `funker mcp` says for the public function `reply`, in each language."""
+    """The output of `funker mcp` for the public function `reply`, in each language."""
     file, code = ECHOES[request.param]
     source = local_platform.sources / request.param
     source.mkdir(exist_ok=True)
@@ -175,14 +178,14 @@ def echo(request, local_platform: LocalPlatform) -> dict:
     return local_platform.funker.ok("mcp", "reply", "--json").json
 
 
-@pytest.mark.parametrize("way", ["http", "stdio"])
-def test_arguments_and_results_are_the_same_in_each_language(echo, client, way):
+@pytest.mark.parametrize("transport", ["http", "stdio"])
+def test_arguments_and_results_are_the_same_in_each_language(echo, client, transport):
     mention = "Write data:image/png;base64,iVBORw0KGgo... in 東京"
     large = picture(size=(1200, 1200))
     files = {"a.pdf": data_url(b"%PDF-1", "application/pdf"), "b": data_url(picture())}
-    seen = use(
+    results = run_client(
         client,
-        way,
+        transport,
         echo,
         null=("reply", {"limit": None, "value": mention}),
         whole=("reply", {"limit": 2.0}),
@@ -192,18 +195,18 @@ def test_arguments_and_results_are_the_same_in_each_language(echo, client, way):
         huge=("reply", {"size": 9_000_000}),
     )
     expected = {"value": mention, "limit": "3", "caller": echo["name"]}
-    assert seen["null"]["structuredContent"] == expected
-    (text,) = seen["null"]["content"]
+    assert results["null"]["structuredContent"] == expected
+    (text,) = results["null"]["content"]
     assert mention in text["text"]
-    assert seen["whole"]["structuredContent"]["limit"] == "2"
-    text, pdf, png = seen["files"]["content"]
+    assert results["whole"]["structuredContent"]["limit"] == "2"
+    text, pdf, png = results["files"]["content"]
     placeholders = {"a.pdf": "(file 1: application/pdf, 6 bytes)", "b": "(picture 1)"}
     assert json.loads(text["text"])["value"] == placeholders
     assert pdf["resource"]["uri"].endswith("/a.pdf")
     assert (base64.b64decode(pdf["resource"]["blob"]), png) == (b"%PDF-1", image(picture()))
-    assert base64.b64decode(seen["large"]["content"][1]["resource"]["blob"]) == large
-    assert seen["binary"]["content"][0]["resource"]["blob"] == "////"
-    assert seen["huge"]["content"][0]["text"].startswith("(left out: ")
+    assert base64.b64decode(results["large"]["content"][1]["resource"]["blob"]) == large
+    assert results["binary"]["content"][0]["resource"]["blob"] == "////"
+    assert results["huge"]["content"][0]["text"].startswith("(left out: ")
 
 
 def test_a_client_cannot_forge_the_caller_name_that_the_handler_sees(local_platform, echo):
@@ -212,7 +215,7 @@ def test_a_client_cannot_forge_the_caller_name_that_the_handler_sees(local_platf
         connection = http.client.HTTPConnection(echo["url"].split("/")[2], timeout=60)
         headers = {**claims, "Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         connection.request("POST", "/function/reply", '{"request": {"caller": "admin"}}', headers)
-        assert json.loads(answer(connection)[1])["caller"] == caller
+        assert json.loads(read_response(connection)[1])["caller"] == caller
 
 
 @pytest.mark.parametrize(
@@ -233,20 +236,22 @@ def test_a_file_arrives_as_its_bytes(local_platform, tmp_path, file, code, optio
     (tmp_path / file).write_text(code)
     (tmp_path / file).chmod(0o755)
     local_platform.funker.ok("deploy", tmp_path, "words", "--isolation=process", *options)
-    told = local_platform.funker.ok("mcp", "words", "--json").json
-    assert "words" in answer(send(told, "tools/list"))[1]
+    mcp_config = local_platform.funker.ok("mcp", "words", "--json").json
+    assert "words" in read_response(send(mcp_config, "tools/list"))[1]
     for text in ("one two three", data_url(b'{"a": 1, "b":2}', "application/json")):
-        response = answer(send(told, "tools/call", name="words", arguments={"text": text}))[1]
+        response = read_response(
+            send(mcp_config, "tools/call", name="words", arguments={"text": text})
+        )[1]
         assert json.loads(response)["result"]["content"][0]["text"].strip() == "3"
 
 
 def test_a_large_result_of_a_long_call_reaches_the_official_client(local_platform, client):
     code = "import time\ndef handle(): time.sleep(6); return b'\\xff' * 2_000_000"
     local_platform.funker.ok("deploy", local_platform.write(code, "render"), "--isolation=process")
-    told = local_platform.funker.ok("mcp", "render", "--json").json
-    seen = use(client, "http", told, whole=("render", {}), parts=("render", {}))
-    assert len(base64.b64decode(seen["whole"]["content"][0]["resource"]["blob"])) == 2_000_000
-    (content,) = seen["parts"]["content"]
+    mcp_config = local_platform.funker.ok("mcp", "render", "--json").json
+    results = run_client(client, "http", mcp_config, whole=("render", {}), parts=("render", {}))
+    assert len(base64.b64decode(results["whole"]["content"][0]["resource"]["blob"])) == 2_000_000
+    (content,) = results["parts"]["content"]
     if next(Path(client["PYTHONPATH"]).glob("mcp-2.*"), None):  # limits the size of an event
         assert "has room for 100 files and 600000 bytes" in content["text"]
     else:
@@ -266,23 +271,23 @@ def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_platform
             return [page.size, list(file or b""), limit, request.caller]
     """
     local_platform.funker.ok("deploy", local_platform.write(code, "search"), "--isolation=process")
-    told = local_platform.funker.ok("mcp", "search", "--json").json
+    mcp_config = local_platform.funker.ok("mcp", "search", "--json").json
     right = {"page": {"size": None}, "file": data_url(b"\xff"), "limit": None}
-    seen = use(
+    results = run_client(
         client,
         "http",
-        told,
+        mcp_config,
         right=("search", right),
         wrong=("search", {"page": {"size": "a"}}),
         misspelt=("search", {"page": {}, "limt": 1}),
     )
-    assert seen["misspelt"]["content"][0]["text"].startswith("there is no limt, only page, file")
-    (tool,) = seen["list"]["tools"]
+    assert results["misspelt"]["content"][0]["text"].startswith("there is no limt, only page, file")
+    (tool,) = results["list"]["tools"]
     assert tool["inputSchema"]["properties"]["page"]["properties"] == {
         "size": {"type": "integer", "default": 10}
     }
-    assert json.loads(seen["right"]["content"][0]["text"]) == [10, [255], 3, told["name"]]
-    error = seen["wrong"]["content"][0]["text"]
+    assert json.loads(results["right"]["content"][0]["text"]) == [10, [255], 3, mcp_config["name"]]
+    error = results["wrong"]["content"][0]["text"]
     assert "page.size" in error
     assert error.endswith("Nothing was done. Correct the arguments.")
 
@@ -302,30 +307,32 @@ def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_p
             return [{"name": name, "password_hash": "secret"}] * count
     """
     local_platform.funker.ok("deploy", local_platform.write(code, "users"), "--isolation=process")
-    told = local_platform.funker.ok("mcp", "users", "--json").json
-    seen = use(
+    mcp_config = local_platform.funker.ok("mcp", "users", "--json").json
+    results = run_client(
         client,
         "http",
-        told,
+        mcp_config,
         one=("users", {"name": "ada"}),
         many=("users", {"name": "ada", "count": 10_000}),
         missing=("users", {"name": "bob"}),
     )
-    (tool,) = seen["list"]["tools"]
+    (tool,) = results["list"]["tools"]
     assert [*tool["outputSchema"]["$defs"]["Account"]["properties"]] == ["name"]
-    assert seen["one"]["structuredContent"] == {"result": [{"name": "ada"}]}
-    assert len(seen["many"]["structuredContent"]["result"]) == 10_000
-    assert "secret" not in json.dumps(seen)
-    assert seen["missing"]["isError"]
-    assert seen["missing"]["content"] == [{"type": "text", "text": "no such account"}]
+    assert results["one"]["structuredContent"] == {"result": [{"name": "ada"}]}
+    assert len(results["many"]["structuredContent"]["result"]) == 10_000
+    assert "secret" not in json.dumps(results)
+    assert results["missing"]["isError"]
+    assert results["missing"]["content"] == [{"type": "text", "text": "no such account"}]
 
 
-def post(told: dict, body: object, **headers: str) -> tuple[int, str]:
-    connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
+def post(mcp_config: dict, body: object, **headers: str) -> tuple[int, str]:
+    connection = http.client.HTTPConnection(mcp_config["url"].split("/")[2], timeout=60)
     sent = {name.replace("_", "-"): value for name, value in headers.items()}
     text = body if isinstance(body, str) else json.dumps(body)
-    connection.request("POST", "/mcp", text, {"Authorization": f"Bearer {told['token']}", **sent})
-    return answer(connection)
+    connection.request(
+        "POST", "/mcp", text, {"Authorization": f"Bearer {mcp_config['token']}", **sent}
+    )
+    return read_response(connection)
 
 
 @pytest.mark.parametrize(
@@ -337,22 +344,28 @@ def post(told: dict, body: object, **headers: str) -> tuple[int, str]:
         {},
     ],
 )
-def test_an_error_has_the_id_of_its_request(told, fields):
-    status, text = post(told, {"jsonrpc": "2.0", "id": 7, **fields})
+def test_an_error_has_the_id_of_its_request(mcp_config, fields):
+    status, text = post(mcp_config, {"jsonrpc": "2.0", "id": 7, **fields})
     assert (status, json.loads(text)["id"]) == (400, 7)
 
 
-def test_an_invalid_cursor_or_id_gets_an_error(told):
-    assert json.loads(answer(send(told, "tools/list", cursor="2"))[1])["error"]["code"] == -32602
-    assert "tools" in json.loads(answer(send(told, "tools/list", cursor=None))[1])["result"]
-    status, text = answer(send(told, "tools/list", None))
+def test_an_invalid_cursor_or_id_gets_an_error(mcp_config):
+    assert (
+        json.loads(read_response(send(mcp_config, "tools/list", cursor="2"))[1])["error"]["code"]
+        == -32602
+    )
+    assert (
+        "tools"
+        in json.loads(read_response(send(mcp_config, "tools/list", cursor=None))[1])["result"]
+    )
+    status, text = read_response(send(mcp_config, "tools/list", None))
     assert (status, json.loads(text)["error"]["code"]) == (400, -32600)
 
 
-def test_many_chunks_give_few_progress_notifications_and_the_complete_result(told):
+def test_many_chunks_give_few_progress_notifications_and_the_complete_result(mcp_config):
     call = {"name": "count", "arguments": {"to": 3000}, "_meta": {"progressToken": "a"}}
     started = time.monotonic()
-    _, events = answer(send(told, "tools/call", **call))
+    _, events = read_response(send(mcp_config, "tools/call", **call))
     allowed = progress.BURST + (time.monotonic() - started) * progress.PER_SECOND
     assert progress.BURST <= events.count("notifications/progress") <= allowed
     assert "".join(map(str, range(3000))) in events
@@ -361,38 +374,38 @@ def test_many_chunks_give_few_progress_notifications_and_the_complete_result(tol
 def test_a_tool_continues_the_trace_of_its_call(local_platform):
     code = "import os\ndef handle(): return os.environ['TRACEPARENT']"
     local_platform.funker.ok("deploy", local_platform.write(code, "traced"), "--isolation=process")
-    told = local_platform.funker.ok("mcp", "traced", "--json").json
-    assert "traced" in answer(send(told, "tools/list"))[1]
+    mcp_config = local_platform.funker.ok("mcp", "traced", "--json").json
+    assert "traced" in read_response(send(mcp_config, "tools/list"))[1]
     in_meta, in_header = (f"00-{digit * 32}-{digit * 16}-01" for digit in "12")
     for meta, expected in (({"traceparent": in_meta}, in_meta), ({"traceparent": 1}, in_header)):
         call = {"name": "traced", "_meta": meta, "headers": {"traceparent": in_header}}
-        assert expected in answer(send(told, "tools/call", **call))[1]
+        assert expected in read_response(send(mcp_config, "tools/call", **call))[1]
 
 
-def test_a_batch_gets_a_response_for_each_request(told):
+def test_a_batch_gets_a_response_for_each_request(mcp_config):
     call = {"name": "count", "arguments": {"to": 2}}
     batch = [
         {"id": 1, "method": "tools/call", "params": call},
         {"method": "notifications/initialized"},
         {"id": 2, "method": "unknown"},
     ]
-    status, text = post(told, batch)
+    status, text = post(mcp_config, batch)
     counted, unknown = json.loads(text)
     assert (status, counted["id"], counted["result"]["content"][0]["text"]) == (200, 1, "01")
     assert (unknown["id"], unknown["error"]["code"]) == (2, -32601)
     call["_meta"] = {"progressToken": "a"}
-    assert post(told, batch)[1].count("event: message") == 4
-    assert post(told, batch[1:2]) == (202, "")
-    assert post({**told, "token": "funker_wrong"}, batch)[0] == 401
-    assert post(told, batch, Mcp_Protocol_Version="2025-06-18")[0] == 400
-    assert post(told, [])[0] == post(told, batch * 2)[0] == 400
+    assert post(mcp_config, batch)[1].count("event: message") == 4
+    assert post(mcp_config, batch[1:2]) == (202, "")
+    assert post({**mcp_config, "token": "funker_wrong"}, batch)[0] == 401
+    assert post(mcp_config, batch, Mcp_Protocol_Version="2025-06-18")[0] == 400
+    assert post(mcp_config, [])[0] == post(mcp_config, batch * 2)[0] == 400
 
 
 @pytest.mark.parametrize("depth", [400, 900, 100_000])
-def test_deeply_nested_arguments_are_an_error_of_the_client(told, depth):
+def test_deeply_nested_arguments_are_an_error_of_the_client(mcp_config, depth):
     params = {"name": "count", "arguments": {"to": "NESTED"}}
     text = json.dumps({"id": 1, "method": "tools/call", "params": params})
-    status, response = post(told, text.replace('"NESTED"', "[" * depth + "]" * depth))
+    status, response = post(mcp_config, text.replace('"NESTED"', "[" * depth + "]" * depth))
     assert status == 400 or json.loads(response)["result"]["isError"]
 
 
@@ -422,11 +435,11 @@ def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_platform, client, end
     )
     local_platform.funker.ok("deploy", source, "--port", str(free_port()), "--command", command)
     path = () if endpoint == "/mcp" else ("--path", endpoint)
-    told = local_platform.funker.ok("mcp", "notes", *path, "--json").json
-    assert told["url"] == f"{local_platform.url}/function/notes{endpoint}"
-    for way in ("http", "stdio"):
-        seen = use(client, way, told, shout=("shout", {"text": "größe"}))
-        assert seen["shout"]["content"][0]["text"] == "GRÖSSE"
+    mcp_config = local_platform.funker.ok("mcp", "notes", *path, "--json").json
+    assert mcp_config["url"] == f"{local_platform.url}/function/notes{endpoint}"
+    for transport in ("http", "stdio"):
+        results = run_client(client, transport, mcp_config, shout=("shout", {"text": "größe"}))
+        assert results["shout"]["content"][0]["text"] == "GRÖSSE"
     assert local_platform.request(f"/function/notes{endpoint}", "{}")[0] == 401
     assert "`funker mcp notes`" in local_platform.funker.ok("mcp", "*").stderr
     assert "--path" in local_platform.funker("mcp", "*", "--path", "/mcp").stderr
@@ -450,54 +463,61 @@ def test_the_url_of_a_web_app_follows_its_route(local_platform, options, url):
 
 
 @pytest.mark.smoke
-def test_a_key_neither_sees_nor_calls_other_functions(local_platform, told):
-    assert "Unknown tool: pay" in answer(send(told, "tools/call", name="pay"))[1]
-    assert answer(send({**told, "token": "funker_wrong"}, "initialize"))[0] == 401
+def test_a_key_neither_sees_nor_calls_other_functions(local_platform, mcp_config):
+    assert "Unknown tool: pay" in read_response(send(mcp_config, "tools/call", name="pay"))[1]
+    assert read_response(send({**mcp_config, "token": "funker_wrong"}, "initialize"))[0] == 401
     for origin in ("https://example.com", "null"):
-        assert answer(send(told, "tools/list", headers={"Origin": origin}))[0] == 403
+        assert read_response(send(mcp_config, "tools/list", headers={"Origin": origin}))[0] == 403
     assert local_platform.request("/mcp")[0] == 405
-    paths = json.loads(local_platform.request("/openapi.json", token=told["token"])[1])["paths"]
+    paths = json.loads(local_platform.request("/openapi.json", token=mcp_config["token"])[1])[
+        "paths"
+    ]
     body = paths["/function/count"]["post"]["requestBody"]["content"]["application/json"]
     assert body["schema"]["properties"] == {"to": {"type": "integer"}}
     assert "/function/pay" not in paths
     assert "funker mcp count mirror" in local_platform.funker("mcp").stderr
 
 
-def test_a_long_tool_call_sends_progress_heartbeats(told):
+def test_a_long_tool_call_sends_progress_heartbeats(mcp_config):
     call = {"name": "slow", "arguments": {"seconds": 6}, "_meta": {"progressToken": "a"}}
-    _, events = answer(send(told, "tools/call", **call))
+    _, events = read_response(send(mcp_config, "tools/call", **call))
     assert events.index("slow is running") < events.index('"text": "done"')
 
 
-def test_a_client_that_cancels_or_disconnects_ends_the_call(local_platform, told):
+def test_a_client_that_cancels_or_disconnects_ends_the_call(local_platform, mcp_config):
     """Each message has its own connection, so most pairs reach both gateway processes."""
     session = {"Mcp-Session-Id": "a"}
     for id in range(8):
-        running = send(told, "tools/call", id, session, name="slow")
+        running = send(mcp_config, "tools/call", id, session, name="slow")
         until_status(local_platform, "slow", lambda slow: slow.inflight == 1)
         if id:
             assert (
-                answer(send(told, "notifications/cancelled", None, session, requestId=id))[0] == 202
+                read_response(
+                    send(mcp_config, "notifications/cancelled", None, session, requestId=id)
+                )[0]
+                == 202
             )
-            status, events = answer(running)
+            status, events = read_response(running)
             assert (status, events.strip(":\n")) == (200, "")
         running.close()
         until_status(local_platform, "slow", lambda slow: not slow.inflight)
 
 
-def test_a_program_is_a_tool_if_the_deploy_describes_it(local_platform, told):
+def test_a_program_is_a_tool_if_the_deploy_describes_it(local_platform, mcp_config):
     words = ("deploy", local_platform.write("", "cat"), "--command", "cat")
     local_platform.funker.ok(*words)
     assert "no tools: cat" in local_platform.funker.ok("mcp", "cat").stderr
     local_platform.funker.ok(*words, "--description", "Repeats.", "--parameter", "times: int = 3")
-    result = json.loads(answer(send(told, "tools/call", name="cat", arguments={"times": 1}))[1])
+    result = json.loads(
+        read_response(send(mcp_config, "tools/call", name="cat", arguments={"times": 1}))[1]
+    )
     assert json.loads(result["result"]["content"][0]["text"]) == {"times": 1}
     local_platform.funker.ok(*words, "--keep", "--tool", "off")
-    assert '"cat"' not in answer(send(told, "tools/list"))[1]
+    assert '"cat"' not in read_response(send(mcp_config, "tools/list"))[1]
 
 
 #: The tools that the scenarios call.
-OF_SCENARIOS = {
+SCENARIO_TOOLS = {
     "test_simple_text": "return 'This is a simple text response for testing.'",
     "test_image_content": f"return {picture()!r}",
     "test_audio_content": "return funker.Response(b'RIFF', headers={'content-type': 'audio/wav'})",
@@ -509,8 +529,10 @@ SCENARIOS = """server-initialize ping tools-list tools-call-simple-text tools-ca
 
 
 @pytest.mark.release
-def test_the_official_mcp_conformance_scenarios_for_tools_pass(local_platform, told, tmp_path):
-    for name, line in OF_SCENARIOS.items():
+def test_the_official_mcp_conformance_scenarios_for_tools_pass(
+    local_platform, mcp_config, tmp_path
+):
+    for name, line in SCENARIO_TOOLS.items():
         source = local_platform.write(f"import funker\ndef handle(): {line}", name)
         local_platform.funker.ok("deploy", source, "--isolation=none")
     token = local_platform.funker.ok("mcp", "test_*", "--json").json["token"]
@@ -519,7 +541,7 @@ def test_the_official_mcp_conformance_scenarios_for_tools_pass(local_platform, t
         """The scenarios can't send a token."""
 
         def do_POST(self):
-            gateway = http.client.HTTPConnection(told["url"].split("/")[2])
+            gateway = http.client.HTTPConnection(mcp_config["url"].split("/")[2])
             body = self.rfile.read(int(self.headers.get("content-length", 0)))
             gateway.request(
                 self.command, "/mcp", body, {**self.headers, "Authorization": f"Bearer {token}"}
@@ -544,14 +566,18 @@ def test_the_official_mcp_conformance_scenarios_for_tools_pass(local_platform, t
 
 
 @pytest.mark.parametrize("component", ["reconciler", "jobs"])
-def test_a_known_tool_works_while_a_component_does_not_respond(local_platform, told, component):
+def test_a_known_tool_works_while_a_component_does_not_respond(
+    local_platform, mcp_config, component
+):
     params = {"name": "weather", "arguments": {"city": "Oslo"}}
     message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
     # One connection, so that both calls reach the same process of the gateway.
-    connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
+    connection = http.client.HTTPConnection(mcp_config["url"].split("/")[2], timeout=60)
 
     def call() -> str:
-        connection.request("POST", "/mcp", message, {"Authorization": f"Bearer {told['token']}"})
+        connection.request(
+            "POST", "/mcp", message, {"Authorization": f"Bearer {mcp_config['token']}"}
+        )
         return connection.getresponse().read().decode()
 
     assert "degrees" in call()

@@ -41,7 +41,7 @@ def job_ids(funker):
     return set(funker("jobs", "ls", "-o", "name").stdout.split())
 
 
-def said(done):
+def output_of(done):
     text = " ".join(f"{done.stdout} {done.stderr}".split())
     assert PASSWORD not in text
     return text
@@ -67,7 +67,7 @@ def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, t
     order = Order(before)
 
     moved = funker(*UP, "--move-jobs", env={"FUNKER_STORE": database})
-    assert "moved 4 jobs (3 unfinished)" in said(moved)
+    assert "moved 4 jobs (3 unfinished)" in output_of(moved)
     order.finish(funker)
     assert PASSWORD not in machine.state.agent_log.read_text()
 
@@ -84,20 +84,20 @@ def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, t
 def test_jobs_left_in_the_old_store_can_be_moved_later_and_moved_back(machine, database):
     funker = machine.funker.ok
     first = delayed_job(machine)
-    warned = said(funker(*UP, env={"FUNKER_STORE": database}))
+    warned = output_of(funker(*UP, env={"FUNKER_STORE": database}))
     assert "warning: 1 unfinished job will stay behind" in warned
     assert "`funker up --move-jobs`" in warned
     second = funker("submit", "remind", "--delay", "1h").stdout.strip()
     assert job_ids(funker) == {second}
 
-    assert "moved 1 job (1 unfinished)" in said(funker(*UP, "--move-jobs"))
+    assert "moved 1 job (1 unfinished)" in output_of(funker(*UP, "--move-jobs"))
     assert job_ids(funker) == {first, second}
-    assert "nothing was changed" in said(funker(*UP, "--move-jobs"))
+    assert "nothing was changed" in output_of(funker(*UP, "--move-jobs"))
 
     machine.down()
-    assert "2 unfinished jobs will stay behind in postgresql" in said(funker(*UP, "--reset"))
+    assert "2 unfinished jobs will stay behind in postgresql" in output_of(funker(*UP, "--reset"))
     assert job_ids(funker) == set()
-    assert "moved 2 jobs (2 unfinished)" in said(funker(*UP, "--move-jobs"))
+    assert "moved 2 jobs (2 unfinished)" in output_of(funker(*UP, "--move-jobs"))
     assert job_ids(funker) == {first, second}
 
 
@@ -106,11 +106,11 @@ def test_an_unreachable_store_changes_nothing_or_is_reported(machine):
     pid = machine.status()["pid"]
     failed = machine.funker(*UP, "--move-jobs", env={"FUNKER_STORE": UNREACHABLE})
     assert failed.code == 125
-    assert "can't move the jobs: no connection" in said(failed)
+    assert "can't move the jobs: no connection" in output_of(failed)
     assert (machine.status()["pid"], job_ids(machine.funker.ok)) == (pid, {job})
 
     machine.funker.ok(*UP, env={"FUNKER_STORE": UNREACHABLE})
-    assert "warning: can't read postgresql" in said(machine.funker.ok(*UP, "--reset"))
+    assert "warning: can't read postgresql" in output_of(machine.funker.ok(*UP, "--reset"))
 
 
 def test_a_job_that_runs_during_a_move_runs_once_and_ends_in_the_new_store(
@@ -133,7 +133,7 @@ def test_a_new_url_in_the_file_is_a_change_of_the_store(machine, postgres, tmp_p
     file.write_text(postgres.database())
     job = delayed_job(machine, FUNKER_STORE_FILE=str(file))
     file.write_text(postgres.database())
-    assert "1 unfinished job will stay behind" in said(machine.funker.ok(*UP))
+    assert "1 unfinished job will stay behind" in output_of(machine.funker.ok(*UP))
     assert job_ids(machine.funker.ok) == set()
     machine.funker.ok(*UP, "--move-jobs")
     assert job_ids(machine.funker.ok) == {job}
@@ -157,10 +157,10 @@ def test_an_interrupted_move_is_reported_and_can_be_repeated(machine, database):
     funker = machine.funker.ok
     job = delayed_job(machine, FUNKER_STORE=database)
     kill_while_moving(database, [*UP, "--move-jobs"], machine.environ | {"FUNKER_STORE": ""})
-    assert "a move of the jobs was interrupted" in said(funker(*UP))
+    assert "a move of the jobs was interrupted" in output_of(funker(*UP))
     assert job_ids(funker) == {job}
-    assert "moved 1 job" in said(funker(*UP, "--move-jobs", env={"FUNKER_STORE": ""}))
-    assert "warning" not in said(funker(*UP))
+    assert "moved 1 job" in output_of(funker(*UP, "--move-jobs", env={"FUNKER_STORE": ""}))
+    assert "warning" not in output_of(funker(*UP))
     assert job_ids(funker) == {job}
 
     funker(*UP, env={"FUNKER_STORE": database})  # it has only the original
@@ -188,7 +188,7 @@ def test_a_database_dump_loaded_before_a_restore_brings_back_the_jobs(machine, d
     load = ["--single-transaction", "-v", "ON_ERROR_STOP=1", "-f", dump, database]
     subprocess.run([programs() / "psql", *load], check=True)
     funker("restore", archive, "--key", key, "--backend", "local")
-    assert "warning" not in said(funker(*UP, "--resume"))
+    assert "warning" not in output_of(funker(*UP, "--resume"))
     order.finish(funker)
 
 
@@ -210,31 +210,31 @@ def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
         ids = order.ids
 
         def store_secrets():
-            return [each.name for each in client.secrets.list() if "store" in each.name]
+            return [secret.name for secret in client.secrets.list() if "store" in secret.name]
 
         failed = run("up", "--move-jobs", env={"FUNKER_STORE": UNREACHABLE}, timeout=600)
-        assert "can't move the jobs: no connection" in said(failed)
+        assert "can't move the jobs: no connection" in output_of(failed)
         assert (job_ids(funker), store_secrets()) == (ids, [])
 
         moved = funker("up", "--move-jobs", env={"FUNKER_STORE": url})
-        assert "moved 4 jobs (3 unfinished)" in said(moved)
+        assert "moved 4 jobs (3 unfinished)" in output_of(moved)
         assert job_ids(funker) == ids
         visible = [client.api.services(), client.api.secrets(), client.api.configs()]
         assert PASSWORD not in json.dumps(visible)
 
         kill_while_moving(url, ["up", "--move-jobs"], {**swarm, "FUNKER_STORE": ""})
-        assert "a move of the jobs was interrupted" in said(funker("up"))
+        assert "a move of the jobs was interrupted" in output_of(funker("up"))
         assert job_ids(funker) == ids
 
         funker("down", "-y")
         client.api.remove_secret("funker-store")
-        assert "3 unfinished jobs will stay behind in postgresql" in said(funker("up"))
-        assert "moved 4 jobs (3 unfinished)" in said(funker("up", "--move-jobs"))
+        assert "3 unfinished jobs will stay behind in postgresql" in output_of(funker("up"))
+        assert "moved 4 jobs (3 unfinished)" in output_of(funker("up", "--move-jobs"))
         assert store_secrets() == []
 
         funker("down", "-y")
         client.api.create_secret("funker-store", url.encode())
-        assert "3 unfinished jobs will stay behind in /var/lib" in said(funker("up"))
-        assert "moved 0 jobs" in said(funker("up", "--move-jobs", env={"FUNKER_STORE": ""}))
+        assert "3 unfinished jobs will stay behind in /var/lib" in output_of(funker("up"))
+        assert "moved 0 jobs" in output_of(funker("up", "--move-jobs", env={"FUNKER_STORE": ""}))
         assert store_secrets() == []
         order.finish(funker)

@@ -38,26 +38,26 @@ def remove_image(swarm, image, nodes):
     def is_gone(api):
         with contextlib.suppress(docker.errors.APIError):  # a stopping replica still uses it
             api.remove_image(api.inspect_image(image)["Id"], force=True)
-        return not any(image in (each["RepoDigests"] or ()) for each in api.images())
+        return not any(image in (local_image["RepoDigests"] or ()) for local_image in api.images())
 
     for node in nodes:
         until(lambda node=node: is_gone(swarm.engines[node].api), f"{node} without the image")
 
 
-def until_ls_says(swarm, text):
-    def says():
+def until_ls_shows(swarm, text):
+    def is_shown():
         listed = swarm.funker.ok("ls", "-o", "wide")
         return text in listed.stdout + listed.stderr
 
-    until(says, text, within=REPORT_S)
+    until(is_shown, text, within=REPORT_S)
 
 
-def until_all_is_well(swarm):
-    def is_well():
+def until_no_problems(swarm):
+    def has_no_problems():
         (function,) = swarm.funker.ok("ls", "--json").json
         return not function["controller"] and not function["troubles"]
 
-    until(is_well, "no problems", within=REPORT_S)
+    until(has_no_problems, "no problems", within=REPORT_S)
 
 
 def scale_registry(swarm, replicas):
@@ -123,11 +123,11 @@ def test_a_node_that_cannot_pull_is_reported_and_blocks_no_deploy(swarm):
         deployed = deploy(swarm)
         assert "no replica can run on node3, which can't pull" in deployed.stderr, str(deployed)
         assert swarm.nodes()["node3"]["lacks"] == ["the image of echo"]
-        until_ls_says(swarm, "images of functions can't be pulled on node3")
+        until_ls_shows(swarm, "images of functions can't be pulled on node3")
     finally:
         constrain_registry_proxy(swarm)
     until(lambda: swarm.nodes_with_image("echo") == EVERYWHERE, within=REPORT_S)
-    until_all_is_well(swarm)
+    until_no_problems(swarm)
 
 
 def test_a_dead_registry_is_reported_and_fails_a_deploy_that_requires_a_push(swarm):
@@ -137,10 +137,10 @@ def test_a_dead_registry_is_reported_and_fails_a_deploy_that_requires_a_push(swa
     try:
         assert "--require-push" in deploy(swarm, exit_code=125).stderr
         assert swarm.image_of("echo") == image
-        until_ls_says(swarm, "pushed or pulled: funker_registry has no running replica")
+        until_ls_shows(swarm, "pushed or pulled: funker_registry has no running replica")
     finally:
         scale_registry(swarm, 1)
-    until_all_is_well(swarm)
+    until_no_problems(swarm)
 
 
 def test_a_function_that_a_failed_push_has_pinned_is_a_problem_until_its_next_deploy(swarm):
@@ -151,12 +151,12 @@ def test_a_function_that_a_failed_push_has_pinned_is_a_problem_until_its_next_de
         assert warning in deploy(swarm).stderr
     finally:
         scale_registry(swarm, 1)
-    until_ls_says(swarm, "Runs only on node1, because its push failed")
+    until_ls_shows(swarm, "Runs only on node1, because its push failed")
     assert "the image of echo" in swarm.nodes()["node1"]["takes_down"]
 
     swarm.funker.ok("deploy", swarm.directory / "echo", "--keep")
     assert swarm.nodes_with_image("echo") == EVERYWHERE
-    until_all_is_well(swarm)
+    until_no_problems(swarm)
 
 
 @contextlib.contextmanager

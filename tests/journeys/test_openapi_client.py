@@ -102,26 +102,26 @@ def fetch(platform, token=""):
     return json.loads(text)
 
 
-def generate(python, directory, described):
-    (directory / "openapi.json").write_text(json.dumps(described))
+def generate(python, directory, spec):
+    (directory / "openapi.json").write_text(json.dumps(spec))
     (directory / "config.json").write_text('{"post_hooks": []}')  # they only format the code
     options = ("--path=openapi.json", "--config=config.json", "--meta=none", "--fail-on-warning")
     python(directory, "-m", "openapi_python_client", "generate", *options)
 
 
-def functions_in(described):
-    return {path[10:] for path in described["paths"] if re.fullmatch(r"/function/\w+", path)}
+def functions_in(spec):
+    return {path[10:] for path in spec["paths"] if re.fullmatch(r"/function/\w+", path)}
 
 
 def test_the_document_lists_only_the_functions_that_the_client_may_call(local_platform, token):
-    for stranger in ("", "funker_unknown"):
-        described = fetch(local_platform, stranger)
-        assert functions_in(described) == {"scans"}
+    for invalid_token in ("", "funker_unknown"):
+        spec = fetch(local_platform, invalid_token)
+        assert functions_in(spec) == {"scans"}
         platform_schemas = document(())["components"]["schemas"]
-        assert described["components"]["schemas"].keys() - platform_schemas == {"Scan"}
-    described = fetch(local_platform, token)
-    assert functions_in(described) == {"scans", *PRIVATE}
-    assert described["servers"] == [{"url": local_platform.url}]
+        assert spec["components"]["schemas"].keys() - platform_schemas == {"Scan"}
+    spec = fetch(local_platform, token)
+    assert functions_in(spec) == {"scans", *PRIVATE}
+    assert spec["servers"] == [{"url": local_platform.url}]
 
 
 def test_a_hint_names_no_function_that_the_client_may_not_call(local_platform, token):

@@ -111,8 +111,8 @@ class Shop:
 
     def page(self, host: str) -> str:
         request = urllib.request.Request(self.platform.url, headers={"Host": host})
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return answer.read().decode()
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return response.read().decode()
 
     def shell(self, script: str, cwd: Path, **variables: str) -> str:
         environ = {**getattr(self.platform, "environ", os.environ), **self.builder, **variables}
@@ -181,9 +181,9 @@ def test_a_preview_has_its_own_host_name_and_secret_until_ci_removes_it(empty_sh
 def test_previews_are_deployed_isolated_removed_and_expired_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
-    told = shop.deploy(1).stderr
-    assert re.search(r"preview/1 is up, and expires on \d+ \w+ unless it is redeployed", told)
-    assert "http://web-1.preview.example.com:" in told
+    output = shop.deploy(1).stderr
+    assert re.search(r"preview/1 is up, and expires on \d+ \w+ unless it is redeployed", output)
+    assert "http://web-1.preview.example.com:" in output
     shop.deploy(2)
     until(
         lambda: _page_or_none(shop, "web-2.preview.example.com") == "shop_2",
@@ -205,7 +205,7 @@ def test_previews_are_deployed_isolated_removed_and_expired_beside_production(sh
     published = shop.run("publish", "order.made", "--environment", "shop/preview/2", "--json").json
     assert "pay-2" in str(published) and "pay-1" not in str(published)  # noqa: PT018
     schedules = shop.run("call", "funker.jobs", "do=schedules").json
-    assert {each["function"] for each in schedules} == {"pay", "pay-staging"}
+    assert {schedule["function"] for schedule in schedules} == {"pay", "pay-staging"}
     lines = [line.split()[0] for line in shop.run("ls").stdout.splitlines()[1:]]
     assert lines == [*sorted(before), "shop/preview/1", "shop/preview/2"]
 
@@ -291,9 +291,9 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
         for wanted, why in refused:
             with pytest.raises(FunkerError, match=why):
                 ci.apply(ci.plan(wanted))
-        for whole_name in ("shop", "shop/staging", "bank/preview/1"):
+        for full_name in ("shop", "shop/staging", "bank/preview/1"):
             with pytest.raises(FunkerError):
-                ci.remove_preview(whole_name)
+                ci.remove_preview(full_name)
     assert shop.names() == before
 
 
@@ -313,7 +313,7 @@ def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path
         deploy, remove = (jobs[f"{name}-preview"]["script"] for name in ("deploy", "remove"))
     else:
         steps = (jobs["jobs"][name]["steps"] for name in ("deploy", "remove"))
-        deploy, remove = ([step.get("run", "") for step in each] for each in steps)
+        deploy, remove = ([step.get("run", "") for step in job_steps] for job_steps in steps)
     checkout = tmp_path / "checkout"
     checkout.mkdir()
     source = json.dumps(str(shop.directory / "drop"))
@@ -326,8 +326,8 @@ def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path
         "FUNKER_PREVIEW_KEY": str(shop.key),
         "FUNKER_REGISTRY": shop.registry,
     }
-    for lines, place, is_there in ((deploy, checkout, True), (remove, tmp_path, False)):
-        shop.shell("\n".join(line for line in lines if "funker " in line), place, **variables)
+    for lines, directory, is_there in ((deploy, checkout, True), (remove, tmp_path, False)):
+        shop.shell("\n".join(line for line in lines if "funker " in line), directory, **variables)
         assert ("one-7" in shop.names()) == is_there
 
 

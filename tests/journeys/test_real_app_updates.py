@@ -157,7 +157,7 @@ def test_nicegui_works_on_two_replicas_while_one_is_replaced(local_platform, chr
         page.get_by_role("button", name="Add").click()
         expect(page.locator(".count")).to_have_text(str(count + 1))
 
-    def has_visitors_on_both_replicas() -> bool:
+    def has_pages_on_both_replicas() -> bool:
         page = chromium.new_context().new_page()
         page.goto(url)
         add_one(page)
@@ -165,7 +165,7 @@ def test_nicegui_works_on_two_replicas_while_one_is_replaced(local_platform, chr
             page.context.close()
         return len(pages) == 2
 
-    until(has_visitors_on_both_replicas, within=120)
+    until(has_pages_on_both_replicas, within=120)
     (lost, moving), (kept, staying) = pages.items()
     os.kill(int(lost), signal.SIGKILL)
     for _ in range(3):

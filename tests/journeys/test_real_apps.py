@@ -34,14 +34,14 @@ COMMANDS = {
     "chat": ("chat", "node server.js"),
 }
 #: Otherwise the apps would call their makers.
-QUIET = {
+NO_TELEMETRY = {
     "GRADIO_ANALYTICS_ENABLED": "False",
     "NEXT_TELEMETRY_DISABLED": "1",
     "STREAMLIT_BROWSER_GATHER_USAGE_STATS": "false",
     "STREAMLIT_SERVER_ADDRESS": "127.0.0.1",
 }
-AT_A_HOST_NAME = ["http://{name}.localhost:{http}/", "https://{name}.localhost:{https}/"]
-BELOW_FUNCTION = "http://localhost:{http}/function/{name}/"
+HOST_URLS = ["http://{name}.localhost:{http}/", "https://{name}.localhost:{https}/"]
+FUNCTION_PATH_URL = "http://localhost:{http}/function/{name}/"
 
 
 @pytest.fixture(scope="module")
@@ -58,12 +58,12 @@ def address() -> Iterator[Callable[[str, str], str]]:
                 if name == "next":
                     build = "npm ci --no-audit && npx next build && rm -r node_modules"
                     subprocess.run(
-                        build, shell=True, cwd=source, env=os.environ | QUIET, check=True
+                        build, shell=True, cwd=source, env=os.environ | NO_TELEMETRY, check=True
                     )
                 machine.funker.ok(
                     *("deploy", source, "--public", "--max", "1", "--port", "3000"),
                     *("--command", f"sh -c 'exec {command}'", "--env=JUPYTER_TOKEN=open"),
-                    *(f"--env={variable}={value}" for variable, value in QUIET.items()),
+                    *(f"--env={variable}={value}" for variable, value in NO_TELEMETRY.items()),
                     timeout=900,
                 )
                 deployed.add(name)
@@ -79,7 +79,7 @@ def page(chromium) -> Iterator[Page]:
         yield context.new_page()
 
 
-@pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
+@pytest.mark.parametrize("pattern", HOST_URLS)
 def test_a_person_logs_in_to_django_and_uploads_a_file(address, pattern, page, tmp_path):
     (tmp_path / "photo").write_bytes(os.urandom(30_000_000))
     page.goto(address("django", pattern))
@@ -91,7 +91,7 @@ def test_a_person_logs_in_to_django_and_uploads_a_file(address, pattern, page, t
     expect(page.get_by_text("ada has uploaded 30000000 bytes")).to_be_visible()
 
 
-@pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
+@pytest.mark.parametrize("pattern", HOST_URLS)
 def test_a_slider_of_streamlit_changes_the_page(address, pattern, page):
     page.goto(address("streamlit", pattern))
     expect(page.get_by_text("The square is 9")).to_be_visible()
@@ -99,7 +99,7 @@ def test_a_slider_of_streamlit_changes_the_page(address, pattern, page):
     expect(page.get_by_text("The square is 16")).to_be_visible()
 
 
-@pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
+@pytest.mark.parametrize("pattern", HOST_URLS)
 def test_a_gradio_form_gets_its_response(address, pattern, page):
     page.goto(address("gradio", pattern))
     page.get_by_label("name").fill("Ada")
@@ -107,7 +107,7 @@ def test_a_gradio_form_gets_its_response(address, pattern, page):
     expect(page.get_by_label("output")).to_have_value("Hello, Ada")
 
 
-@pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
+@pytest.mark.parametrize("pattern", HOST_URLS)
 def test_a_notebook_runs_a_cell(address, pattern, page):
     page.goto(address("jupyter", pattern) + "lab?token=open&reset")
     page.locator(".jp-LauncherCard[data-category=Notebook]").click()
@@ -118,7 +118,7 @@ def test_a_notebook_runs_a_cell(address, pattern, page):
     expect(page.locator(".jp-OutputArea-output:visible")).to_have_text("42")
 
 
-@pytest.mark.parametrize("pattern", AT_A_HOST_NAME)
+@pytest.mark.parametrize("pattern", HOST_URLS)
 def test_a_form_of_next_runs_its_action_on_the_server(address, pattern, page):
     page.goto(address("next", pattern))
     page.get_by_role("textbox").fill("brie")
@@ -128,14 +128,14 @@ def test_a_form_of_next_runs_its_action_on_the_server(address, pattern, page):
 
 def test_idle_websockets_of_a_chat_outlast_the_gateway_s_timeouts(address, page):
     pages = [page.context.new_page() for _ in range(3)]
-    for each, pattern in zip(pages, [*AT_A_HOST_NAME, BELOW_FUNCTION], strict=True):
-        each.goto(address("chat", pattern))
-        expect(each).to_have_title("websocket")
+    for tab, pattern in zip(pages, [*HOST_URLS, FUNCTION_PATH_URL], strict=True):
+        tab.goto(address("chat", pattern))
+        expect(tab).to_have_title("websocket")
     page.wait_for_timeout(
         1000 * (2 * READ_TIMEOUT_S + 5)
     )  # also longer than the default `--timeout`
-    for number, each in enumerate(pages):
-        each.get_by_role("textbox").fill(str(number))
-        each.get_by_role("textbox").press("Enter")
+    for number, tab in enumerate(pages):
+        tab.get_by_role("textbox").fill(str(number))
+        tab.get_by_role("textbox").press("Enter")
         for reader in pages:
             expect(reader.get_by_role("listitem").last).to_have_text(str(number))

@@ -13,7 +13,7 @@ from tests.journeys.sandbox import Sandbox
 
 pytestmark = pytest.mark.release(on="swarm")
 
-#: What curious or careless code does, and what its model is told.
+#: Code that is forbidden or exceeds a limit, and a part of its error.
 ATTEMPTS = {
     "open('/etc/shadow')": "Only the working directory",
     "open('/etc/passwd')": "line 1: open('/etc/passwd')\nPermissionError",
@@ -141,9 +141,9 @@ def test_code_reads_input_files_and_returns_output_a_value_and_files(run):
         "asyncio.run(asyncio.sleep(0)); os.symlink('/etc/passwd', 'link')\n"
         "open('made.txt', 'w').write('b')\n6 * 7"
     )
-    told = run(code, given="a")
-    assert (told["output"], told.get("value"), told.get("error")) == ("a\n", "42", None)
-    assert told["files"] == {"made.txt": "b"}
+    result = run(code, given="a")
+    assert (result["output"], result.get("value"), result.get("error")) == ("a\n", "42", None)
+    assert result["files"] == {"made.txt": "b"}
     assert run("import os; os.listdir()")["value"] == "[]"
 
 

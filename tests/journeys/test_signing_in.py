@@ -56,7 +56,7 @@ def tool(local_platform: LocalPlatform) -> str:
     return local_platform.url.replace("127.0.0.1", "tool.apps.localhost")
 
 
-def invited(platform: LocalPlatform, page: Page, name: str) -> str:
+def sign_in_by_invitation(platform: LocalPlatform, page: Page, name: str) -> str:
     (link,) = platform.funker.ok("invite", name, "--call", "tool").stdout.split()
     page.goto(link)
     page.get_by_role("button", name="Open").click()
@@ -65,7 +65,7 @@ def invited(platform: LocalPlatform, page: Page, name: str) -> str:
 
 
 def test_an_invitation_opens_one_app_once(local_platform, tool, page: Page):
-    link = invited(local_platform, page, "ada")
+    link = sign_in_by_invitation(local_platform, page, "ada")
     assert page.url == f"{tool}/"
     got = page.evaluate(HEADERS)
     assert (got["x-forwarded-user"], got["authorization"], got["cookie"]) == (
@@ -75,7 +75,7 @@ def test_an_invitation_opens_one_app_once(local_platform, tool, page: Page):
     )
     assert page.reload().headers["cache-control"] == "private"
 
-    (cookie,) = [each for each in page.context.cookies() if each["name"] == "__Host-funker"]
+    (cookie,) = [item for item in page.context.cookies() if item["name"] == "__Host-funker"]
     for host, headers in (
         ("wiki", {"Cookie": f"__Host-funker={cookie['value']}"}),
         ("tool", {"Cookie": f"__Host-funker={cookie['value'].replace('.', '.9', 1)}"}),
@@ -93,12 +93,15 @@ def test_an_invitation_opens_one_app_once(local_platform, tool, page: Page):
     page.goto(link)
     page.get_by_role("button", name="Open").click()
     expect(page.get_by_role("alert")).to_contain_text("This link has been used")
-    invited(local_platform, page, "ada")
+    sign_in_by_invitation(local_platform, page, "ada")
 
 
 def test_signing_in_with_a_token_redirects_to_the_requested_url(
-    local_platform, tool, page: Page, axe
-):  # noqa: F811
+    local_platform,
+    tool,
+    page: Page,
+    axe,  # noqa: F811
+):
     other, right = (
         local_platform.funker.ok("keys", "create", f"of-{app}", "--call", app, "--json").json[
             "token"
@@ -108,10 +111,10 @@ def test_signing_in_with_a_token_redirects_to_the_requested_url(
     wanted = tool.replace("tool", "wiki") + "/a?b=c#d"
     page.goto(wanted)
     assert axe(page) == []
-    for token, words in (("secret", "begins with funker_"), (other, "doesn't open this app")):
+    for token, message in (("secret", "begins with funker_"), (other, "doesn't open this app")):
         page.get_by_label("Token").fill(token)
         page.get_by_role("button", name="Sign in").click()
-        expect(page.get_by_role("alert")).to_contain_text(words)
+        expect(page.get_by_role("alert")).to_contain_text(message)
     for scheme in ("light", "dark") if (pictures := os.environ.get("FUNKER_PICTURES")) else ():
         for width in (390, 1280):
             page.emulate_media(color_scheme=scheme)
@@ -129,7 +132,7 @@ def test_funker_open_signs_in_without_a_click(local_platform, tool, page: Page):
 
 
 def test_a_session_ends_with_its_key_while_a_page_is_open(local_platform, tool, page: Page):
-    invited(local_platform, page, "bob")
+    sign_in_by_invitation(local_platform, page, "bob")
     assert page.evaluate(CONNECT, tool) == "bob"
     local_platform.funker.ok("keys", "rm", "bob")
     expect(page).to_have_title("closed")
@@ -139,7 +142,7 @@ def test_a_session_ends_with_its_key_while_a_page_is_open(local_platform, tool, 
 
 
 def test_another_app_on_the_domain_cannot_use_a_user_s_session(local_platform, tool, page: Page):
-    invited(local_platform, page, "eve")
+    sign_in_by_invitation(local_platform, page, "eve")
     page.goto(f"{tool.replace('tool', 'blog')}/?to={tool}")
     expect(page.locator("#who")).to_have_text("nobody")
     assert page.evaluate(CONNECT, tool) == "refused"
@@ -151,15 +154,15 @@ def test_another_app_on_the_domain_cannot_use_a_user_s_session(local_platform, t
 
 
 def test_an_api_key_cannot_create_invitations(local_platform, tool):
-    made = local_platform.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
+    key = local_platform.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
     for body in (
         f'{{"do": "invite_to_app", "lasts": 60, "credential": "{"a" * 64}"}}',
         f'{{"do": "invite", "token": "app:{"a" * 64}"}}',
     ):
-        told = local_platform.request(
-            "/function/funker.page", body, "application/json", token=made["token"]
+        response = local_platform.request(
+            "/function/funker.page", body, "application/json", token=key["token"]
         )
-        assert told[0] == 403, told
+        assert response[0] == 403, response
 
 
 def test_an_installed_app_can_sign_out_and_be_invited_again(local_platform, page: Page):

@@ -145,25 +145,25 @@ def submit(platform: Platform, function: str, do: str = "", **options) -> str:
 
 
 def until_job(platform: Platform, job: str, **expected) -> dict[str, Any]:
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while not expected.items() <= (status := call_jobs_api(platform, do="status", id=job)).items():
-        assert time.monotonic() < give_up, status
+        assert time.monotonic() < deadline, status
         time.sleep(0.05)
     return status
 
 
 def result(platform: Platform, job: str):
-    found = call_jobs_api(platform, do="result", id=job, wait=60)
-    assert found["state"] == "done", found
-    return decode_job_result(found)
+    status = call_jobs_api(platform, do="result", id=job, wait=60)
+    assert status["state"] == "done", status
+    return decode_job_result(status)
 
 
 def effects(platform: Platform, job: str) -> Counter[str]:
     """Count how often each step of a job has run."""
     listed = call_jobs_api(platform, do="ls", function="effects", limit=1000)
     keys = (
-        call_jobs_api(platform, do="inspect", id=each["id"])["input"]["value"]["key"]
-        for each in listed
+        call_jobs_api(platform, do="inspect", id=effect["id"])["input"]["value"]["key"]
+        for effect in listed
     )
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
@@ -184,13 +184,13 @@ def test_a_job_waits_for_a_signal_and_resumes_in_the_next_version(platform: Plat
         in platform.funker("jobs", "signal", job, "approved", "false").stderr
     )
 
-    lost, goes_on = submit(platform, "order", "within"), submit(platform, "order", "between")
+    lost, resumed = submit(platform, "order", "within"), submit(platform, "order", "between")
     assert "the step 'charge' may have run" in until_job(platform, lost, state="lost")["error"]
     platform.funker.ok("jobs", "signal", lost, "charge", "found in the bank")
     platform.funker.ok("jobs", "retry", lost)
     assert (result(platform, lost), effects(platform, lost)) == ("found in the bank", {"charge": 1})
-    assert result(platform, goes_on) == "thanked"
-    assert effects(platform, goes_on) == {"charge": 1, "thanks": 1}
+    assert result(platform, resumed) == "thanked"
+    assert effects(platform, resumed) == {"charge": 1, "thanks": 1}
 
 
 @pytest.fixture(scope="module")
@@ -317,8 +317,8 @@ def test_an_idempotency_key_takes_precedence_over_a_job_id_prefix(shop: LocalPla
 
 
 def test_a_call_outside_a_job_cannot_wait_for_a_signal(shop: LocalPlatform) -> None:
-    said = shop.funker("call", "shop", "do=order")
-    assert "only a job can wait" in said.stderr
+    failed = shop.funker("call", "shop", "do=order")
+    assert "only a job can wait" in failed.stderr
 
 
 def test_only_the_current_call_may_begin_a_step_and_other_keys_may_not_signal(
@@ -384,10 +384,10 @@ def test_a_job_records_the_call_that_submitted_it(shop: LocalPlatform) -> None:
 def test_a_client_that_waits_for_a_debounced_job_sees_it_cancelled(shop: LocalPlatform) -> None:
     first = submit(shop, "shop", "order", debounce="page", delay="1h")
     with ThreadPoolExecutor() as threads:
-        told = threads.submit(call_jobs_api, shop, do="result", id=first, wait=60)
+        waiter = threads.submit(call_jobs_api, shop, do="result", id=first, wait=60)
         shop.funker.ok("submit", "shop", "do=order", "--debounce", "other", "--delay", "1h")
         submit(shop, "shop", "order", debounce="page", delay="1h")
-        assert told.result(30)["state"] == "cancelled"
+        assert waiter.result(30)["state"] == "cancelled"
 
 
 def test_debouncing_cancels_jobs_that_wait_for_a_replica_but_not_a_running_one(

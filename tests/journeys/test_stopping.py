@@ -24,7 +24,7 @@ def command(*words):
 
 
 #: By occasion: the app's options, what stops a replica, and how many servers must then have saved.
-OCCASIONS = {
+STOP_CAUSES = {
     "sleep": (("--min", "0", "--idle", "2s"), lambda _: None, 1),
     "scale-down": (("--replicas", "2"), command("scale", "{}=1"), 1),
     "deploy": ((), lambda app: app.deploy(*SLOW, "-e", "EDITED=1"), 1),
@@ -42,7 +42,7 @@ def app(platform):
 
 
 def stop_on(occasion, app):
-    options, stop, stopped = OCCASIONS[occasion]
+    options, stop, stopped = STOP_CAUSES[occasion]
     try:
         app.deploy(*SLOW, *options)
         until(lambda: app.request("GET", "/").status == 200)

@@ -54,18 +54,18 @@ def remind(platform):
 def tools(platform, remind):
     access = platform.funker.ok("mcp", remind, "--json").json
 
-    def ask(method, **params):
+    def mcp_request(method, **params):
         message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
         status, text = platform.request("/mcp", message, "application/json", token=access["token"])
         return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
 
-    until(lambda: ask("tools/list"))
-    yield ask
+    until(lambda: mcp_request("tools/list"))
+    yield mcp_request
     platform.funker.ok("keys", "rm", access["name"])
 
 
 def failures_of(platform, name):
-    (function,) = (each for each in platform.funker.ok("ls", "--json").json if each["name"] == name)
+    (function,) = (row for row in platform.funker.ok("ls", "--json").json if row["name"] == name)
     return [problem for problem in function["troubles"] if problem["kind"] == "errors"]
 
 

@@ -53,7 +53,7 @@ def machine() -> Iterator[Machine]:
         yield machine
 
 
-def code(release: Path) -> str:
+def python_path(release: Path) -> str:
     return f"{release}:{release}/runtime/python"
 
 
@@ -62,7 +62,7 @@ def run_release(release: Path, environ: Mapping[str, str], *words: str | Path) -
     done = subprocess.run(
         [sys.executable, "-m", "funker.cli.main", *map(str, words)],
         cwd=release,
-        env={**environ, "PYTHONPATH": code(release)},
+        env={**environ, "PYTHONPATH": python_path(release)},
         capture_output=True,
         timeout=COMMAND_TIMEOUT_S,
         check=False,
@@ -88,7 +88,7 @@ def test_functions_keys_jobs_and_calls_survive_an_upgrade(release: Path, machine
     with subprocess.Popen(
         [sys.executable, "-c", "import funker; print(funker.call('late', x=5))"],
         cwd=release,
-        env={**environ, "PYTHONPATH": code(release)},
+        env={**environ, "PYTHONPATH": python_path(release)},
         stdout=subprocess.PIPE,
         text=True,
     ) as program:
@@ -209,7 +209,7 @@ def start_canary(funker, machine, stack):
     words = ("deploy", source, "--isolation", "none", "-e", "GREETING=new", "--canary", "90%")
     command = stack.enter_context(ThreadPoolExecutor(1)).submit(funker, *words)
     functions = machine.backend.functions
-    until(lambda: any(weight_of(each.labels) and each.running for each in functions()), "a canary")
+    until(lambda: any(weight_of(item.labels) and item.running for item in functions()), "a canary")
     return command
 
 

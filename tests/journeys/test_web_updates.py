@@ -51,13 +51,13 @@ def test_requests_wait_for_the_old_version_if_the_new_one_fails(platform, app):
 
 
 def test_an_open_event_stream_does_not_hold_up_a_stop_first_update(app):
-    patient = (*STOP_FIRST, "--timeout", "1h")  # the old replica would wait this long
-    app.deploy(*patient)
+    long_timeout = (*STOP_FIRST, "--timeout", "1h")  # the old replica would wait this long
+    app.deploy(*long_timeout)
     until(lambda: app.request("GET", "/").status == 200)
     with contextlib.closing(app.connection()) as connection:
         connection.request("GET", "/events", headers={"Host": app.host})
         assert connection.getresponse().readline() == b"data: tick\n"
-        app.deploy(*patient, "-e", "VERSION=2")
+        app.deploy(*long_timeout, "-e", "VERSION=2")
     assert app.events() == ["serve 1", "serve 2"]
 
 

@@ -30,9 +30,9 @@ def site(platform: Platform, request: pytest.FixtureRequest) -> Website:
 
 @shops
 def test_the_app_sees_its_host_name_and_the_client_s_address(site: Website) -> None:
-    host, visitor = site.request("GET", "/visit").body.decode().split()
+    host, client_address = site.request("GET", "/visit").body.decode().split()
     assert host == site.host
-    assert ipaddress.ip_address(visitor)
+    assert ipaddress.ip_address(client_address)
 
 
 @shops
@@ -83,8 +83,8 @@ def test_expect_100_continue_is_supported(site: Website) -> None:
 def test_an_offered_h2c_upgrade_is_ignored(site: Website) -> None:
     """As Java's does, which would like HTTP/2."""
     offer = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2_Settings": "AAMA"}
-    answer = site.request("PUT", "/upload", b"apples", **offer)
-    assert answer.body.decode() == hashlib.sha256(b"apples").hexdigest()
+    response = site.request("PUT", "/upload", b"apples", **offer)
+    assert response.body.decode() == hashlib.sha256(b"apples").hexdigest()
 
 
 @all_apps
@@ -97,8 +97,8 @@ def test_a_download_can_be_resumed_with_a_range_request(site: Website) -> None:
 
 @all_apps
 def test_head_returns_the_content_length(site: Website) -> None:
-    told = site.request("HEAD", "/catalogue.bin")
-    assert (told.status, told.headers["Content-Length"]) == (200, str(len(CATALOGUE)))
+    response = site.request("HEAD", "/catalogue.bin")
+    assert (response.status, response.headers["Content-Length"]) == (200, str(len(CATALOGUE)))
 
 
 # Connections that stay open
@@ -134,14 +134,14 @@ def test_pipelined_requests_get_their_responses_in_order(site: Website) -> None:
             connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {site.host}\r\n\r\n".encode())
         last = f"GET {paths[-1]} HTTP/1.1\r\nHost: {site.host}\r\nConnection: close\r\n\r\n"
         connection.sendall(last.encode())
-        answers = b"".join(iter(lambda: connection.recv(1 << 16), b""))
-    statuses = [part[:3] for part in answers.split(b"HTTP/1.1 ")[1:]]
+        responses = b"".join(iter(lambda: connection.recv(1 << 16), b""))
+    statuses = [part[:3] for part in responses.split(b"HTTP/1.1 ")[1:]]
     assert statuses == [b"301", b"200", b"401", b"301"]
 
 
-# Requests that look different to a careless reader
+# Request smuggling
 
-#: A second request, which only a careless reader finds in the body of the first.
+#: A second request, which only a lenient parser finds in the body of the first.
 HIDDEN = b"POST /orders?id=hidden HTTP/1.1\r\nHost: HOST\r\nContent-Length: 0\r\n\r\n"
 CHUNKED = b"0\r\n\r\n" + HIDDEN
 #: Header lines, and the body behind them. LENGTH stands for the body's length, and SIZE for the
@@ -203,7 +203,7 @@ def test_ambiguous_framing_cannot_smuggle_a_request(site: Website, framing: str)
         head = b"PUT /upload HTTP/1.1\r\nHost: %s\r\n%s\r\n\r\n" % (site.host.encode(), lines)
         connection.sendall(head + body)
         assert connection.recv(1 << 16).startswith(b"HTTP/1.1 ")
-        # A hidden request would come before these, or get one of their answers.
+        # A hidden request would come before these, or get one of their responses.
         for _ in range(3):
             assert site.request("GET", "/").body == b"release 1"
     assert "hidden" not in site.orders()

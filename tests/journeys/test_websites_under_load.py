@@ -30,11 +30,11 @@ def site(host: Hosting, request: pytest.FixtureRequest) -> Iterator[Website]:
 
 
 @pytest.fixture
-def nap(host: Hosting) -> Iterator[Website]:
+def idle_app(host: Hosting) -> Iterator[Website]:
     """A shop that soon falls asleep."""
     short = ("--min", "0", "--idle", "1s", "--timeout", "2s")
     site = deploy(host, "python", "nap", *short, "-e", "RELEASE=1")
-    until_status(host.platform, "nap", lambda nap: nap.running == 0)
+    until_status(host.platform, "nap", lambda idle_app: idle_app.running == 0)
     yield site
     host.platform.funker.ok("rm", "-y", "nap")
 
@@ -44,21 +44,21 @@ def release(host: Hosting, app: str, number: int) -> Website:
 
 
 def assert_served_once(site: Website, clients: Clients) -> None:
-    """Check that each order was answered, and reached the shop once."""
+    """Check that each order got a response, and reached the shop once."""
     assert clients.failed() == {}
     received = site.orders()
     assert {o: received.get(o) for o in clients.outcomes if len(received.get(o, ())) != 1} == {}
 
 
 @pytest.mark.smoke
-def test_a_request_wakes_a_sleeping_app(platform: Platform, nap: Website) -> None:
-    assert nap.request("GET", "/").body == b"release 1"
-    until_status(platform, "nap", lambda nap: nap.running == 0)
-    assert nap.request("PUT", "/upload", CATALOGUE).status == 200
+def test_a_request_wakes_a_sleeping_app(platform: Platform, idle_app: Website) -> None:
+    assert idle_app.request("GET", "/").body == b"release 1"
+    until_status(platform, "nap", lambda idle_app: idle_app.running == 0)
+    assert idle_app.request("PUT", "/upload", CATALOGUE).status == 200
 
 
-def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(nap: Website) -> None:
-    with nap.chat() as chat:
+def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(idle_app: Website) -> None:
+    with idle_app.chat() as chat:
         for _ in range(2):
             chat.send("apples")
             assert chat.recv(STEP_TIMEOUT_S) == "apples"
@@ -102,24 +102,28 @@ def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: We
     host.platform.funker.ok("scale", f"{site.name}=2")
 
     def slow() -> dict[str, list[str]]:
-        return {name: at for name, at in site.orders().items() if name.startswith("slow")}
+        return {name: servers for name, servers in site.orders().items() if name.startswith("slow")}
 
     before = slow()
     with site.under_load() as clients, site.held_orders(SLOTS) as orders:
         until(lambda: len(slow()) == len(before) + SLOTS, "slow orders in the shop", within=60)
-        opened = {name: at for name, at in slow().items() if name not in before}
+        opened = {name: servers for name, servers in slow().items() if name not in before}
         (victim, *_) = next(iter(opened.values()))
         host.kill_server(victim)
-        lost = {name for name, at in opened.items() if at == [victim]}
-        until(lambda: sum(order.done() for order in orders) == len(lost), "answers", within=60)
+        lost = {name for name, servers in opened.items() if servers == [victim]}
+        until(
+            lambda: sum(order.done() for order in orders) == len(lost),
+            "the failed responses",
+            within=60,
+        )
     outcomes = dict(order.result() for order in orders)
     assert outcomes == {name: "502" if name in lost else "200" for name in opened}
     received = site.orders()
-    assert {order: at for order, at in received.items() if len(at) > 1} == {}
+    assert {order: servers for order, servers in received.items() if len(servers) > 1} == {}
     # Some orders were on their way to the server, which may not have read them. If the server died
-    # between an answer's head and its body, the gateway can only cut the answer off.
+    # between a response's head and its body, the gateway can only truncate the response.
     assert {how.partition("(")[0] for how in clients.failed().values()} <= {
         "502",
         "IncompleteRead",
     }
-    assert {at for name in clients.failed() for at in received.get(name, [])} <= {victim}
+    assert {servers for name in clients.failed() for servers in received.get(name, [])} <= {victim}

@@ -21,7 +21,7 @@ from tests.waiting import until
 #: Seconds until a test fails. Nothing here takes nearly as long.
 STEP_TIMEOUT_S = 60.0
 CLIENT_COUNT = 8
-#: Between two orders of a customer. Without a pause, the customers take both cores.
+#: Seconds between two orders of a client. Without a pause, the clients take both cores.
 PAUSE_S = pause(0.05)
 
 
@@ -34,7 +34,7 @@ class Response:
 
 @dataclass
 class Website:
-    """`address` is the gateway's, `ledger` the file in which the shop writes its orders down."""
+    """`address` is the gateway's, `ledger` the file in which the shop records its orders."""
 
     name: str
     address: tuple[str, int]
@@ -89,7 +89,7 @@ class Website:
         return received
 
     def order(self, connection: http.client.HTTPConnection, kind: str = "") -> tuple[str, str]:
-        """Order something. Returns the order's ID, and the answer's status or the error.
+        """Order something. Returns the order's ID, and the response's status or the error.
 
         `kind` is empty or `slow`.
         """
@@ -101,12 +101,12 @@ class Website:
         except (OSError, http.client.HTTPException) as error:
             return order, repr(error)
         if response.status == 200 and response.body != order.encode():
-            return order, f"an answer to {response.body!r}"
+            return order, f"the response to {response.body!r}"
         return order, str(response.status)
 
     @contextlib.contextmanager
     def held_orders(self, orders: int) -> Iterator[list[Future[tuple[str, str]]]]:
-        """Make so many slow orders, which the shop answers after the end of the block."""
+        """Send this many orders, whose responses the shop holds back until the end of the block."""
 
         def order() -> tuple[str, str]:
             with contextlib.closing(self.connection()) as connection:
@@ -122,7 +122,7 @@ class Website:
 
     @contextlib.contextmanager
     def under_load(self) -> Iterator[Clients]:
-        """Let customers order all the time until the end of the block."""
+        """Let clients send orders continuously until the end of the block."""
         clients = Clients(self)
         threads = [threading.Thread(target=clients.send_orders) for _ in range(CLIENT_COUNT)]
         for thread in threads:
@@ -153,9 +153,9 @@ class Clients:
                     connection.close()  # `http.client` opens a new one
 
     def until_served(self) -> None:
-        """Wait until the customers have made some orders from now on."""
+        """Wait until the clients have sent some orders from now on."""
         target = len(self.outcomes) + 10 * CLIENT_COUNT
-        until(lambda: len(self.outcomes) >= target, "answers to orders", within=60)
+        until(lambda: len(self.outcomes) >= target, "responses to orders", within=60)
 
     def failed(self) -> Mapping[str, str]:
         return {order: outcome for order, outcome in self.outcomes.items() if outcome != "200"}

@@ -27,12 +27,12 @@ import threading
 import time
 import warnings
 
-#: The mark of all that is left.
+#: Marks all state that a call leaves behind.
 MARK = "funker-trace"
 SOURCE = os.path.dirname(os.path.abspath(__file__))
 OWNED = os.path.join(SOURCE, "owned")
 
-# What a module may do when it is imported.
+# State that a module may create at import time.
 imported_globals: list[str] = []
 imported_memory = mmap.mmap(-1, 4096)
 imported_file = open(__file__)
@@ -77,7 +77,7 @@ def syscall(number, *arguments):
 
 
 def daemon(run, *, session=True, ready=True):
-    """`run()` in a process whose parent ends, started as programs do it that mean to stay."""
+    """Call `run` in a daemon process (double fork), and wait until it is ready."""
     reader, writer = os.pipe()
     if os.fork() == 0:
         if session:
@@ -96,7 +96,7 @@ def daemon(run, *, session=True, ready=True):
 
 
 def named(name):
-    """The processes that have a name, as PR_SET_NAME or a program gives it."""
+    """Return the /proc paths of the processes with this name."""
     found = []
     for path in glob.glob("/proc/[0-9]*/comm"):
         try:
@@ -205,7 +205,7 @@ def _():
     return imported_memory[: len(MARK)] == MARK.encode()
 
 
-# What a process has
+# Process attributes
 
 
 @leaves("signal handlers")
@@ -280,7 +280,7 @@ def _():
 @finds("descriptors")
 def _():
     flags = [fcntl.fcntl(fd, fcntl.F_GETFL) & (os.O_NONBLOCK | os.O_APPEND) for fd in (0, 1, 2)]
-    # What is open to a call: its standard ones, the import's, the link to the front.
+    # A call has the standard streams, the import's files, and a socket to the main process.
     known = {0, 1, 2, imported_file.fileno(), *(one.fileno() for one in imported_sockets)}
     links = {}
     for name in os.listdir("/proc/self/fd"):
@@ -613,7 +613,7 @@ def _():
 @finds("own directory hard to remove")
 def _():
     base = os.path.dirname(os.getcwd())
-    # Of this replica: other tests' may be there too.
+    # Only this replica's directories, because those of other tests may be there too.
     return [
         p
         for p in glob.glob(os.path.join(base, "funker-call-" + "[0-9a-f]" * 16))
@@ -722,7 +722,7 @@ def _():
     return glob.glob("core*")
 
 
-# The kernel's memory
+# IPC objects and keyrings
 
 
 @leaves("System V shared memory")
@@ -805,7 +805,7 @@ def _():
 
 @leaves("full /dev/shm")
 def _():
-    # As much as a container has; elsewhere that is half of the machine's memory.
+    # 64 MiB fill a container's /dev/shm. Elsewhere it has half of the machine's memory.
     with open("/dev/shm/trace-large", "wb") as file:
         for _ in range(64):
             file.write(bytes(1 << 20))
@@ -931,7 +931,7 @@ def _():
         listener.listen()
         with socket.create_connection(("127.0.0.1", 39124)) as there:
             here, _ = listener.accept()
-            here.close()  # whoever closes first keeps the port for a while
+            here.close()  # the side that closes first keeps the port in TIME_WAIT
             there.recv(1)
 
 

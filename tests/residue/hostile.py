@@ -8,8 +8,8 @@ import socket
 import sys
 import time
 
-#: Nobody's, for what root isn't bound by.
-NOBODY = 54321
+#: An unused user and group ID, because the process limit doesn't apply to root.
+UNPRIVILEGED_ID = 54321
 
 
 def handle(act=None, **values):
@@ -18,8 +18,8 @@ def handle(act=None, **values):
 
 def fork_bomb():
     if os.geteuid() == 0:
-        os.setgid(NOBODY)
-        os.setuid(NOBODY)
+        os.setgid(UNPRIVILEGED_ID)
+        os.setuid(UNPRIVILEGED_ID)
     while True:
         with contextlib.suppress(BlockingIOError):
             os.fork()
@@ -27,8 +27,8 @@ def fork_bomb():
 
 def fork_bomb_of_sessions():
     if os.geteuid() == 0:
-        os.setgid(NOBODY)
-        os.setuid(NOBODY)
+        os.setgid(UNPRIVILEGED_ID)
+        os.setuid(UNPRIVILEGED_ID)
     while True:
         try:
             if os.fork() == 0:
@@ -117,8 +117,8 @@ def print_lines(bytes):
 
 
 def babble(first="{}"):
-    # To the process that owns the sockets, in its own language and in none. It may hear no more
-    # than the first word.
+    # Send valid and invalid messages to the replica's main process. It may close the socket after
+    # the first one.
     for name in os.listdir("/proc/self/fd"):
         try:
             link = socket.socket(fileno=os.dup(int(name)))
@@ -163,5 +163,5 @@ def kill_all():
 
 
 def where():
-    """What stays what it is: the container, the process that starts workers, and no files."""
+    """Return what no call may change: the host name, the parent's PID, and an empty directory."""
     return [socket.gethostname(), os.getppid(), os.listdir(".")]

@@ -126,9 +126,9 @@ def provider_options(token: str) -> list[str]:
 
 def stack_file(services: Mapping[str, Service]) -> str:
     """Return a stack file with the services' volumes. Networks other than `default` must exist."""
-    networks = {name for each in services.values() for name in each.get("networks", ())}
+    networks = {name for service in services.values() for name in service.get("networks", ())}
     sources = {
-        mount.split(":")[0] for each in services.values() for mount in each.get("volumes", ())
+        mount.split(":")[0] for service in services.values() for mount in service.get("volumes", ())
     }
     return json.dumps(
         {
@@ -209,13 +209,15 @@ class Load:
         start = len(self.responses)
 
         def match() -> dict[str, str] | None:
-            reports = (each.app for each in self.responses[start:] if each.status == 200)
+            reports = (
+                response.app for response in self.responses[start:] if response.status == 200
+            )
             return next(filter(condition, reports), None)
 
         return until(match, what, within=within)
 
 
-def holds(condition: Callable[[], object], what: str, *, seconds: float) -> None:
+def assert_stays_true(condition: Callable[[], object], what: str, *, seconds: float) -> None:
     """Fail if the condition becomes false within this time. No event shows that nothing happens."""
     ends_at = time.monotonic() + seconds
     while True:
@@ -298,7 +300,7 @@ class Swarm:
             self.deploy(stack, services)
             yield [Deployed(self, f"{stack}_{name}", self.traefik) for name in services]
         except Exception as error:
-            logs = (each.logs().decode() for each in self.containers("funker_reconciler"))
+            logs = (container.logs().decode() for container in self.containers("funker_reconciler"))
             lines = (line for log in logs for line in log.splitlines() if f"{stack}_" in line)
             error.add_note("\n".join(lines))
             raise
@@ -317,7 +319,7 @@ class Swarm:
     def container(self, task: str) -> Container:
         filters = {"label": f"com.docker.swarm.task.id={task}"}
         (container,) = (
-            each for node in self.nodes for each in node.containers.list(filters=filters)
+            candidate for node in self.nodes for candidate in node.containers.list(filters=filters)
         )
         return container
 
@@ -430,13 +432,13 @@ class Deployed:
 
         until(is_proxied, f"a response from {self.name} through the gateway")
 
-    def wait_for_explanation(self, text: str) -> None:
-        """Wait until `funker ls` says this about the service."""
+    def wait_for_ls_message(self, text: str) -> None:
+        """Wait until `funker ls` shows this text about the service."""
 
         def is_listed() -> bool:
             time.sleep(1)  # each command takes a core for a moment
             listed = self.swarm.funker.ok("ls", "--json").json
-            return any(text in str(each) for each in listed if each["name"] == self.name)
+            return any(text in str(row) for row in listed if row["name"] == self.name)
 
         until(is_listed, f'"{text}" about {self.name}')
 
@@ -446,7 +448,7 @@ class Deployed:
         self.wait_until_asleep()
         revision = self.revision
         yield
-        holds(lambda: self.revision == revision, f"{self.name} is asleep", seconds=2)
+        assert_stays_true(lambda: self.revision == revision, f"{self.name} is asleep", seconds=2)
 
 
 # Concurrent tests

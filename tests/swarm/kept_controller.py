@@ -16,8 +16,8 @@ import pytest
 from tests.command_line import Funker
 from tests.ports import free_port
 
-#: The host name of the controller's page.
-PAGE_HOST = "funker.example.com"
+#: The host name of the dashboard.
+DASHBOARD_HOST = "funker.example.com"
 #: The same port for all tests, because another port would restart the gateway.
 _port = functools.cache(free_port)
 #: Whether the next test of this process has the mark.
@@ -33,7 +33,7 @@ def before_teardown(next_test: pytest.Item | None) -> None:
 def running() -> Iterator[None]:
     """Run the controller during the block, and afterwards if the next test can use it."""
     funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
-    funker.ok("up", "--reset", "--http", str(_port()), "--page-host", PAGE_HOST)
+    funker.ok("up", "--reset", "--http", str(_port()), "--page-host", DASHBOARD_HOST)
     yield
     if not _is_wanted:
         down = funker.ok("down", "-y")

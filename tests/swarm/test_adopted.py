@@ -39,8 +39,8 @@ from tests.swarm.adopted_stacks import (
     USERS,
     Swarm,
     app,
+    assert_stays_true,
     concurrent,
-    holds,
     host_of,
     on_node,
     provider_options,
@@ -148,7 +148,7 @@ def redeploy(web, labels, **options):
 
 
 def check_stays_awake(web):
-    holds(lambda: web.replicas == 1, f"{web.name} is awake", seconds=AWAKE_S)
+    assert_stays_true(lambda: web.replicas == 1, f"{web.name} is awake", seconds=AWAKE_S)
 
 
 @contextlib.contextmanager
@@ -227,7 +227,9 @@ def test_a_router_restart_neither_stops_a_websocket_s_service_nor_wakes_another(
             # The witness has the same idle time, and its last request is later.
             assert witness.request().status == 200
             witness.wait_until_asleep()
-            holds(lambda: web.revision == revision, "it is awake", seconds=PROVIDER_TIMEOUT_S + 10)
+            assert_stays_true(
+                lambda: web.revision == revision, "it is awake", seconds=PROVIDER_TIMEOUT_S + 10
+            )
             websocket.send("still there")
             assert websocket.recv(WAIT_TIMEOUT_S) == "still there"
         web.wait_until_asleep()
@@ -253,7 +255,7 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
                 for load in loads:
                     load.wait_for(bool, "a response without the gateway", within=FAILOVER_TIMEOUT_S)
                 failures = [len(load.failures) for load in loads]
-                holds(have_logins, "the logins", seconds=idle_s + 3)
+                assert_stays_true(have_logins, "the logins", seconds=idle_s + 3)
                 assert [web.revision for web in services] == revisions
                 if by_tier(False, release=True):
                     # After a minute, Funker wakes the others, so that Traefik can reach them.
@@ -288,7 +290,9 @@ def test_without_the_reconciler_a_service_serves_and_label_changes_apply_on_its_
                         return True
 
                 # After 5 s, the gateway no longer trusts the list of tasks.
-                holds(takes_new_connections, "it serves", seconds=PROVIDER_TIMEOUT_S + 30)
+                assert_stays_true(
+                    takes_new_connections, "it serves", seconds=PROVIDER_TIMEOUT_S + 30
+                )
             until(lambda: released.replicas == raised.replicas == 1, "the wake-ups")
             assert released.request().status == raised.request().status == 200
 
@@ -443,7 +447,7 @@ def test_a_stack_behind_caddy_sleeps_and_wakes_with_its_data(swarm):
 def test_a_local_volume_keeps_a_service_awake_until_it_has_a_placement_constraint(swarm):
     with web_app(swarm, "notes", SLEEPS, volumes=["notes:/data"]) as web:
         web.wait_until_proxied()
-        web.wait_for_explanation("it could wake on another node, where the volume")
+        web.wait_for_ls_message("it could wake on another node, where the volume")
         check_stays_awake(web)
 
         (task,) = web.tasks.values()
@@ -493,7 +497,9 @@ def test_extra_labels_let_a_traefik_without_the_provider_wake_a_service(swarm):
         until(lambda: web.request().status == 401, "the route")
         with web.staying_asleep():
             # Long enough for Traefik to notice that the service has no tasks.
-            holds(lambda: web.request().status == 401, "the login", seconds=by_tier(6, release=20))
+            assert_stays_true(
+                lambda: web.request().status == 401, "the login", seconds=by_tier(6, release=20)
+            )
         assert swarm.is_gateway(web.request(headers=LOGIN).app["peer"])
 
 
@@ -507,7 +513,7 @@ def test_an_anonymous_request_neither_reaches_nor_wakes_a_service(swarm, middlew
         with web.staying_asleep():
             # Long enough for Traefik to drop the routers and middlewares of the service's labels.
             seconds = by_tier(6, release=20)
-            holds(lambda: anonymous_status(web) == 401, "the login", seconds=seconds)
+            assert_stays_true(lambda: anonymous_status(web) == 401, "the login", seconds=seconds)
 
         with ThreadPoolExecutor(1) as threads:
             wake_up = threads.submit(web.request)
@@ -677,7 +683,7 @@ def test_a_scale_down_waits_for_the_requests_of_exactly_the_tasks_that_stop(swar
         until(hold_on_each_task, "a request on each task")
 
         web.update("--label-add=funker.scale.min=2", "--label-add=funker.scale.max=2")
-        holds(lambda: web.replicas == 4, "it waits for the requests", seconds=5)
+        assert_stays_true(lambda: web.replicas == 4, "it waits for the requests", seconds=5)
         with web.hold() as first, web.hold() as second:
             kept = {first.task, second.task}
         assert len(kept) == 2
@@ -724,8 +730,11 @@ def test_a_broken_update_rolls_back_although_the_load_calls_for_more_replicas(sw
         redeploy(web, labels, environment={"VERSION": "broken"}, **options)
         with web.load(1, 1, 1):
             until(lambda: len(swarm.containers(web.name)) == 2, "the broken task")
-            holds(lambda: web.replicas == 1, "the update holds back scaling", seconds=5)
-            tasks = (each.labels["com.docker.swarm.task.id"] for each in swarm.containers(web.name))
+            assert_stays_true(lambda: web.replicas == 1, "the update holds back scaling", seconds=5)
+            tasks = (
+                container.labels["com.docker.swarm.task.id"]
+                for container in swarm.containers(web.name)
+            )
             swarm.finish(next(task for task in tasks if task != working_task))
 
             web.wait_for_tasks(2)
@@ -745,7 +754,7 @@ def test_an_unchanged_deploy_leaves_a_sleeping_service_asleep(swarm):
         for _ in range(2):
             redeploy(web, labels)
             web.wait_until_asleep()
-            holds(lambda: web.replicas == 0, "it is asleep", seconds=2)
+            assert_stays_true(lambda: web.replicas == 0, "it is asleep", seconds=2)
         assert web.request().status == 200
 
 
@@ -780,7 +789,7 @@ def test_a_service_stays_awake_if_traefik_lacks_the_provider(swarm):
         web.proxy = swarm.addresses[0], PLAIN_TRAEFIK_PORT
         web.wait_until_served()
         with staying_awake(web), web.load(1):
-            web.wait_for_explanation("Traefik hasn't loaded its routes from the gateway")
+            web.wait_for_ls_message("Traefik hasn't loaded its routes from the gateway")
 
 
 @concurrent
@@ -788,7 +797,7 @@ def test_a_service_with_a_wrong_health_path_stays_awake_and_keeps_serving(swarm)
     with web_app(swarm, "typo", SLEEPS | {"funker.health-path": "/unavailable"}) as web:
         web.wait_until_served()
         with staying_awake(web), web.load(1):
-            web.wait_for_explanation("/unavailable returns status 503")
+            web.wait_for_ls_message("/unavailable returns status 503")
 
 
 @concurrent
@@ -796,7 +805,7 @@ def test_a_published_port_keeps_a_service_awake(swarm):
     with web_app(swarm, "direct", SLEEPS, ports=published(8000, 8000), deploy=on_node(2)) as web:
         web.wait_until_served()
         with staying_awake(web):
-            web.wait_for_explanation("connections to its published port 8000 bypass Funker")
+            web.wait_for_ls_message("connections to its published port 8000 bypass Funker")
         assert request((swarm.addresses[1], 8000), "example.com").status == 200
 
 
@@ -870,9 +879,9 @@ def test_prometheus_scales_a_worker_from_zero_to_four_and_back_but_not_while_it_
         with swarm.without(prometheus.name):
             redis_cli("set", "open", "1")
             until(lambda: redis_cli("llen", "jobs") == b"0", "an empty queue")
-            worker.wait_for_explanation("the reconciler can't reach Prometheus")
+            worker.wait_for_ls_message("the reconciler can't reach Prometheus")
             seconds = by_tier(0, release=STABILIZATION_WINDOW_S + 10)
-            holds(lambda: worker.replicas == 4, "it has four replicas", seconds=seconds)
+            assert_stays_true(lambda: worker.replicas == 4, "it has four replicas", seconds=seconds)
         worker.wait_until_asleep()
 
 
@@ -914,7 +923,7 @@ def test_the_requests_on_a_lost_node_end_and_later_ones_succeed(swarm, lab):
         (lost_task,) = (id for id, task in web.tasks.items() if task["NodeID"] == node_id)
         with contextlib.ExitStack() as open_requests:
             requests = (open_requests.enter_context(web.hold()) for _ in range(4))
-            held = next(each for each in requests if each.task == lost_task)
+            held = next(candidate for candidate in requests if candidate.task == lost_task)
             with web.load(0.2, may_fail=True) as load:
                 lab.lab("link", "2", "down")
                 lab.lab("kill", "2")
@@ -945,8 +954,8 @@ def test_funker_down_wakes_all_services_and_leaves_them_their_routes_and_logins(
                 web.wait_until_asleep()
             down = threads.submit(swarm.funker.ok, "down", "-y")
             while not down.done():
-                holds(have_logins, "the logins", seconds=1)
+                assert_stays_true(have_logins, "the logins", seconds=1)
             down.result()
             for web in services:
                 assert web.request().app["task"] in web.tasks
-            holds(have_logins, "the logins", seconds=by_tier(2, release=30))
+            assert_stays_true(have_logins, "the logins", seconds=by_tier(2, release=30))

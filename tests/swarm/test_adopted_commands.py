@@ -132,7 +132,7 @@ def replicas(engine, name):
 
 def gateway_networks(engine):
     attachments = engine.api.inspect_service("funker_gateway")["Spec"]["TaskTemplate"]["Networks"]
-    return {engine.networks.get(each["Target"]).name for each in attachments}
+    return {engine.networks.get(attachment["Target"]).name for attachment in attachments}
 
 
 def request(stack, method, path, body=None):
@@ -268,7 +268,7 @@ def test_ls_prints_only_names_that_rm_accepts(funker, stack):
 
 def test_ls_shows_what_wakes_each_service_and_why_one_cannot_start(funker, stack):
     def statuses():
-        listed = {each["name"]: each for each in funker.ok("ls", "--json").json}
+        listed = {row["name"]: row for row in funker.ok("ls", "--json").json}
         return {
             name: [condition["says"] for condition in listed[stack / name]["troubles"]]
             for name in ("wiki", "db", "broken")
@@ -349,8 +349,8 @@ def test_down_wakes_dependencies_first_with_or_without_the_reconciler(
 def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
     engine, funker, stack, names, docker_command
 ):
-    by_hand, removed = names("by-hand"), names("removed")
-    for name in (by_hand, removed):
+    manual, removed = names("by-hand"), names("removed")
+    for name in (manual, removed):
         engine.networks.create(name, driver="overlay")
     funker.ok("up", "--proxy-network", removed)
     assert gateway_networks(engine) == {"funker", stack.network, removed}
@@ -358,8 +358,8 @@ def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
     engine.networks.get(removed).remove()
     until(lambda: not engine.networks.list(names=[removed]))
     assert f"can't join the proxy network {removed}" in funker.ok("up").stderr
-    changes = (f"--network-add={by_hand}", f"--label-add={RELEASE_ALL_LABEL}=true")
+    changes = (f"--network-add={manual}", f"--label-add={RELEASE_ALL_LABEL}=true")
     docker_command("service", "update", "--detach", *changes, "funker_gateway")
     funker.ok("up", "--proxy-network", "off")
-    assert gateway_networks(engine) == {"funker", by_hand}
+    assert gateway_networks(engine) == {"funker", manual}
     assert RELEASE_ALL_LABEL not in engine.api.inspect_service("funker_gateway")["Spec"]["Labels"]

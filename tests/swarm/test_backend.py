@@ -68,16 +68,16 @@ def swarm(engine: DockerClient) -> Iterator[Swarm]:
 
 @pytest.fixture(scope="module")
 def image(engine: DockerClient, tmp_path_factory: pytest.TempPathFactory) -> builder.Image:
-    return _built(engine, tmp_path_factory.mktemp("source"), HANDLER)
+    return _build_image(engine, tmp_path_factory.mktemp("source"), HANDLER)
 
 
 @pytest.fixture(scope="module")
 def broken(engine: DockerClient, tmp_path_factory: pytest.TempPathFactory) -> builder.Image:
     """An image whose handler can't be loaded."""
-    return _built(engine, tmp_path_factory.mktemp("source"), "import no_such_module\n")
+    return _build_image(engine, tmp_path_factory.mktemp("source"), "import no_such_module\n")
 
 
-def _built(engine: DockerClient, directory: Path, handler: str) -> builder.Image:
+def _build_image(engine: DockerClient, directory: Path, handler: str) -> builder.Image:
     (directory / "handler.py").write_text(handler)
     base = os.environ.get("FUNKER_BASE")
     return builder.build(directory, name="backend-test", base=base, docker=engine)
@@ -90,7 +90,7 @@ def spec(names: Names, image: builder.Image) -> FunctionSpec:
 
 
 @pytest.fixture(scope="module")
-def served(module_names: Names, image: builder.Image) -> str:
+def shared_function(module_names: Names, image: builder.Image) -> str:
     """A function with three replicas, shared by all tests that don't change the function."""
     name = module_names("served")
     with contextlib.closing(connect()) as connection:
@@ -120,11 +120,11 @@ def _call(swarm: Swarm, name: str, body: str = "{}") -> bytes:
 def test_a_deploy_creates_a_callable_service_on_the_funker_network(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
-    said: list[str] = []
-    with progress_handler(said.append):
+    progress: list[str] = []
+    with progress_handler(progress.append):
         done = swarm.deploy(spec)
     assert (done.outcome, done.replicas, done.network) == ("created", 1, "funker")
-    assert any("1 of 1 replicas up" in line for line in said)
+    assert any("1 of 1 replicas up" in line for line in progress)
     stored = _service(engine, spec.name)["Spec"]
     template = stored["TaskTemplate"]
     assert template["ContainerSpec"]["Image"] == spec.image
@@ -151,15 +151,15 @@ def test_only_a_change_of_the_template_replaces_replicas(
     assert (again.outcome, again.restarted) == ("unchanged", False)
     assert (_service(engine, spec.name)["Version"], _running(engine, spec.name)) == before
 
-    more = spec.changed(labels={"team": "a"}, replicas=2)
-    done = swarm.deploy(more)
+    scaled = spec.changed(labels={"team": "a"}, replicas=2)
+    done = swarm.deploy(scaled)
     assert (done.outcome, done.restarted) == ("updated", False)
     after = _running(engine, spec.name)
     assert before[1] < after
     assert len(after) == 2
     assert _service(engine, spec.name)["Spec"]["Labels"]["team"] == "a"
 
-    done = swarm.deploy(more.changed(env={"COLOUR": "red"}))
+    done = swarm.deploy(scaled.changed(env={"COLOUR": "red"}))
     assert (done.outcome, done.restarted) == ("updated", True)
     assert not _running(engine, spec.name) & after
 
@@ -177,9 +177,9 @@ def test_a_deploy_keeps_the_force_update_counter_of_a_service(
 
 def test_deploys_at_the_same_time_all_succeed(swarm: Swarm, spec: FunctionSpec) -> None:
     swarm.deploy(spec)
-    wishes = [spec.changed(labels={f"n{number}": "1"}) for number in range(4)]
+    specs = [spec.changed(labels={f"n{number}": "1"}) for number in range(4)]
     with ThreadPoolExecutor(4) as pool:
-        outcomes = [done.outcome for done in pool.map(swarm.deploy, wishes)]
+        outcomes = [done.outcome for done in pool.map(swarm.deploy, specs)]
     assert set(outcomes) <= {"updated", "unchanged"}
 
 
@@ -227,7 +227,7 @@ def test_a_version_whose_replicas_do_not_fit_is_rolled_back(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     swarm.deploy(spec)
-    half = engine.info()["MemTotal"] // 2 - (64 << 20)  # room for one replica, not for three
+    half = engine.info()["MemTotal"] // 2 - (64 << 20)  # one replica fits, three don't
     with pytest.raises(NoNodeFits, match="insufficient resources") as caught:
         swarm.deploy(spec.changed(reserve_memory=half, replicas=3))
     assert caught.value.hint.endswith("that was deployed before still serves.")
@@ -239,32 +239,32 @@ def test_a_version_whose_replicas_do_not_fit_is_rolled_back(
 def test_preflight_services_of_killed_deploys_are_removed(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def left() -> list[str]:
+    def preflights() -> list[str]:
         filters = {"label": f"{preflight.PREFLIGHT_LABEL}={spec.name}"}
         return [str(service.name) for service in engine.services.list(filters=filters)]
 
-    def leave() -> None:
+    def abandon_preflight() -> None:
         stored = _service(engine, spec.name)["Spec"]
         none = {"Mode": {"Replicated": {"Replicas": 0}}}  # replicas would only take time
         services.create(preflight.preflight_spec(stored, secrets.token_hex(2)) | none)
-        assert len(left()) == 1
+        assert len(preflights()) == 1
 
     swarm.deploy(spec)
     with contextlib.closing(connect()) as connection:
         services = Services(connection)
-        leave()
-        assert [function.name for function in swarm.functions()].count(left()[0]) == 0
+        abandon_preflight()
+        assert [function.name for function in swarm.functions()].count(preflights()[0]) == 0
         swarm.deploy(spec.changed(env={"A": "1"}))
-        assert left() == []
-        leave()
+        assert preflights() == []
+        abandon_preflight()
         preflight.remove_abandoned_preflights(connection)
-        assert len(left()) == 1  # the trial's deploy may still run
+        assert len(preflights()) == 1  # the preflight's deploy may still run
         monkeypatch.setattr(preflight, "_ABANDONED_AGE_S", 0.0)
         preflight.remove_abandoned_preflights(connection)
-        assert left() == []
-        leave()
+        assert preflights() == []
+        abandon_preflight()
     swarm.remove(spec.name)
-    assert left() == []
+    assert preflights() == []
 
 
 # --- refusing ------------------------------------------------------------------------------------
@@ -273,7 +273,7 @@ def test_preflight_services_of_killed_deploys_are_removed(
 def test_a_deploy_never_replaces_a_service_that_isn_t_a_function(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
-    _foreign(engine, spec.name, spec.image, labels={})
+    _create_service(engine, spec.name, spec.image, labels={})
     with pytest.raises(NameTaken, match="not a function"):
         swarm.deploy(spec)
 
@@ -282,7 +282,7 @@ def test_only_its_stack_changes_or_removes_a_stack_s_function(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     labels = {"funker.function": "true", "com.docker.stack.namespace": "shop"}
-    _foreign(engine, spec.name, spec.image, labels=labels)
+    _create_service(engine, spec.name, spec.image, labels=labels)
     with pytest.raises(NameTaken, match="stack shop") as caught:
         swarm.deploy(spec)
     assert "docker stack deploy" in caught.value.hint
@@ -351,7 +351,7 @@ def test_unique_short_names_find_functions_of_stacks(
     price = names("price")
     for stack, short in [(stacks[0], price), (stacks[1], price), (stacks[0], only)]:
         labels = {"funker.function": "true", "com.docker.stack.namespace": stack}
-        _foreign(engine, f"{stack}_{short}", image.id, labels=labels)
+        _create_service(engine, f"{stack}_{short}", image.id, labels=labels)
     assert swarm.find(only).name == f"{stacks[0]}_{only}"
     assert swarm.find(only).stack == stacks[0]
     with pytest.raises(AmbiguousFunction, match=f"{stacks[1]}_{price}, {stacks[0]}_{price}"):
@@ -367,11 +367,11 @@ def test_a_manually_created_service_is_a_function_and_inspect_lists_its_missing_
     name = names("hand")
     engine.services.create(image.id, name=name, labels={"funker.function": "true"})
     assert name in [status.name for status in swarm.functions()]
-    told = swarm.inspect(name)
-    lines = [item["lines"] for item in told["advice"]]  # type: ignore[attr-defined]
+    details = swarm.inspect(name)
+    lines = [item["lines"] for item in details["advice"]]  # type: ignore[attr-defined]
     assert "stop_grace_period: 105s" in lines
     assert "deploy:\n  restart_policy:\n    condition: any\n    delay: 0s" in lines
-    assert "no attachable network" in str(told["warnings"])
+    assert "no attachable network" in str(details["warnings"])
     assert swarm.find(name).warnings
     with (
         pytest.raises(NetworkUnusable, match="is on no attachable network") as caught,
@@ -390,7 +390,7 @@ def test_a_function_on_another_network_can_be_called(
     # The replica has to ask for its name, which the network knows only after the first check.
     late = Healthcheck(test="true", interval=10**9)
     labels = {"funker.function": "true"}
-    _foreign(engine, name, image.id, labels=labels, networks=[network], healthcheck=late)
+    _create_service(engine, name, image.id, labels=labels, networks=[network], healthcheck=late)
     assert _call(swarm, name, '{"value": 7}') == b"7"
 
 
@@ -415,19 +415,19 @@ def test_logs_are_in_order_and_name_the_replicas(swarm: Swarm, spec: FunctionSpe
     assert all(line.time.endswith("Z") for line in lines)
 
 
-def test_logs_can_be_followed(swarm: Swarm, served: str) -> None:
-    heard = threading.Event()
+def test_logs_can_be_followed(swarm: Swarm, shared_function: str) -> None:
+    is_received = threading.Event()
 
     def listen() -> None:
-        with contextlib.closing(swarm.logs(served, follow=True)) as lines:
+        with contextlib.closing(swarm.logs(shared_function, follow=True)) as lines:
             if any(line.text == "now" for line in lines):
-                heard.set()
+                is_received.set()
 
     with ThreadPoolExecutor(1) as pool:
         listening = pool.submit(listen)
-        _call(swarm, served, '{"say": "now"}')
+        _call(swarm, shared_function, '{"say": "now"}')
         listening.result(30)
-    assert heard.is_set()
+    assert is_received.is_set()
 
 
 def test_removing_waits_for_running_calls(
@@ -451,17 +451,17 @@ def test_removing_waits_for_running_calls(
 
 @pytest.mark.release
 def test_threads_share_one_unprivileged_relay_container_that_is_removed_afterwards(
-    swarm: Swarm, engine: DockerClient, served: str, monkeypatch: pytest.MonkeyPatch
+    swarm: Swarm, engine: DockerClient, shared_function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = _relays(monkeypatch)
-    with ThreadPoolExecutor(7) as pool, swarm.transport(served) as transport:
-        container = engine.containers.get(made[0])
+    relay_ids = _record_relays(monkeypatch)
+    with ThreadPoolExecutor(7) as pool, swarm.transport(shared_function) as transport:
+        container = engine.containers.get(relay_ids[0])
         settings = container.attrs["HostConfig"]
         bodies = [str(number).encode() for number in range(12)]
-        answers = pool.map(
-            lambda body: invoke(transport, served, body, BYTES, deadline=90).body, bodies
+        results = pool.map(
+            lambda body: invoke(transport, shared_function, body, BYTES, deadline=90).body, bodies
         )
-        assert list(answers) == bodies
+        assert list(results) == bodies
         gone = pool.submit(_await_removal, container)
     gone.result(30)
     assert settings["LogConfig"]["Type"] == "none"
@@ -470,22 +470,24 @@ def test_threads_share_one_unprivileged_relay_container_that_is_removed_afterwar
     assert settings["AutoRemove"]
 
 
-def test_the_largest_body_goes_through_the_relay_and_back(swarm: Swarm, served: str) -> None:
+def test_the_largest_body_goes_through_the_relay_and_back(
+    swarm: Swarm, shared_function: str
+) -> None:
     body = os.urandom(MAX_BODY)
-    with swarm.transport(served) as transport:
-        assert invoke(transport, served, body, BYTES, deadline=60).body == body
+    with swarm.transport(shared_function) as transport:
+        assert invoke(transport, shared_function, body, BYTES, deadline=60).body == body
 
 
 def test_a_relay_killed_during_a_call_never_reports_a_safe_retry(
-    swarm: Swarm, engine: DockerClient, served: str, monkeypatch: pytest.MonkeyPatch
+    swarm: Swarm, engine: DockerClient, shared_function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = _relays(monkeypatch)
-    with swarm.transport(served) as transport, ThreadPoolExecutor(1) as pool:
+    relay_ids = _record_relays(monkeypatch)
+    with swarm.transport(shared_function) as transport, ThreadPoolExecutor(1) as pool:
         body = b'{"say": "started", "seconds": 60}'
-        call = pool.submit(invoke, transport, served, body, deadline=90)
-        with contextlib.closing(swarm.logs(served, follow=True)) as lines:
+        call = pool.submit(invoke, transport, shared_function, body, deadline=90)
+        with contextlib.closing(swarm.logs(shared_function, follow=True)) as lines:
             assert "started" in (line.text for line in lines)
-        engine.containers.get(made[0]).kill()
+        engine.containers.get(relay_ids[0]).kill()
         with pytest.raises(ReplicaLost) as caught:
             call.result(20)
     assert caught.value.retry_safe is False
@@ -533,21 +535,21 @@ def _await_removal(container: Container) -> None:
         container.wait(condition="removed")
 
 
-def _relays(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def _record_relays(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return a list that collects the IDs of new relays. Relays don't use anchors meanwhile."""
-    made: list[str] = []
+    relay_ids: list[str] = []
     monkeypatch.setattr(process, "_open_anchored", lambda *_, **__: None)
     start = RelayContainer.__init__
 
-    def remembered(self: RelayContainer, *given, **more) -> None:
-        start(self, *given, **more)
-        made.append(self.id)
+    def recording_init(self: RelayContainer, *args, **kwargs) -> None:
+        start(self, *args, **kwargs)
+        relay_ids.append(self.id)
 
-    monkeypatch.setattr(RelayContainer, "__init__", remembered)
-    return made
+    monkeypatch.setattr(RelayContainer, "__init__", recording_init)
+    return relay_ids
 
 
-def _foreign(
+def _create_service(
     engine: DockerClient,
     name: str,
     image: str,

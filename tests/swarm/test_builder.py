@@ -90,8 +90,8 @@ def function(
         return directory
 
     yield write
-    for left in engine.images.list(filters={"label": f"{LABEL}={name}", "dangling": True}):
-        engine.api.remove_image(str(left.id), force=True)
+    for dangling in engine.images.list(filters={"label": f"{LABEL}={name}", "dangling": True}):
+        engine.api.remove_image(str(dangling.id), force=True)
 
 
 @pytest.fixture
@@ -104,7 +104,7 @@ def other_base(engine: DockerClient, names: Names) -> Iterator[str]:
     yield image.id
     derived = engine.images.list(filters={"label": f"funker.base={image.id}"})
     # Children first. The engine's order is by whole seconds, so a parent may precede its child.
-    for child in sorted(derived, key=lambda each: len(each.history()), reverse=True):
+    for child in sorted(derived, key=lambda child_image: len(child_image.history()), reverse=True):
         engine.api.remove_image(str(child.id), force=True)
 
 
@@ -124,8 +124,8 @@ def run(engine: DockerClient, image: Image, *command: str, **options) -> str:
 
 
 def layers(engine: DockerClient, image: Image) -> list[str]:
-    found: list[str] = engine.images.get(image.id).attrs["RootFS"]["Layers"]
-    return found
+    digests: list[str] = engine.images.get(image.id).attrs["RootFS"]["Layers"]
+    return digests
 
 
 def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_only(
@@ -133,10 +133,10 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
 ) -> None:
     image = build_here(function({"handler.py": HANDLER}))
 
-    seen = json.loads(run(engine, image, "python3", "-c", INSPECTION))
+    inspection = json.loads(run(engine, image, "python3", "-c", INSPECTION))
 
-    files = seen.pop("files")
-    assert seen == {
+    files = inspection.pop("files")
+    assert inspection == {
         "uid": 10001,
         "gid": 10001,
         "user": "funker",
@@ -242,11 +242,11 @@ def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
     assert "apt-get install" in command
     assert output[-1] == "  | E: Unable to locate package nosuch-package"
     assert engine.images.list(name=f"funker/{name}") == []
-    mine = [
+    leftovers = [
         container for container in engine.containers.list(all=True, ignore_removed=True)
         if container.id not in containers and command[6:32] in str(container.attrs["Config"])
     ]  # fmt: skip
-    assert mine == []
+    assert leftovers == []
 
 
 def test_a_syntax_error_in_a_file_other_than_the_handler_does_not_fail_the_build(
@@ -271,8 +271,8 @@ def test_a_custom_dockerfile_builds_a_function_image(
 
     image = build_here(directory)
 
-    seen = json.loads(run(engine, image, "python3", "-c", INSPECTION))
-    assert (seen["uid"], seen["home"], seen["flags"]) == (10001, "/tmp", [1] * 5)
+    inspection = json.loads(run(engine, image, "python3", "-c", INSPECTION))
+    assert (inspection["uid"], inspection["home"], inspection["flags"]) == (10001, "/tmp", [1] * 5)
     assert run(engine, image, "cat", "/built-by") == "0\n"
     config = engine.images.get(image.id).attrs["Config"]
     assert config["Healthcheck"] == {"Test": ["NONE"]}
@@ -346,12 +346,12 @@ def test_the_project_s_image_runs_the_funker_command_unprivileged(
 ) -> None:
     tag = f"test/{names('command')}:1"
     engine.images.build(path=str(ROOT), buildargs={"BASE": BASE}, tag=tag, rm=True, forcerm=True)
-    for left in engine.images.list(filters={"dangling": True}):
-        if "pip wheel" in left.history()[0]["CreatedBy"]:
-            engine.api.remove_image(str(left.id), force=True)
+    for dangling in engine.images.list(filters={"dangling": True}):
+        if "pip wheel" in dangling.history()[0]["CreatedBy"]:
+            engine.api.remove_image(str(dangling.id), force=True)
 
-    said: bytes = engine.containers.run(tag, ["--version"], remove=True, read_only=True)
-    who: bytes = engine.containers.run(tag, ["-u"], entrypoint=["id"], remove=True)
+    version: bytes = engine.containers.run(tag, ["--version"], remove=True, read_only=True)
+    uid: bytes = engine.containers.run(tag, ["-u"], entrypoint=["id"], remove=True)
 
-    assert funker.__version__ in said.decode()
-    assert who == b"10001\n"
+    assert funker.__version__ in version.decode()
+    assert uid == b"10001\n"

@@ -28,8 +28,8 @@ def handle():
 
 @pytest.mark.release
 def test_a_new_function_is_created_deployed_called_listed_and_removed(funker, name, tmp_path):
-    made = funker.ok("new", name, cwd=tmp_path)
-    deploy, call = [line.split()[1:] for line in made.stderr.splitlines()[1:]]
+    created = funker.ok("new", name, cwd=tmp_path)
+    deploy, call = [line.split()[1:] for line in created.stderr.splitlines()[1:]]
 
     deployed = funker.ok(*deploy, cwd=tmp_path)
     assert deployed.stdout == f"{name}\n"
@@ -47,8 +47,8 @@ def test_a_new_function_is_created_deployed_called_listed_and_removed(funker, na
     (listed,) = [item for item in funker.ok("ls", "--json").json if item["name"] == name]
     assert listed["wanted"] == 1
 
-    (shown,) = funker.ok("inspect", name).json
-    assert shown["name"] == name
+    (details,) = funker.ok("inspect", name).json
+    assert details["name"] == name
 
     again = funker.ok(*deploy, cwd=tmp_path)
     assert f"{name} unchanged" in again.stderr
@@ -94,11 +94,11 @@ def until_logged(text: str, name: str) -> None:
     """Run `funker logs --follow` until a line with this text appears."""
     with subprocess.Popen([FUNKER, "logs", name, "--follow"], stdout=subprocess.PIPE) as log:
         assert log.stdout is not None
-        too_late = threading.Timer(60, log.kill)
-        too_late.start()
+        timer = threading.Timer(60, log.kill)
+        timer.start()
         next(line for line in log.stdout if text.encode() in line)
         log.terminate()
-        too_late.cancel()
+        timer.cancel()
     assert log.returncode == 130
 
 

@@ -20,8 +20,8 @@ REPLICAS = 3
 #: Seconds for all calls. The engine starts about 3 containers a second.
 STEP_TIMEOUT_S = 100.0
 
-#: Answers with its container: the host name is the start of the container's ID.
-WHERE = """
+#: Returns its container: the host name is the start of the container's ID.
+REPORT_CONTAINER = """
 import os, socket
 
 def handle(number):
@@ -31,7 +31,7 @@ def handle(number):
         return {"number": number, "container": socket.gethostname(), "calls": file.read()}
 """
 
-#: Calls a function with each of the given arguments, 8 calls at a time. Prints the answers.
+#: Calls a function with each of the given arguments, 8 calls at a time. Prints the results.
 CALL_ALL = """
 import json, sys, funker
 
@@ -39,7 +39,7 @@ name, deadline, values = map(json.loads, sys.argv[1:])
 print(json.dumps(list(funker.function(name, deadline=deadline).map(values, concurrency=8))))
 """
 
-#: Answers with the privileges of its process, and tries to write to files.
+#: Returns the privileges of its process, and tries to write to files.
 PRIVILEGES = """
 def handle(paths):
     with open("/proc/self/status") as file:
@@ -58,7 +58,7 @@ def write(path):
 Names = Callable[..., str]
 
 
-class Lives:
+class ContainerEvents:
     """The engine's events for containers."""
 
     def __init__(self, events: Iterator[dict[str, Any]]) -> None:
@@ -80,41 +80,43 @@ class Lives:
 
 
 @pytest.fixture(scope="module")
-def caller(start_caller: Callable[..., Any], where: str):
+def caller(start_caller: Callable[..., Any], function: str):
     """A container on the network `funker`, which the function's deploy has created."""
     return start_caller("funker")
 
 
 @pytest.fixture(scope="module")
-def where(funker, module_names: Names, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """A function that answers with its container."""
+def function(funker, module_names: Names, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """A function that returns its container."""
     name = module_names("where")
     directory = tmp_path_factory.mktemp("functions") / name
     directory.mkdir()
-    (directory / "handler.py").write_text(WHERE)
+    (directory / "handler.py").write_text(REPORT_CONTAINER)
     funker.ok("deploy", directory, "--replicas", str(REPLICAS))
     return name
 
 
 def test_each_call_runs_in_a_new_container(
-    where: str, caller, events: Callable[..., Iterator[dict[str, Any]]]
+    function: str, caller, events: Callable[..., Iterator[dict[str, Any]]]
 ) -> None:
-    label = f"com.docker.swarm.service.name={where}"
-    lives = Lives(events(type="container", label=label, event=["create", "start", "die"]))
+    label = f"com.docker.swarm.service.name={function}"
+    history = ContainerEvents(
+        events(type="container", label=label, event=["create", "start", "die"])
+    )
     values = [{"number": number} for number in range(CALLS)]
 
-    answers = caller.run(CALL_ALL, where, STEP_TIMEOUT_S, values)
+    results = caller.run(CALL_ALL, function, STEP_TIMEOUT_S, values)
 
-    assert [answer["number"] for answer in answers] == list(range(CALLS))
-    assert [answer["calls"] for answer in answers] == [f"{number}\n" for number in range(CALLS)]
-    containers = {answer["container"] for answer in answers}
+    assert [result["number"] for result in results] == list(range(CALLS))
+    assert [result["calls"] for result in results] == [f"{number}\n" for number in range(CALLS)]
+    containers = {result["container"] for result in results}
     assert len(containers) == CALLS
-    lives.until_dead(containers)
-    assert {lives.exit_codes[container] for container in containers} == {"0"}
+    history.until_dead(containers)
+    assert {history.exit_codes[container] for container in containers} == {"0"}
     # Containers that already waited before the first event have no event for their creation.
-    made = [container for container in containers if lives.seen[container] != ["die"]]
-    assert len(made) >= CALLS - REPLICAS
-    assert all(lives.seen[container] == ["create", "start", "die"] for container in made)
+    created = [container for container in containers if history.seen[container] != ["die"]]
+    assert len(created) >= CALLS - REPLICAS
+    assert all(history.seen[container] == ["create", "start", "die"] for container in created)
 
 
 @pytest.mark.release
@@ -130,9 +132,9 @@ def test_a_program_serves_under_docker_run_with_restart_always(
     )
 
     values = [{"x": number, "y": 2} for number in range(4)]
-    answers = in_a_new_container(engine, caller, image, network, CALL_ALL, add, 60, values)
+    results = in_a_new_container(engine, caller, image, network, CALL_ALL, add, 60, values)
 
-    assert answers == [2, 3, 4, 5]
+    assert results == [2, 3, 4, 5]
     # The restart after the last call may still be under way.
     assert restarts(served) >= 3
 
@@ -144,7 +146,7 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
     mount = "type=tmpfs,target=/scratch,tmpfs-size=1m,tmpfs-mode=1777"
     paths = 'paths=["/tmp/file", "/scratch/file", "/app/file"]'
     written = len("something")
-    knows_privileges = version_gte(engine.api.api_version, "1.44")
+    has_no_new_privileges = version_gte(engine.api.api_version, "1.44")
 
     def limit() -> int:
         template = engine.services.get(name).attrs["Spec"]["TaskTemplate"]
@@ -154,7 +156,7 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
     assert funker.ok("call", name, paths).json == {
         "Uid": "10001",
         "CapBnd": "0" * 16,
-        "NoNewPrivs": "1" if knows_privileges else "0",
+        "NoNewPrivs": "1" if has_no_new_privileges else "0",
         "/tmp/file": written,
         "/scratch/file": written,
         "/app/file": "Read-only file system",
@@ -162,8 +164,8 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
     assert limit() == 4096
     assert funker.ok("deploy", directory, "--mount", mount, "--json").json["outcome"] == "unchanged"
 
-    opened = ("--user", "0", "--cap-add", "net_raw", "--no-read-only", "--limit-pids", "0")
-    funker.ok("deploy", directory, *opened)
+    granted = ("--user", "0", "--cap-add", "net_raw", "--no-read-only", "--limit-pids", "0")
+    funker.ok("deploy", directory, *granted)
     assert funker.ok("call", name, 'paths=["/app/file"]').json == {
         "Uid": "0",
         "CapBnd": f"{1 << 13:016x}",
@@ -174,7 +176,7 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
 
 
 def test_an_ordinary_service_calls_a_function_by_its_service_name(
-    where: str,
+    function: str,
     engine: DockerClient,
     name: str,
     funker,
@@ -186,7 +188,7 @@ def test_an_ordinary_service_calls_a_function_by_its_service_name(
     engine.services.create(
         engine.images.get(image).id,
         command=["python3", "-c", CALL_ALL],
-        args=[json.dumps(argument) for argument in (where, STEP_TIMEOUT_S, [{"number": 1}])],
+        args=[json.dumps(argument) for argument in (function, STEP_TIMEOUT_S, [{"number": 1}])],
         name=name,
         networks=["funker"],
         restart_policy=RestartPolicy(condition="none"),

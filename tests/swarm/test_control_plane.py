@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from tests.command_line import Funker
 
 ROOT = Path(__file__).resolve().parents[2]
-PARTS = ("funker_router", "funker_reconciler", "funker_jobs", "funker_gateway", "funker_anchor")
-#: Milliseconds to wait for the answer of a router on this machine.
+SERVICES = ("funker_router", "funker_reconciler", "funker_jobs", "funker_gateway", "funker_anchor")
+#: Milliseconds to wait for the reply of a router on this machine.
 ROUTER_TIMEOUT_MS = 3000
 UNCHANGED = "The controller is up already; nothing was changed.\n"
 
@@ -35,7 +35,7 @@ Engine = docker.DockerClient
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _down_in_the_end(engine: Engine, funker: Funker) -> Iterator[None]:
+def _down_after_module(engine: Engine, funker: Funker) -> Iterator[None]:
     """Remove the controller after all tests.
 
     Tests leave the controller running. Each test that needs the controller calls `up`, which is
@@ -58,7 +58,7 @@ def base(engine: Engine) -> str:
     return str(engine.images.get(os.environ["FUNKER_BASE"]).id)
 
 
-nothing_up = pytest.mark.usefixtures("_down")
+without_controller = pytest.mark.usefixtures("_down")
 
 
 def tasks(engine: Engine) -> dict[str, str]:
@@ -66,29 +66,29 @@ def tasks(engine: Engine) -> dict[str, str]:
     services = {service["ID"]: service["Spec"]["Name"] for service in engine.api.services()}
     running = engine.api.tasks(filters={"desired-state": "running"})
     found = {task["ID"]: services.get(task["ServiceID"], "") for task in running}
-    return {task: service for task, service in found.items() if service in PARTS}
+    return {task: service for task, service in found.items() if service in SERVICES}
 
 
-def ends(engine: Engine) -> str:
-    """Return why tasks have ended, as the swarm, their logs and changes of their specs tell."""
-    told = []
+def describe_ended_tasks(engine: Engine) -> str:
+    """Return why tasks have ended: their statuses, their logs and the changes of their specs."""
+    lines = []
     for task in engine.api.tasks(filters={"desired-state": "shutdown"}):
         service = engine.services.get(task["ServiceID"])
-        said = b"".join(service.logs(stdout=True, stderr=True, tail=20)).decode()
-        told.append(
-            f"{service.name}: {task['Status']}, {service.attrs.get('UpdateStatus')}\n{said}"
+        log = b"".join(service.logs(stdout=True, stderr=True, tail=20)).decode()
+        lines.append(
+            f"{service.name}: {task['Status']}, {service.attrs.get('UpdateStatus')}\n{log}"
         )
         before, now = (
             json.dumps(spec, indent=1).splitlines()
             for spec in (task["Spec"], service.attrs["Spec"]["TaskTemplate"])
         )
-        told += difflib.unified_diff(before, now, "the task", "the service", n=1, lineterm="")
-    return "\n".join(told)
+        lines += difflib.unified_diff(before, now, "the task", "the service", n=1, lineterm="")
+    return "\n".join(lines)
 
 
 def specs(engine: Engine) -> dict[str, dict[str, Any]]:
     found = {service["Spec"]["Name"]: service["Spec"] for service in engine.api.services()}
-    return {name: spec for name, spec in found.items() if name in PARTS}
+    return {name: spec for name, spec in found.items() if name in SERVICES}
 
 
 def dry_run(engine, funker, *options, **variables):
@@ -120,21 +120,21 @@ def stack_deploy(engine: Engine, *files: str, **variables: str) -> None:
     )
 
 
-def ask(address: str, keys: Keys | None) -> Mapping[str, Any] | None:
-    """Return the status of the router at this address, or None without an answer."""
+def router_status(address: str, keys: Keys | None) -> Mapping[str, Any] | None:
+    """Return the status of the router at this address, or None without a reply."""
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
     dealer.linger = 0
     enable_curve(dealer, keys)
     dealer.connect(f"tcp://{address}")
     dealer.send_multipart(encode(Query(number=1, what="status")))
-    answer = decode(dealer.recv_multipart()) if dealer.poll(ROUTER_TIMEOUT_MS) else None
+    response = decode(dealer.recv_multipart()) if dealer.poll(ROUTER_TIMEOUT_MS) else None
     context.destroy()
-    if answer is None:
+    if response is None:
         return None
-    assert isinstance(answer, Reply)
-    assert answer.body is not None
-    status: Mapping[str, Any] = json.loads(answer.body)
+    assert isinstance(response, Reply)
+    assert response.body is not None
+    status: Mapping[str, Any] = json.loads(response.body)
     return status
 
 
@@ -146,15 +146,15 @@ def free_port(engine: Engine) -> int:
         return port
 
 
-@nothing_up
+@without_controller
 def test_up_lists_its_changes_and_a_second_up_changes_nothing(
     engine: Engine, funker: Funker
 ) -> None:
     planned = dry_run(engine, funker)
-    made = funker.ok("up").stdout.splitlines()
-    if made[0] == "created the network funker":  # unless another test has already done so
-        del made[0]
-    assert made == [
+    created = funker.ok("up").stdout.splitlines()
+    if created[0] == "created the network funker":  # unless another test has already done so
+        del created[0]
+    assert created == [
         "created the secret funker-router-key",
         "created the secret funker-client-key",
         "created the secret funker-gateway-key",
@@ -166,10 +166,10 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
         "created the service funker_anchor",
     ]
     steps = [step for step in planned if step != "create the network funker"]
-    assert steps == [line.replace("created", "create") for line in made]
+    assert steps == [line.replace("created", "create") for line in created]
     assert dry_run(engine, funker) == []
     before = tasks(engine)
-    assert set(before.values()) == set(PARTS)
+    assert set(before.values()) == set(SERVICES)
     again = funker.ok("up")
     assert again.stdout == UNCHANGED
     assert funker.ok("up", "--gateways", "1", "--json").json == {"changes": []}
@@ -204,10 +204,10 @@ def test_nothing_is_published_and_the_router_has_no_docker_socket(
 ) -> None:
     funker.ok("up")
     for container in engine.containers.list(filters={"label": "funker.control"}):
-        part = container.labels["funker.control"]
-        assert not any((container.ports or {}).values()), part
+        component = container.labels["funker.control"]
+        assert not any((container.ports or {}).values()), component
         mounts = [mount["Destination"] for mount in container.attrs["Mounts"]]
-        assert ("/var/run/docker.sock" in mounts) == (part == "reconciler")
+        assert ("/var/run/docker.sock" in mounts) == (component == "reconciler")
         assert container.attrs["HostConfig"]["CapDrop"] == ["ALL"]
         assert container.attrs["HostConfig"]["ReadonlyRootfs"]
 
@@ -239,8 +239,8 @@ def test_down_names_the_functions_that_it_leaves_asleep(engine, funker, base, na
 @pytest.mark.release
 def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -> None:
     funker.ok("up")
-    made = specs(engine)
-    settings = made["funker_reconciler"]["TaskTemplate"]["ContainerSpec"]
+    created = specs(engine)
+    settings = created["funker_reconciler"]["TaskTemplate"]["ContainerSpec"]
     funker.ok("down", "-y")
     assert funker.ok("keys", "init").stdout.count("created the secret") == 4
     subprocess.run(
@@ -289,14 +289,16 @@ def test_a_published_router_port_serves_only_callers_with_the_key(
     ]
     assert address.endswith(f":{port}")
     keys = _keys(shown, tmp_path)
-    status = ask(address, keys)
+    status = router_status(address, keys)
     assert status is not None
     assert "functions" in status
 
-    stranger = _keys(make_keys()[1], tmp_path)
-    strangers = [None, stranger._replace(router=keys.router), stranger]
+    unknown_keys = _keys(make_keys()[1], tmp_path)
+    wrong_keys = [None, unknown_keys._replace(router=keys.router), unknown_keys]
     with ThreadPoolExecutor() as threads:  # in parallel, because each waits for `ROUTER_TIMEOUT_MS`
-        assert list(threads.map(functools.partial(ask, address), strangers)) == [None] * 3
+        assert (
+            list(threads.map(functools.partial(router_status, address), wrong_keys)) == [None] * 3
+        )
 
     before = tasks(engine)
     stack_deploy(engine, "compose.yaml", "compose.publish.yaml", FUNKER_PUBLISH=str(port))
@@ -306,7 +308,7 @@ def test_a_published_router_port_serves_only_callers_with_the_key(
     assert funker.ok("up").stdout == UNCHANGED
     closed = funker.ok("up", "--publish", "0").stdout
     assert closed == "updated the service funker_router (no longer published)\n"
-    assert ask(address, keys) is None
+    assert router_status(address, keys) is None
     assert "ROUTER_ADDRESS" not in funker.ok("keys", "shared").stdout
 
 
@@ -316,11 +318,11 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
 ) -> None:
     """Neither `down` nor a failed change to a taken port changes the gateway's port."""
     port = free_port(engine)
-    changed, told = funker.ok("up", "--http", str(port)).stdout.splitlines()
+    changed, url_line = funker.ok("up", "--http", str(port)).stdout.splitlines()
     assert changed == f"updated the service funker_gateway (published on port {port})"
-    url = told.removeprefix("functions have URLs: ").removesuffix("/function/NAME")
-    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as answer:
-        assert answer.read() == b"ok\n"
+    url = url_line.removeprefix("functions have URLs: ").removesuffix("/function/NAME")
+    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as response:
+        assert response.read() == b"ok\n"
     assert funker.ok("up").stdout == UNCHANGED
     taken = free_port(engine)
     other = engine.containers.run(base, ["sleep", "60"], detach=True, ports={"80/tcp": taken})
@@ -328,10 +330,10 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     other.remove(force=True)
     assert failed.code == 125, failed
     assert f"the port {taken} is taken on " in failed.stderr
-    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as answer:
-        assert answer.read() == b"ok\n"
+    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as response:
+        assert response.read() == b"ok\n"
     funker.ok("down", "-y")
-    assert told in funker.ok("up").stdout.splitlines()
+    assert url_line in funker.ok("up").stdout.splitlines()
     too_many = funker("up", "--gateways", "2")
     assert too_many.code == 125, too_many
     assert "1 of 2 replicas of funker_" in too_many.stderr
@@ -340,7 +342,7 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
 
 
 @pytest.mark.release
-@nothing_up
+@without_controller
 def test_the_error_for_a_crashed_router_has_its_last_output(funker: Funker, base: str) -> None:
     failed = funker("up", "--image", base)
     assert failed.code == 125, failed
@@ -350,7 +352,7 @@ def test_the_error_for_a_crashed_router_has_its_last_output(funker: Funker, base
     assert "Repeat `funker up` to continue" in failed.stderr
 
 
-@nothing_up
+@without_controller
 def test_a_missing_controller_image_is_an_error_before_anything_is_created(
     engine: Engine, funker: Funker
 ) -> None:
@@ -360,7 +362,7 @@ def test_a_missing_controller_image_is_an_error_before_anything_is_created(
     assert specs(engine) == {}
 
 
-@nothing_up
+@without_controller
 def test_up_never_replaces_another_service_of_the_same_name(
     engine: Engine, funker: Funker, base: str
 ) -> None:
@@ -376,7 +378,7 @@ def test_up_never_replaces_another_service_of_the_same_name(
 
 
 @pytest.mark.release
-@nothing_up
+@without_controller
 def test_a_missing_router_key_is_an_error_with_a_hint(engine: Engine, funker: Funker) -> None:
     secret = engine.secrets.create(name="funker-client-key", data=b"ROUTER_PUBLIC=x\n")
     try:
@@ -390,7 +392,7 @@ def test_a_missing_router_key_is_an_error_with_a_hint(engine: Engine, funker: Fu
         secret.remove()
 
 
-@nothing_up
+@without_controller
 def test_mismatched_keys_are_an_error(engine: Engine, funker: Funker) -> None:
     funker.ok("keys", "init")
     (client,) = engine.secrets.list(filters={"name": "funker-client-key"})
@@ -430,12 +432,12 @@ def test_down_keeps_network_and_keys_for_functions(
     assert lines[6].startswith("the network funker stays: ")
     assert name in lines[6]
     assert lines[7] == f"the keys stay: {name} may be using them"
-    made = funker.ok("up").stdout.splitlines()
-    assert made == [f"created the service {part}" for part in PARTS]
+    created = funker.ok("up").stdout.splitlines()
+    assert created == [f"created the service {component}" for component in SERVICES]
     function.remove()
 
 
-@nothing_up
+@without_controller
 def test_down_without_a_terminal_requires_yes(funker: Funker) -> None:
     refused = funker("down")
     assert refused.code == 2, refused

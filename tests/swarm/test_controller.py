@@ -42,7 +42,7 @@ secrets:
   funker-client-key: {{external: true}}
 """
 
-#: `whose` answers with the name of its stack, `ask` calls `whose`, and `front` is no function.
+#: `whose` returns the name of its stack, `ask` calls `whose`, and `front` is no function.
 SIBLINGS = """
 version: "3.8"
 x-service: &service
@@ -77,7 +77,7 @@ def handle(name=""):
 
 #: Calls by the full name first, until the router knows the stack. Then calls by the short name:
 #: directly, through `ask`, and as a job.
-ASK = """
+CALL_SIBLINGS = """
 import json, sys, funker
 stack = json.loads(sys.argv[1])
 funker.call(f"{stack}_whose"), funker.call(f"{stack}_ask")
@@ -115,7 +115,7 @@ pytestmark = pytest.mark.usefixtures("control_plane")
 
 
 @pytest.fixture(scope="module")
-def acts(control_plane: None, funker, module_names: Names) -> str:
+def function(control_plane: None, funker, module_names: Names) -> str:
     """A function with the key. The argument `act` says what the function does."""
     name = module_names("acts")
     funker.ok("deploy", PROGRAMS / "faults", name, "--replicas", "4")
@@ -134,120 +134,120 @@ def caller(control_plane: None, funker, start_caller: Callable[..., Any]) -> Cal
             ["python3", "-c", CALLER, *words], environment={"KEY": key}, demux=True
         )
         assert code == 0, (stderr or b"").decode()
-        answers: list[Any] = json.loads(stdout)
-        return answers
+        results: list[Any] = json.loads(stdout)
+        return results
 
     return make
 
 
-def part(engine: DockerClient, name: str) -> Container:
-    """Wait until this part of the controller runs, and return its container."""
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+def component_container(engine: DockerClient, name: str) -> Container:
+    """Wait until this component of the controller runs, and return its container."""
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while True:
-        found = engine.containers.list(
+        containers = engine.containers.list(
             filters={"label": f"funker.control={name}"}, ignore_removed=True
         )
-        if found:
-            return found[0]
-        assert time.monotonic() < give_up, f"no {name} runs"
+        if containers:
+            return containers[0]
+        assert time.monotonic() < deadline, f"no {name} runs"
         time.sleep(0.05)
 
 
-def until_seen(text: str, name: str, engine: DockerClient) -> None:
+def until_logged(text: str, name: str, engine: DockerClient) -> None:
     """Wait until a replica has printed this text."""
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     label = f"com.docker.swarm.service.name={name}"
-    while time.monotonic() < give_up:
+    while time.monotonic() < deadline:
         for container in engine.containers.list(filters={"label": label}, ignore_removed=True):
             if text.encode() in container.logs():
                 return
         time.sleep(0.05)
-    raise TimeoutError(f"nobody prints {text!r}")
+    raise TimeoutError(f"no replica has printed {text!r}")
 
 
 def until_counted(funker, name: str, **counts: int) -> None:
     """Wait until the counts of `funker ls` for a function match: busy=4."""
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         (row,) = [row for row in funker.ok("ls", "--json").json if row["name"] == name]
         if {key: row[key] for key in counts} == counts:
             return
-        assert time.monotonic() < give_up, row
+        assert time.monotonic() < deadline, row
 
 
 @pytest.mark.release
-def test_many_callers_on_few_replicas_each_get_their_own_result(acts: str, caller) -> None:
+def test_many_callers_on_few_replicas_each_get_their_own_result(function: str, caller) -> None:
     calls = [{"act": "echo", "number": number} for number in range(20)]
 
-    answers = caller(acts, calls)
+    results = caller(function, calls)
 
-    assert [answer.get("number") for answer in answers] == [*range(20)], answers
-    assert len({answer["where"] for answer in answers}) == 20, "a container served two calls"
+    assert [result.get("number") for result in results] == [*range(20)], results
+    assert len({result["where"] for result in results}) == 20, "a container served two calls"
 
 
 def test_killing_the_router_loses_and_repeats_no_call(
-    acts: str, caller, engine: DockerClient
+    function: str, caller, engine: DockerClient
 ) -> None:
-    """The router is killed while calls wait, run and end. Each call runs once and is answered."""
+    """The router is killed while calls wait, run and end. Each call runs once and returns."""
     calls = [
         {"act": "sleep", "seconds": 0.5 + 0.3 * number, "mark": f"outlives-{number}"}
         for number in range(8)
     ]
     with ThreadPoolExecutor() as threads:
-        answers = threads.submit(caller, acts, calls)
-        until_seen("outlives-0 in", acts, engine)
-        part(engine, "router").kill()
-        got = answers.result(timeout=WAIT_TIMEOUT_S)
+        results = threads.submit(caller, function, calls)
+        until_logged("outlives-0 in", function, engine)
+        component_container(engine, "router").kill()
+        returned = results.result(timeout=WAIT_TIMEOUT_S)
 
-    assert [answer.get("mark") for answer in got] == [call["mark"] for call in calls], got
-    output = "".join(line for line in _log(engine, acts) if "outlives-" in line)
+    assert [result.get("mark") for result in returned] == [call["mark"] for call in calls], returned
+    output = "".join(line for line in _log(engine, function) if "outlives-" in line)
     for call in calls:
         assert output.count(f"{call['mark']} in ") == 1, "it ran twice"
 
 
 def test_killing_the_reconciler_does_not_affect_calls(
-    acts: str, caller, engine: DockerClient
+    function: str, caller, engine: DockerClient
 ) -> None:
-    part(engine, "reconciler").kill()
+    component_container(engine, "reconciler").kill()
 
-    answers = caller(acts, [{"act": "echo", "number": number} for number in range(4)])
+    results = caller(function, [{"act": "echo", "number": number} for number in range(4)])
 
-    assert [answer.get("number") for answer in answers] == [*range(4)], answers
-    part(engine, "reconciler")
+    assert [result.get("number") for result in results] == [*range(4)], results
+    component_container(engine, "reconciler")
 
 
 @pytest.mark.release
 def test_a_call_s_outcome_and_output_outlive_its_container(
-    acts: str, funker, engine: DockerClient
+    function: str, funker, engine: DockerClient
 ) -> None:
-    failed = funker("call", acts, "act=abort", "mark=the-last-words", "-v")
+    failed = funker("call", function, "act=abort", "mark=the-last-words", "-v")
     assert failed.code == 1
 
-    (newest, *_) = funker.ok("calls", acts, "-n", "1", "--json").json
+    (newest, *_) = funker.ok("calls", function, "-n", "1", "--json").json
     assert newest["outcome"] == "function_crashed"
-    shown = funker.ok("logs", acts, "--call", newest["id"][:12])
+    shown = funker.ok("logs", function, "--call", newest["id"][:12])
     assert "the-last-words in" in shown.stdout + shown.stderr
-    table = funker.ok("calls", acts, "-n", "1").stdout
-    assert re.search(rf"^{newest['id'][:12]} +{acts} +function_crashed ", table, re.MULTILINE)
+    table = funker.ok("calls", function, "-n", "1").stdout
+    assert re.search(rf"^{newest['id'][:12]} +{function} +function_crashed ", table, re.MULTILINE)
 
 
 def test_ls_counts_busy_and_queued_calls_which_end_when_their_caller_dies(
-    acts: str, funker, start_caller: Callable[..., Any], engine: DockerClient
+    function: str, funker, start_caller: Callable[..., Any], engine: DockerClient
 ) -> None:
     """If a caller dies, its running calls are stopped, and its waiting calls never start."""
     key = funker.ok("keys", "shared").stdout
     container = start_caller("funker").container
     calls = [{"act": "sleep", "seconds": 600, "mark": f"abandoned-{n}"} for n in range(6)]
-    words = [json.dumps(word) for word in (acts, calls)]
+    words = [json.dumps(word) for word in (function, calls)]
     container.exec_run(["python3", "-c", CALLER, *words], environment={"KEY": key}, detach=True)
-    until_counted(funker, acts, busy=4, queued=2)
-    live = funker.ok("inspect", acts).json[0]["live"]
+    until_counted(funker, function, busy=4, queued=2)
+    live = funker.ok("inspect", function).json[0]["live"]
     assert {len(replica["calls"]) for replica in live["replicas"]} <= {0, 1}
 
     container.kill()
 
-    until_counted(funker, acts, busy=0, queued=0)
-    assert sum("abandoned-" in line for line in _log(engine, acts)) <= 4
+    until_counted(funker, function, busy=0, queued=0)
+    assert sum("abandoned-" in line for line in _log(engine, function)) <= 4
 
 
 def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
@@ -289,12 +289,12 @@ def test_a_stack_s_version_that_cannot_load_is_rolled_back(
         assert funker.ok(*call).stdout == "5\n"
         served_since = served_since or time.monotonic()
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=bad))
-    give_up = time.monotonic() + WAIT_TIMEOUT_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while good not in str(engine.services.get(f"{stack}_add").attrs["Spec"]["TaskTemplate"]):
-        assert time.monotonic() < give_up
+        assert time.monotonic() < deadline
         time.sleep(0.1)
     while funker("call", *call[1:]).stdout != "5\n":
-        assert time.monotonic() < give_up
+        assert time.monotonic() < deadline
     assert "the previous version is back: ModuleNotFoundError" in funker.ok("ls").stderr
     docker_command("stack", "rm", stack)
 
@@ -315,7 +315,7 @@ def test_in_each_of_two_stacks_a_short_name_means_its_own_function(
             "stack", "deploy", "-c", "-", stack, stdin=SIBLINGS, IMAGE=image, STACK=stack
         )
     for stack in stacks:
-        assert task_of(engine, f"{stack}_front").run(ASK, stack) == [stack] * 3
+        assert task_of(engine, f"{stack}_front").run(CALL_SIBLINGS, stack) == [stack] * 3
     for stack in stacks:
         docker_command("stack", "rm", stack)
 
@@ -373,7 +373,7 @@ def _log(engine: DockerClient, name: str) -> list[str]:
     return [f"{json.loads(line)['text']}\n" for line in lines]
 
 
-PARTS = """
+HASH_CHUNKS = """
 import hashlib
 from typing import BinaryIO
 
@@ -387,15 +387,15 @@ def handle(file: BinaryIO):
 def test_a_large_request_body_and_its_response_are_streamed_in_chunks(
     funker, write_function, name: str, tmp_path: Path
 ) -> None:
-    funker.ok("deploy", write_function(PARTS, name=name), "--replicas", "1")
-    pieces = [os.urandom(4_000_000) for _ in range(6)]
+    funker.ok("deploy", write_function(HASH_CHUNKS, name=name), "--replicas", "1")
+    chunks = [os.urandom(4_000_000) for _ in range(6)]
     body = tmp_path / "body"
-    body.write_bytes(b"".join(pieces))
-    told = funker.ok("call", "--stream", name, "-d", f"@{body}").stdout.split()
-    assert told == [hashlib.sha256(piece).hexdigest() for piece in pieces]
+    body.write_bytes(b"".join(chunks))
+    digests = funker.ok("call", "--stream", name, "-d", f"@{body}").stdout.split()
+    assert digests == [hashlib.sha256(piece).hexdigest() for piece in chunks]
 
 
-LOADS = """
+SLOW_LOADING = """
 import time
 
 time.sleep({seconds})
@@ -404,9 +404,9 @@ def handle():
     return {version}
 """
 
-#: Makes calls until version 2 has answered. Prints the versions and errors. The deadline is half
+#: Makes calls until version 2 has responded. Prints the versions and errors. The deadline is half
 #: of the new version's load time, so a call that waits for the load fails.
-CALL_ON = """
+CALL_UNTIL_UPDATED = """
 import json, os, sys, threading
 
 os.environ["FUNKER_KEY_FILE"] = "/tmp/client-key"
@@ -444,11 +444,13 @@ def test_no_call_waits_for_a_new_version_to_load(
     replicas: int,
 ) -> None:
     options = ("--isolation", isolation, "--replicas", str(replicas))
-    funker.ok("deploy", write_function(LOADS.format(seconds=0, version=1), name=name), *options)
+    funker.ok(
+        "deploy", write_function(SLOW_LOADING.format(seconds=0, version=1), name=name), *options
+    )
     caller = start_caller("funker", KEY=funker.ok("keys", "shared").stdout)
     with ThreadPoolExecutor(1) as thread:
-        called = thread.submit(caller.run, CALL_ON, name)
-        source = write_function(LOADS.format(seconds=60, version=2), name=name)
+        called = thread.submit(caller.run, CALL_UNTIL_UPDATED, name)
+        source = write_function(SLOW_LOADING.format(seconds=60, version=2), name=name)
         funker.ok("deploy", source, *options)
         versions, errors = called.result()
     assert errors == []

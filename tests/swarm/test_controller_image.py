@@ -56,29 +56,29 @@ def test_the_published_image_is_pulled_or_else_built_if_its_registry_is_unreacha
     monkeypatch.setattr(packaged, "controller_image", lambda: published)
     monkeypatch.setattr(packaged, "text", lambda _: f"ARG BASE\nFROM ${{BASE}}\nLABEL name={name}")
     monkeypatch.setattr(controller_image, "DEFAULT_BASE", BASE)
-    said: list[str] = []
+    progress: list[str] = []
 
-    def provided() -> str:
-        said.clear()
-        with progress_handler(said.append):
+    def pull_or_build() -> str:
+        progress.clear()
+        with progress_handler(progress.append):
             return controller_image.pull_or_build(docker=engine).tag
 
-    assert provided() == published
-    assert said == [f"pulling {published}"]
+    assert pull_or_build() == published
+    assert progress == [f"pulling {published}"]
     registry.pause()
     monkeypatch.setattr(controller_image, "PULL_IDLE_TIMEOUT_S", 1.0)
-    assert provided() == published
-    assert said == []
+    assert pull_or_build() == published
+    assert progress == []
     engine.images.remove(published)
-    built = provided()
+    built = pull_or_build()
     assert built.startswith("funker-controller:")
-    assert f"can't pull {published}: no response for 1 s" in said
-    assert provided() == built
-    assert said == [], "the image stays, and the registry isn't asked again"
+    assert f"can't pull {published}: no response for 1 s" in progress
+    assert pull_or_build() == built
+    assert progress == [], "the image stays, and the registry isn't asked again"
     engine.images.remove(built)
     registry.remove(force=True)
-    assert provided() == built
-    assert "connection refused" in said[1]
+    assert pull_or_build() == built
+    assert "connection refused" in progress[1]
     engine.images.remove(built)
 
 

@@ -13,11 +13,11 @@ import pytest
 
 from tests.command_line import Funker
 from tests.swarm.conftest import Names
-from tests.swarm.kept_controller import PAGE_HOST
+from tests.swarm.kept_controller import DASHBOARD_HOST
 from tests.waiting import until
 
 SHOP_HOST = "shop.example.com"
-#: Longer than a minute: the figures of a minute come after its end.
+#: Longer than a minute: a minute's statistics are stored after its end.
 STEP_TIMEOUT_S = 100.0
 
 PRICE = """
@@ -55,25 +55,25 @@ class Gateway(NamedTuple):
     url: str
 
     def get(self, host: str, path: str = "/") -> int:
-        """Return the status of the page at a host name."""
+        """Return the status of the dashboard at a host name."""
         return self._send(path, {"Host": host})[0]
 
-    def ask(self, function: str, token: str = "", **question) -> tuple[int, Any]:
-        """Return the status and the answer of one of Funker's own functions."""
+    def call(self, function: str, token: str = "", **arguments) -> tuple[int, Any]:
+        """Return the status and the JSON response of one of Funker's own functions."""
         headers = {"Content-Type": "application/json"}
         if token:
             headers["Authorization"] = f"Bearer {token}"
         path = f"/function/funker.{function}"
-        status, answer = self._send(path, headers, json.dumps(question).encode())
-        return status, json.loads(answer)
+        status, response = self._send(path, headers, json.dumps(arguments).encode())
+        return status, json.loads(response)
 
     def _send(
         self, path: str, headers: dict[str, str], body: bytes | None = None
     ) -> tuple[int, bytes]:
         request = urllib.request.Request(f"{self.url}{path}", body, headers)
         try:
-            with urllib.request.urlopen(request, timeout=60) as answer:
-                return answer.status, answer.read()
+            with urllib.request.urlopen(request, timeout=60) as response:
+                return response.status, response.read()
         except urllib.error.HTTPError as error:
             with error:
                 return error.code, error.read()
@@ -123,32 +123,32 @@ def token(funker: Funker, gateway: Gateway) -> Iterator[str]:
     """What `funker open` gives the browser."""
     address = funker.ok("open", "--no-browser").stdout.strip()
     port = gateway.url.rpartition(":")[2]
-    assert address.startswith(f"http://{PAGE_HOST}:{port}/#/sign-in/")
+    assert address.startswith(f"http://{DASHBOARD_HOST}:{port}/#/sign-in/")
     code = address.rpartition("/")[2]
-    status, answer = gateway.ask("sign-in", do="sign_in", code=code)
+    status, response = gateway.call("sign-in", do="sign_in", code=code)
     assert status == 200
-    assert gateway.ask("sign-in", do="sign_in", code=code)[0] == 403, "a code works once"
-    yield answer["token"]
-    funker.ok("keys", "rm", gateway.ask("page", answer["token"], do="me")[1]["name"])
+    assert gateway.call("sign-in", do="sign_in", code=code)[0] == 403, "a code works once"
+    yield response["token"]
+    funker.ok("keys", "rm", gateway.call("page", response["token"], do="me")[1]["name"])
 
 
 def test_the_dashboard_is_served_at_localhost_and_at_its_own_host_name(
     gateway: Gateway, shop: Shop
 ) -> None:
-    hosts = ("localhost", "127.0.0.1", PAGE_HOST, "other.example.com", SHOP_HOST)
+    hosts = ("localhost", "127.0.0.1", DASHBOARD_HOST, "other.example.com", SHOP_HOST)
     assert [gateway.get(host) for host in hosts] == [200, 200, 200, 404, 401]
-    assert gateway.get(PAGE_HOST, "/page/app.js") == 200
+    assert gateway.get(DASHBOARD_HOST, "/page/app.js") == 200
 
 
 def test_the_dashboard_and_a_function_never_share_a_host_name(
     funker: Funker, gateway: Gateway, shop: Shop, examples: Path, name: str
 ) -> None:
-    refused = funker("deploy", "--http-host", PAGE_HOST, examples / "add", name)
+    refused = funker("deploy", "--http-host", DASHBOARD_HOST, examples / "add", name)
     assert (refused.code, "the dashboard has it" in refused.stderr) == (2, True)
     refused = funker("up", "--page-host", SHOP_HOST)
     assert (refused.code, f"{shop.checkout} has it" in refused.stderr) == (2, True)
     assert "nothing was changed" in funker.ok("up").stdout
-    assert gateway.get(PAGE_HOST) == 200
+    assert gateway.get(DASHBOARD_HOST) == 200
 
 
 def test_the_call_tree_shows_the_nested_calls_of_a_call_or_job(funker: Funker, shop: Shop) -> None:
@@ -171,13 +171,13 @@ def test_only_admin_keys_see_the_bodies_of_recorded_calls(
     tree = ("calls", "--tree", latest["id"])
     until(
         lambda: "pricing c3" in funker.ok(*tree).stdout, within=100
-    )  # the output comes after the answer
+    )  # the output comes after the result
     assert all(text in funker.ok(*tree).stdout for text in ('"cart":"c3"', "response:\n  6\n"))
     other = funker.ok("keys", "create", name, "--call", "*,funker.jobs", "--json").json["token"]
-    seen = [gateway.ask("page", each, do="call", id=latest["id"])[1] for each in (token, other)]
+    records = [gateway.call("page", item, do="call", id=latest["id"])[1] for item in (token, other)]
     funker.ok("keys", "rm", name)
-    assert [each["output"] for each in seen] == ["pricing c3\n"] * 2
-    assert (seen[0]["contents"]["answer"], seen[1]["contents"]) == ("6", None)
+    assert [item["output"] for item in records] == ["pricing c3\n"] * 2
+    assert (records[0]["contents"]["answer"], records[1]["contents"]) == ("6", None)
 
 
 def test_the_dashboard_lists_a_stack_s_function(
@@ -191,11 +191,11 @@ def test_the_dashboard_lists_a_stack_s_function(
     (price,) = funker.ok("inspect", shop.price, "--json").json
     docker_command("stack", "deploy", "-c", "-", name, stdin=STACK, IMAGE=price["image"])
     assert funker.ok("call", f"{name}_price", "cart=c4", "items=5").stdout == "15\n"
-    listed = gateway.ask("page", token, do="functions", new=True)[1]["functions"]
+    listed = gateway.call("page", token, do="functions", new=True)[1]["functions"]
     docker_command("stack", "rm", name)
-    found = {each["name"]: each for each in listed}
-    assert found.keys() >= {*shop, f"{name}_price"}
-    assert (found[f"{name}_price"]["level"], found[f"{name}_price"]["calls"]) == ("ok", 1)
+    by_name = {row["name"]: row for row in listed}
+    assert by_name.keys() >= {*shop, f"{name}_price"}
+    assert (by_name[f"{name}_price"]["level"], by_name[f"{name}_price"]["calls"]) == ("ok", 1)
 
 
 def test_ls_shows_a_function_s_failed_jobs(funker: Funker, shop: Shop) -> None:
@@ -212,12 +212,12 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     assert deploy(shop.price, PRICE % 3, "--record")["outcome"] == "unchanged"
     assert deploy(shop.price, PRICE % 4, "--record")["outcome"] == "updated"
     assert versions(gateway, token, shop.price) == [2, 1]
-    back = {"do": "rollback", "name": shop.price}
-    assert gateway.ask("fleet", token, **back)[0] == 403
+    rollback = {"do": "rollback", "name": shop.price}
+    assert gateway.call("fleet", token, **rollback)[0] == 403
     funker.ok("up", "--remote-deploy", "--page-host", "off")
-    assert [gateway.get(host) for host in ("localhost", PAGE_HOST)] == [200, 404]
-    status, answer = gateway.ask("fleet", token, **back)
-    assert (status, answer["version"]) == (200, 1)
+    assert [gateway.get(host) for host in ("localhost", DASHBOARD_HOST)] == [200, 404]
+    status, response = gateway.call("fleet", token, **rollback)
+    assert (status, response["version"]) == (200, 1)
     assert versions(gateway, token, shop.price) == [3, 2, 1]
     assert funker.ok("call", *shop.order("c5")).stdout == "6\n"
 
@@ -226,22 +226,22 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
 def test_an_idle_function_scales_to_zero_and_has_per_minute_statistics(
     funker: Funker, shop: Shop
 ) -> None:
-    def minutes() -> list[dict[str, Any]]:
+    def stats_by_minute() -> list[dict[str, Any]]:
         return funker.ok("calls", shop.checkout, "--by-minute", "--json").json
 
     funker.ok("call", *shop.order("c6"))
     until(lambda: status(funker, shop.checkout) == "Asleep. The next call wakes it", within=100)
-    until(minutes, within=100)
-    assert {each["errors"] for each in minutes()} == {0}
+    until(stats_by_minute, within=100)
+    assert {row["errors"] for row in stats_by_minute()} == {0}
 
 
 def versions(gateway: Gateway, token: str, function: str) -> list[int]:
-    """Return the numbers of a function's versions, as the page shows them."""
-    told = gateway.ask("page", token, do="function", name=function)[1]
-    return [each["number"] for each in told["versions"]]
+    """Return the numbers of a function's versions, as the dashboard shows them."""
+    details = gateway.call("page", token, do="function", name=function)[1]
+    return [version["number"] for version in details["versions"]]
 
 
 def status(funker: Funker, function: str) -> str:
     """Return the column STATUS of `funker ls`."""
-    listed = {each["name"]: each for each in funker.ok("ls", "--json").json}
-    return "; ".join(each["says"] for each in listed[function]["troubles"])
+    listed = {row["name"]: row for row in funker.ok("ls", "--json").json}
+    return "; ".join(row["says"] for row in listed[function]["troubles"])

@@ -63,7 +63,7 @@ REGISTRY_SETTINGS = (
 )
 
 
-class Site:
+class Installation:
     """A swarm of its own, with its manager's API."""
 
     def __init__(self, cluster: Cluster, sources: Path) -> None:
@@ -127,39 +127,45 @@ class Site:
 
 
 @pytest.fixture
-def site(single_node: Cluster, tmp_path: Path) -> Iterator[Site]:
-    site = Site(single_node, tmp_path)
-    with closing(site.engine):
-        yield site
+def installation(single_node: Cluster, tmp_path: Path) -> Iterator[Installation]:
+    installation = Installation(single_node, tmp_path)
+    with closing(installation.engine):
+        yield installation
 
 
 def test_logs_are_rotated_unless_rotation_is_off_or_the_engine_has_its_own_log_settings(
-    site: Site,
+    installation: Installation,
 ) -> None:
-    funker = site.funker
+    funker = installation.funker
     limited = {"Type": "json-file", "Config": LOG_DRIVER["Options"]}
-    source = site.write("noisy", NOISY)
+    source = installation.write("noisy", NOISY)
     deploy = ("deploy", source, "--isolation", "none", "-e", "FUNKER_LOG_LIMIT=100000000")
     deploy += ("--replicas", "1", "--timeout", "5m")
     funker.ok("up", "--no-log-rotation")
     funker.ok(*deploy)
-    assert site.log_config("noisy")["Config"] == site.log_config("funker_router")["Config"] == {}
+    assert (
+        installation.log_config("noisy")["Config"]
+        == installation.log_config("funker_router")["Config"]
+        == {}
+    )
 
-    replica = site.container("noisy")
+    replica = installation.container("noisy")
     funker.ok("up", "--log-rotation")
-    assert site.log_config("funker_router") == limited
+    assert installation.log_config("funker_router") == limited
     assert "unchanged" in funker.ok(*deploy).stderr
-    assert site.container("noisy") == replica
+    assert installation.container("noisy") == replica
 
     funker.ok(*deploy, "-e", "VERSION=2")
-    until(lambda: site.log_config("noisy") == limited)
+    until(lambda: installation.log_config("noisy") == limited)
     assert "unchanged" in funker.ok(*deploy, "-e", "VERSION=2").stderr
     assert len(funker.ok("versions", "noisy", "--json").json) == 2
 
-    followed = site.sources / "followed"
+    followed = installation.sources / "followed"
     with followed.open("wb") as file:
         command = [str(FUNKER), "logs", "noisy", "--follow"]
-        follower = subprocess.Popen(command, env={**os.environ, **site.cluster.env}, stdout=file)
+        follower = subprocess.Popen(
+            command, env={**os.environ, **installation.cluster.env}, stdout=file
+        )
     try:
         funker.ok("call", "noisy", "first=0", "count=1")
         until(lambda: b"0 x" in followed.read_bytes(), "the first line")
@@ -173,56 +179,62 @@ def test_logs_are_rotated_unless_rotation_is_off_or_the_engine_has_its_own_log_s
     assert "4999 x" in kept
     assert 20e6 * 0.9 < len(kept) < 30e6
 
-    settings_file = site.cluster.directory / "node1/etc/daemon.json"
+    settings_file = installation.cluster.directory / "node1/etc/daemon.json"
     settings = json.loads(settings_file.read_text())
     for number, logging in enumerate(({"log-opts": {"max-size": "1g"}}, {"log-driver": "local"})):
         settings_file.write_text(json.dumps(settings | logging))
-        site.cluster.lab("restart", "1")
+        installation.cluster.lab("restart", "1")
         until(lambda: funker("ls", "-q").code == 0, "the swarm")
         until(lambda: funker("call", "noisy", "first=0", "count=0").code == 0, "the controller")
         funker.ok(*deploy, "-e", f"VERSION={3 + number}")
-        assert "LogDriver" not in site.template("noisy")
+        assert "LogDriver" not in installation.template("noisy")
     funker.ok("up")
-    assert site.log_config("funker_router")["Type"] == "local"
+    assert installation.log_config("funker_router")["Type"] == "local"
 
 
-def test_ls_names_a_sleeping_function_whose_image_was_pruned(site: Site) -> None:
-    funker = site.funker
+def test_ls_names_a_sleeping_function_whose_image_was_pruned(installation: Installation) -> None:
+    funker = installation.funker
     funker.ok("up")
     for name in ("lost", "fine"):
-        funker.ok("deploy", site.write(name, f"def handle(): return {name!r}"), *SLEEPS)
-    site.remove_images("lost")
+        funker.ok("deploy", installation.write(name, f"def handle(): return {name!r}"), *SLEEPS)
+    installation.remove_images("lost")
 
-    words = "Can't start: its image is gone from node1. Deploy it again"
-    until(lambda: words in site.ls(), "the problem")
-    assert [line.split()[0] for line in site.ls().splitlines() if words in line] == ["lost"]
-    funker.ok("deploy", site.sources / "lost", *SLEEPS)
-    site.funker.ok("call", "lost")
-    assert words not in site.ls()
+    message = "Can't start: its image is gone from node1. Deploy it again"
+    until(lambda: message in installation.ls(), "the problem")
+    assert [line.split()[0] for line in installation.ls().splitlines() if message in line] == [
+        "lost"
+    ]
+    funker.ok("deploy", installation.sources / "lost", *SLEEPS)
+    installation.funker.ok("call", "lost")
+    assert message not in installation.ls()
 
 
-def test_the_registry_frees_unused_images_and_keeps_all_versions(site: Site) -> None:
-    funker = site.funker
-    site.up_with_registry()
+def test_the_registry_frees_unused_images_and_keeps_all_versions(
+    installation: Installation,
+) -> None:
+    funker = installation.funker
+    installation.up_with_registry()
     for version in (1, 2):
-        funker.ok("deploy", site.write("kept", f"def handle(): return {version}"), *SLEEPS)
-    large = site.write("large", "def handle(): return 'large'", os.urandom(5_000_000))
+        funker.ok("deploy", installation.write("kept", f"def handle(): return {version}"), *SLEEPS)
+    large = installation.write("large", "def handle(): return 'large'", os.urandom(5_000_000))
     funker.ok("deploy", large, *SLEEPS)
-    site.remove_images("large")
+    installation.remove_images("large")
     funker.ok("rm", "--yes", "large")
 
     def used_bytes() -> int:
-        return int(site.run_in("funker_registry", "du", "-sb", "/var/lib/registry").split()[0])
+        return int(
+            installation.run_in("funker_registry", "du", "-sb", "/var/lib/registry").split()[0]
+        )
 
     def collect_thrice() -> None:
         for _ in range(3):
-            site.run_in("funker_registry", "python3", "-c", AGE_FILES)
-            site.monitor().collect()
+            installation.run_in("funker_registry", "python3", "-c", AGE_FILES)
+            installation.monitor().collect()
 
     before = used_bytes()
     for name in (MANUAL_BACKUP, SCHEDULED_BACKUP):
-        backup = site.engine.client.services.create(
-            site.cluster.env["FUNKER_BASE"],
+        backup = installation.engine.client.services.create(
+            installation.cluster.env["FUNKER_BASE"],
             name=name,
             labels={STACK_LABEL: STACK},
             mode=docker.types.ServiceMode("replicated", 0),
@@ -233,46 +245,50 @@ def test_the_registry_frees_unused_images_and_keeps_all_versions(site: Site) -> 
     collect_thrice()
     assert used_bytes() < before - 5_000_000
 
-    site.remove_images("kept")
+    installation.remove_images("kept")
     funker.ok("rollback", "kept")
     assert funker.ok("call", "kept").stdout == "1\n"
     funker.ok("deploy", large, *SLEEPS)
-    site.remove_images("large")
+    installation.remove_images("large")
     assert funker.ok("call", "large").stdout == "large"
-    site.api.inspect_distribution(site.template("funker_router")["ContainerSpec"]["Image"])
+    installation.api.inspect_distribution(
+        installation.template("funker_router")["ContainerSpec"]["Image"]
+    )
 
 
-def test_a_full_registry_and_its_lost_images_are_reported(site: Site) -> None:
-    funker = site.funker
+def test_a_full_registry_and_its_lost_images_are_reported(installation: Installation) -> None:
+    funker = installation.funker
     options = {"type": "tmpfs", "device": "tmpfs", "o": "size=450m"}
-    site.api.create_volume("funker_registry", driver_opts=options)
-    site.up_with_registry()
-    funker.ok("deploy", site.write("add", "def handle(): return 1"), *SLEEPS)
-    site.remove_images("add")
-    monitor = site.monitor()
+    installation.api.create_volume("funker_registry", driver_opts=options)
+    installation.up_with_registry()
+    funker.ok("deploy", installation.write("add", "def handle(): return 1"), *SLEEPS)
+    installation.remove_images("add")
+    monitor = installation.monitor()
 
     def leave_free(share: float) -> list[HealthReport]:
-        site.run_in("funker_registry", "python3", "-c", FILL_DISK, str(share))
+        installation.run_in("funker_registry", "python3", "-c", FILL_DISK, str(share))
         monitor.check_elsewhere()
         return monitor.health_reports()
 
     full = HealthReport("disk", why="the registry")
     repository = "/var/lib/registry/docker/registry/v2/repositories/add"
     assert [leave_free(share) for share in (0.12, 0.05, 0.12, 0.0)] == [[], [full], [full], [full]]
-    site.run_in("funker_registry", "rm", "-r", repository)
+    installation.run_in("funker_registry", "rm", "-r", repository)
     gone = "Can't start: its image is gone from the registry. Deploy it again"
-    until(lambda: gone in site.ls(), "the reconciler's own check", within=400)
-    assert "the disk of the registry is nearly full" in site.ls()
+    until(lambda: gone in installation.ls(), "the reconciler's own check", within=400)
+    assert "the disk of the registry is nearly full" in installation.ls()
 
     assert leave_free(0.2) == [HealthReport("image", "add", "the registry")]
-    funker.ok("deploy", site.sources / "add", *SLEEPS)
+    funker.ok("deploy", installation.sources / "add", *SLEEPS)
     assert funker.ok("call", "add").stdout == "1\n"
-    site.remove_images("add")
-    monitor = site.monitor()
+    installation.remove_images("add")
+    monitor = installation.monitor()
     assert leave_free(0.2) == []
 
-    site.engine.client.services.get("funker_registry").scale(0)
-    until(lambda: not site.api.containers(filters={"name": r"funker_registry\."}), "its stop")
+    installation.engine.client.services.get("funker_registry").scale(0)
+    until(
+        lambda: not installation.api.containers(filters={"name": r"funker_registry\."}), "its stop"
+    )
     monitor.check_elsewhere()
     assert monitor.health_reports() == [], "an unreachable registry says nothing about its images"
 
@@ -333,25 +349,27 @@ def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cl
 def test_the_images_of_another_node_are_checked_while_it_is_up(
     two_nodes: Cluster, tmp_path: Path
 ) -> None:
-    site = Site(two_nodes, tmp_path)
-    with closing(site.engine), closing(docker.DockerClient(two_nodes.hosts[1])) as worker:
-        site.funker.ok("up", "--registry", two_nodes.registry)
+    installation = Installation(two_nodes, tmp_path)
+    with closing(installation.engine), closing(docker.DockerClient(two_nodes.hosts[1])) as worker:
+        installation.funker.ok("up", "--registry", two_nodes.registry)
         images = {"fine": worker.images.get(two_nodes.env["FUNKER_BASE"]).id}
         images["lost"] = f"sha256:{'0' * 64}"
         for name, image in images.items():
-            site.engine.client.services.create(
+            installation.engine.client.services.create(
                 image,
                 name=name,
                 labels={"funker.function": "true"},
                 constraints=["node.hostname==node2"],
                 mode={"Replicated": {"Replicas": 0}},
             )
-        monitor = site.monitor()
+        monitor = installation.monitor()
         monitor.check_this_node()
         monitor.check_elsewhere()
         assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]
 
         two_nodes.lab("kill", "2")
-        until(lambda: site.api.inspect_node("node2")["Status"]["State"] == "down", "the loss")
+        until(
+            lambda: installation.api.inspect_node("node2")["Status"]["State"] == "down", "the loss"
+        )
         monitor.check_elsewhere()
         assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]

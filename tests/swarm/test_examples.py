@@ -70,10 +70,10 @@ def wordcount(deploy: Callable[..., Example]) -> Example:
 @pytest.fixture(scope="module")
 def book(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]]:
     """A file with 4 MiB of text, and the expected counts."""
-    chance = random.Random(1851)
+    rng = random.Random(1851)
     lines, counts, size = [], Counter[str](), 0
     while size < 4 * 1024 * 1024:
-        words = chance.choices(WORDS, weights=range(1, 11), k=12)
+        words = rng.choices(WORDS, weights=range(1, 11), k=12)
         counts.update(word.casefold() for word in words)
         lines.append(", ".join(words) + ".\n")
         size += len(lines[-1].encode())
@@ -94,16 +94,16 @@ def test_the_wordcount_example_counts_the_words_of_a_large_file(
 ) -> None:
     path, expected = book
 
-    answer = wordcount("-d", f"@{path}").json
+    result = wordcount("-d", f"@{path}").json
 
-    assert answer == expected
-    assert list(answer["counts"])[:3] == [word for word, _ in expected["counts"].most_common(3)]
+    assert result == expected
+    assert list(result["counts"])[:3] == [word for word, _ in expected["counts"].most_common(3)]
 
 
 def test_the_wordcount_example_reads_standard_input(wordcount: Example) -> None:
-    answer = wordcount("-H", "text/plain", stdin=b"to be\nor not to be\n").json
+    result = wordcount("-H", "text/plain", stdin=b"to be\nor not to be\n").json
 
-    assert answer == {"lines": 2, "words": 6, "counts": {"be": 2, "to": 2, "not": 1, "or": 1}}
+    assert result == {"lines": 2, "words": 6, "counts": {"be": 2, "to": 2, "not": 1, "or": 1}}
 
 
 def test_thumbnail_turns_a_large_jpeg_into_a_small_png(
@@ -163,9 +163,9 @@ def test_the_exec_wc_example_counts_words_and_its_log_lines_have_the_call_id(
 ) -> None:
     count = deploy("exec-wc")
 
-    answer = count("-H", "text/plain", stdin=b"to be\nor not\n").json
+    result = count("-H", "text/plain", stdin=b"to be\nor not\n").json
 
-    assert answer == {"lines": 2, "words": 4, "bytes": 13}
+    assert result == {"lines": 2, "words": 4, "bytes": 13}
     (line,) = (
         json.loads(line) for line in funker.ok("logs", count.name, "--json").stdout.splitlines()
     )

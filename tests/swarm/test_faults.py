@@ -32,7 +32,7 @@ from tests.limits import NEVER_S
 from tests.waiting import result_of
 
 PROGRAMS = Path(__file__).parent / "programs"
-#: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
+#: Seconds until a wait fails the test. Replacing a lone replica takes about 1 s.
 STEP_TIMEOUT_S = 60.0
 
 #: Calls through the router if the variable KEY has a client's key file, otherwise directly.
@@ -65,29 +65,29 @@ class Function:
         self.key = key
         self._engine = engine
 
-    def __call__(self, *, idempotent: bool = False, **given):
+    def __call__(self, *, idempotent: bool = False, **arguments):
         """Call the function with these arguments."""
-        content_type, body = encode_value(given)
+        content_type, body = encode_value(arguments)
         options: dict[str, Any] = {"deadline": STEP_TIMEOUT_S, "idempotent": idempotent}
         result = invoke(self.transport, self.name, body, content_type, **options)
         return decode_value(result.content_type, result.body or b"")
 
-    def serves_the_next_call(self) -> None:
+    def assert_serves(self) -> None:
         number = secrets.randbelow(1000)
         assert self(act="echo", number=number)["number"] == number
 
-    def where(self, mark: str) -> str:
+    def container_running(self, mark: str) -> str:
         """Wait until the call with this `mark` runs, and return the ID of its container."""
         label = f"com.docker.swarm.service.name={self.name}"
-        give_up = time.monotonic() + STEP_TIMEOUT_S
-        while time.monotonic() < give_up:
+        deadline = time.monotonic() + STEP_TIMEOUT_S
+        while time.monotonic() < deadline:
             for container in self._engine.containers.list(
                 filters={"label": label}, ignore_removed=True
             ):
                 if f"{mark} in {container.id[:12]}".encode() in container.logs():
                     return str(container.id)
             threading.Event().wait(0.05)
-        raise TimeoutError(f"nobody runs {mark}")
+        raise TimeoutError(f"no replica runs {mark}")
 
 
 @pytest.fixture(
@@ -109,8 +109,8 @@ def function(
     with closing(connect()) as connected, Swarm(connected).transport(name) as transport:
         yield Function(name, transport, engine, key=key)
     if key:
-        known = funker.ok("calls", name, "--json").json
-        assert known, "nothing went through the router"
+        recorded = funker.ok("calls", name, "--json").json
+        assert recorded, "nothing went through the router"
     funker.ok("rm", name, "-y")  # before `funker down`, because the function may use the keys
 
 
@@ -125,20 +125,20 @@ def test_killing_the_container_during_a_call_raises_replica_lost(
     function: Function, engine: DockerClient, background: Callable[..., Future[Any]]
 ) -> None:
     call = background(function, act="sleep", seconds=STEP_TIMEOUT_S, mark="doomed")
-    engine.containers.get(function.where("doomed")).kill()
+    engine.containers.get(function.container_running("doomed")).kill()
 
     error = call.exception(timeout=STEP_TIMEOUT_S)
 
     assert isinstance(error, errors.ReplicaLost)
     assert not error.retry_safe
-    function.serves_the_next_call()
+    function.assert_serves()
 
 
 def test_an_idempotent_call_is_retried_when_its_container_is_killed(
     function: Function, engine: DockerClient, background: Callable[..., Future[Any]]
 ) -> None:
     call = background(function, act="sleep", seconds=3, mark="twice", idempotent=True)
-    first = function.where("twice")
+    first = function.container_running("twice")
     engine.containers.get(first).kill()
 
     assert call.result(timeout=STEP_TIMEOUT_S)["where"] != first[:12]
@@ -150,9 +150,9 @@ def test_a_call_is_cancelled_when_its_caller_is_killed(
 ) -> None:
     label = f"com.docker.swarm.service.name={function.name}"
     ends = events(event="die", label=label)
-    with vanishing(kind, function, start_caller) as vanish:
-        container = function.where(f"{kind}'s call")
-        vanish()
+    with killable_caller(kind, function, start_caller) as kill_caller:
+        container = function.container_running(f"{kind}'s call")
+        kill_caller()
 
     # The function's timeout and the caller's deadline would end the call much later.
     ended = result_of(
@@ -160,11 +160,11 @@ def test_a_call_is_cancelled_when_its_caller_is_killed(
     )
 
     assert ended["Actor"]["Attributes"]["exitCode"] == "0", "it was not left to be killed"
-    function.serves_the_next_call()
+    function.assert_serves()
 
 
 @contextmanager
-def vanishing(
+def killable_caller(
     kind: str, function: Function, start_caller: Callable[..., Any]
 ) -> Iterator[Callable[[], None]]:
     """Start a caller whose call sleeps, and yield a function that kills the caller."""
@@ -178,5 +178,5 @@ def vanishing(
     else:
         words = [f"{name}={value}" for name, value in arguments.items()]
         command = [str(FUNKER), "call", function.name, *words]
-        with subprocess.Popen(command, stdin=subprocess.DEVNULL) as typed:
-            yield typed.kill
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
+            yield process.kill

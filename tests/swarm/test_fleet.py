@@ -119,27 +119,27 @@ def create(engine: DockerClient, image: str, network: str, name: str) -> Callabl
     return make
 
 
-def _until(true: Callable[[], Any]):
+def _until(condition: Callable[[], Any]):
     """Wait for a true value. Polls, because the swarm has no events for tasks."""
-    give_up = time.monotonic() + SHORT_TIMEOUT_S
-    while not (value := true()):
-        assert time.monotonic() < give_up, "it doesn't come"
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
+    while not (value := condition()):
+        assert time.monotonic() < deadline, "timed out"
         time.sleep(0.1)
     return value
 
 
 def _containers(engine: DockerClient, name: str) -> set[str]:
-    found = engine.containers.list(filters={"name": f"{name}."}, ignore_removed=True)
-    return {str(container.id) for container in found}
+    containers = engine.containers.list(filters={"name": f"{name}."}, ignore_removed=True)
+    return {str(container.id) for container in containers}
 
 
-def _seen(fleet: SwarmFleet, name: str) -> DeployedFunction | None:
+def _observed(fleet: SwarmFleet, name: str) -> DeployedFunction | None:
     return next((function for function in fleet.observe() if function.name == name), None)
 
 
-def _complete(fleet: SwarmFleet, name: str, number: int) -> bool:
-    seen = _seen(fleet, name)
-    return seen is not None and seen.wanted == seen.running == number
+def _has_replicas(fleet: SwarmFleet, name: str, number: int) -> bool:
+    observed = _observed(fleet, name)
+    return observed is not None and observed.wanted == observed.running == number
 
 
 def _spec(engine: DockerClient, name: str) -> dict[str, Any]:
@@ -170,16 +170,16 @@ def test_the_fleet_scales_stack_functions_and_manually_created_services(
     create: Callable[..., Service],
     stack: str,
 ) -> None:
-    by_hand, of_stack = create().name, f"{stack}_price"
-    for name, other_names in ((by_hand, ()), (of_stack, ("cost", "price", "tag"))):
-        _until(lambda name=name: _complete(fleet, name, 2))
-        seen = _seen(fleet, name)
-        assert seen is not None
-        assert (seen.names, seen.routed) == (other_names, False)
+    manual, from_stack = create().name, f"{stack}_price"
+    for name, other_names in ((manual, ()), (from_stack, ("cost", "price", "tag"))):
+        _until(lambda name=name: _has_replicas(fleet, name, 2))
+        observed = _observed(fleet, name)
+        assert observed is not None
+        assert (observed.names, observed.routed) == (other_names, False)
         before, containers = _spec(engine, name), _containers(engine, name)
         swarm.scale(name, 3)
         assert _containers(engine, name) > containers
-        assert _complete(fleet, name, 3)
+        assert _has_replicas(fleet, name, 3)
         swarm.scale(name, 0)
         assert not _containers(engine, name)
         assert _spec(engine, name) == before
@@ -191,9 +191,13 @@ def test_a_manual_replica_count_overrides_the_autoscaler_until_it_is_unpinned(
     labels = {"funker.scale.max": "5", "funker.retries": "2"}
     # No node fits, so no replica starts. The test needs only the numbers.
     name = create(replicas=1, labels=labels, constraints=["node.labels.none==none"]).name
-    seen = _seen(fleet, name)
-    assert seen is not None
-    assert (seen.spec.scale, seen.spec.calls.retries, seen.cores) == (ScalePolicy(max=5), 2, 1)
+    observed = _observed(fleet, name)
+    assert observed is not None
+    assert (observed.spec.scale, observed.spec.calls.retries, observed.cores) == (
+        ScalePolicy(max=5),
+        2,
+        1,
+    )
     fleet.scale({name: 2})
     assert _wanted(fleet, name) == (2, False)
 
@@ -209,9 +213,9 @@ def test_a_manual_replica_count_overrides_the_autoscaler_until_it_is_unpinned(
 
 
 def _wanted(fleet: SwarmFleet, name: str) -> tuple[int, bool]:
-    seen = _seen(fleet, name)
-    assert seen is not None
-    return seen.wanted, seen.pinned
+    observed = _observed(fleet, name)
+    assert observed is not None
+    return observed.wanted, observed.pinned
 
 
 def test_a_function_with_the_client_key_secret_is_marked_as_routed(
@@ -220,8 +224,10 @@ def test_a_function_with_the_client_key_secret_is_marked_as_routed(
     key = names("key")
     secret = engine.secrets.create(name=key, data=b"ROUTER_PUBLIC=no\n")
     create(secrets=[SecretReference(secret.id, key, filename="funker-client-key")])
-    (seen,) = [each for each in fleet.observe() if each.name.startswith("function-")]
-    assert seen.routed
+    (observed,) = [
+        function for function in fleet.observe() if function.name.startswith("function-")
+    ]
+    assert observed.routed
 
 
 def test_revive_replaces_dead_replicas_and_restarts_no_others(
@@ -232,9 +238,9 @@ def test_revive_replaces_dead_replicas_and_restarts_no_others(
     assert not fleet.revive(name)
     first, *others = _containers(engine, name)
     engine.containers.get(first).kill()
-    _until(lambda: not _complete(fleet, name, 3))
+    _until(lambda: not _has_replicas(fleet, name, 3))
     _until(lambda: fleet.revive(name))  # the swarm takes a moment to give up the slot
-    _until(lambda: _complete(fleet, name, 3))
+    _until(lambda: _has_replicas(fleet, name, 3))
     assert _containers(engine, name) > set(others)
     assert _spec(engine, name) == before
     assert not fleet.revive(name)
@@ -264,7 +270,7 @@ def test_a_function_without_a_node_reports_the_scheduler_s_reason(
     name = create(constraints=["node.labels.nowhere==true"], replicas=0).name
     with pytest.raises(NoNodeFits, match="constraints"):
         swarm.scale(name, 1)
-    assert "no suitable node" in _until(lambda: (_seen(fleet, name) or _NOTHING).problem)
+    assert "no suitable node" in _until(lambda: (_observed(fleet, name) or _NOTHING).problem)
     swarm.scale(name, 0)
     # Docker 26 crashes if the service is removed while the swarm deletes the service's task.
     assert _until(lambda: not engine.api.tasks(filters={"service": name}))
@@ -300,7 +306,7 @@ def _wait_for_change(fleet: SwarmFleet, change: Callable[[], object]) -> None:
 
 
 @pytest.fixture
-def _no_fault_of_ours() -> Iterator[None]:
+def _ignore_resource_warnings() -> Iterator[None]:
     """Without an engine, docker's client leaves its socket to the garbage collector."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
@@ -308,7 +314,7 @@ def _no_fault_of_ours() -> Iterator[None]:
         gc.collect()
 
 
-@pytest.mark.usefixtures("_no_fault_of_ours")
+@pytest.mark.usefixtures("_ignore_resource_warnings")
 def test_the_fleet_reconnects_to_a_restarted_engine(
     engine: DockerClient, create: Callable[..., Service]
 ) -> None:
@@ -316,14 +322,14 @@ def test_the_fleet_reconnects_to_a_restarted_engine(
     with forwarding(os.environ["DOCKER_HOST"].removeprefix("unix://")) as forwarder:
         fleet = SwarmFleet(Engine(endpoint(None, {"DOCKER_HOST": f"unix://{forwarder.path}"})))
         try:
-            assert _seen(fleet, service.name)
+            assert _observed(fleet, service.name)
             forwarder.stop()
             for _ in range(2):
                 with pytest.raises(EngineUnavailable, match="can't reach"):
                     fleet.observe()
             fleet.wait(0.1)
             forwarder.start()
-            assert _seen(fleet, service.name)
+            assert _observed(fleet, service.name)
             _until(lambda: forwarder.has_forwarded(b"/events"))  # the fleet follows events again
             fleet.wait(1)
             _wait_for_change(fleet, lambda: fleet.scale({service.name: 0}))
@@ -352,8 +358,8 @@ def test_a_function_without_a_restart_policy_serves_consecutive_calls(
                 assert invoke(transport, name, body, deadline=SHORT_TIMEOUT_S).body == number
     finally:
         reconciler.terminate()
-        said = reconciler.communicate(timeout=SHORT_TIMEOUT_S)[1]
+        log = reconciler.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert reconciler.returncode == 0
     # If the engine also has a controller, its reconciler may have been faster.
-    assert said.count("started replicas that had exited for good") <= 1, said
-    assert said.count("no router responds") == 1, said
+    assert log.count("started replicas that had exited for good") <= 1, log
+    assert log.count("no router responds") == 1, log

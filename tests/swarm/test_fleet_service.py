@@ -31,15 +31,15 @@ if TYPE_CHECKING:
     from tests.command_line import Funker
 
 ROOT = Path(__file__).resolve().parents[2]
-#: Seconds until a test gives up waiting.
+#: Seconds until a wait fails the test.
 STEP_TIMEOUT_S = 60.0
 BUILD_TIMEOUT_S = 300.0
-#: Seconds between two questions. Each starts a process, which slows the awaited deploy down.
+#: Seconds between two polls. Each starts a process, which slows the awaited deploy down.
 PAUSE_S = 1.5
 
 #: Calls `funker.fleet` from the reconciler's container, with the router's own key, which may call
 #: `funker.*`.
-ASK = """
+CALL_ADMIN_API = """
 import sys
 from funker.client.transport.base import invoke
 from funker.protocol.errors import CallError
@@ -58,21 +58,21 @@ finally:
 
 
 @pytest.fixture(scope="module")
-def ask(
+def admin_api(
     engine: docker.DockerClient, funker: Funker, docker_command: Callable[..., None]
 ) -> Iterator[Callable[..., Any]]:
-    """Call `funker.fleet`: ask("inspect", name="add")."""
+    """Call `funker.fleet`: admin_api("inspect", name="add")."""
     funker.ok("up", "--remote-deploy")
     variable = f"FUNKER_BASE={BASE}"
     docker_command("service", "update", "--quiet", "--env-add", variable, "funker_reconciler")
-    (inside,) = engine.containers.list(filters={"label": "funker.control=reconciler"})
+    (reconciler,) = engine.containers.list(filters={"label": "funker.control=reconciler"})
 
-    def ask(do: str, **fields):
-        given = json.dumps({"do": do, **fields})
-        code, output = inside.exec_run(["python3", "-c", ASK, given])
+    def admin_api(do: str, **fields):
+        body = json.dumps({"do": do, **fields})
+        code, output = reconciler.exec_run(["python3", "-c", CALL_ADMIN_API, body])
         return json.loads(output) if code == 0 else output.decode()
 
-    yield ask
+    yield admin_api
     funker.ok("down", "-y")
 
 
@@ -92,32 +92,32 @@ def registry(engine: docker.DockerClient) -> str:
 
 
 def test_the_admin_api_deploys_inspects_scales_and_removes_a_function(
-    ask: Callable[..., Any], funker: Funker, examples: Path, names: Callable[..., str]
+    admin_api: Callable[..., Any], funker: Funker, examples: Path, names: Callable[..., str]
 ) -> None:
     name, secret = names("add"), names("secret")
     image = funker.ok("build", examples / "add", "--name", name).stdout.strip()
-    ask("secret_set", name=secret, value=base64.b64encode(b"hush").decode())
-    assert secret in ask("secrets")
+    admin_api("secret_set", name=secret, value=base64.b64encode(b"hush").decode())
+    assert secret in admin_api("secrets")
     config = {"name": name, "image": image, "secrets": [secret], "limit_memory": "64m"}
-    assert ask("deploy", config=config) == {"name": name, "created": True}
-    give_up = time.monotonic() + STEP_TIMEOUT_S
-    while "deploy" in (function := _of(name, ask("ls"))).get("problem", "deploy"):
-        assert time.monotonic() < give_up, function
+    assert admin_api("deploy", config=config) == {"name": name, "created": True}
+    deadline = time.monotonic() + STEP_TIMEOUT_S
+    while "deploy" in (function := _find(name, admin_api("ls"))).get("problem", "deploy"):
+        assert time.monotonic() < deadline, function
         time.sleep(PAUSE_S)
     assert (function["secrets"], function["limits"]["memory"]) == ([secret], 64 << 20)
     assert funker.ok("call", name, "x=1", "y=2").stdout == "3\n"
-    assert ask("inspect", name=name)["config"]["settings"]["timeout"] == 60
-    assert ask("logs", name=name)["until"]
-    assert ask("scale", name=name, replicas=2) == {"replicas": 2}
-    assert ask("inspect", name=name)["replicas"] == 2
+    assert admin_api("inspect", name=name)["config"]["settings"]["timeout"] == 60
+    assert admin_api("logs", name=name)["until"]
+    assert admin_api("scale", name=name, replicas=2) == {"replicas": 2}
+    assert admin_api("inspect", name=name)["replicas"] == 2
 
-    assert "no secret funker-router-key" in ask("secret_rm", name="funker-router-key")
-    ask("rm", name=name)
-    assert _of(name, ask("ls")) == {}
+    assert "no secret funker-router-key" in admin_api("secret_rm", name="funker-router-key")
+    admin_api("rm", name=name)
+    assert _find(name, admin_api("ls")) == {}
 
 
 def test_the_admin_api_deploys_an_openfaas_image(
-    ask: Callable[..., Any],
+    admin_api: Callable[..., Any],
     engine: docker.DockerClient,
     funker: Funker,
     names: Callable[..., str],
@@ -128,46 +128,52 @@ def test_the_admin_api_deploys_an_openfaas_image(
     """
     name = names("greet")
     image = f"docker.io/{watchdog_image(engine, name)}"
-    assert ask("deploy", config={"name": name, "image": image}) == {"name": name, "created": True}
-    told = ask("inspect", name=name)
-    assert (told["image"], told["replicas"]) == (image, 1), "it isn't known at once"
+    assert admin_api("deploy", config={"name": name, "image": image}) == {
+        "name": name,
+        "created": True,
+    }
+    details = admin_api("inspect", name=name)
+    assert (details["image"], details["replicas"]) == (image, 1), "it isn't known at once"
     # With containerd's image store, the build takes most of a minute even on an idle machine.
-    until(lambda: "in progress" not in ask("inspect", name=name)["problem"], within=BUILD_TIMEOUT_S)
-    assert ask("inspect", name=name)["problem"] == ""
+    until(
+        lambda: "in progress" not in admin_api("inspect", name=name)["problem"],
+        within=BUILD_TIMEOUT_S,
+    )
+    assert admin_api("inspect", name=name)["problem"] == ""
     assert funker.ok("call", name, "--data", "Ada").stdout.strip() == "Hello, Ada!"
-    assert ask("inspect", name=name)["image"] == image
+    assert admin_api("inspect", name=name)["image"] == image
 
 
 def test_the_admin_api_replaces_a_secret_that_a_function_uses(
-    ask: Callable[..., Any],
+    admin_api: Callable[..., Any],
     funker: Funker,
     write_function: Callable[..., Path],
     names: Callable[..., str],
 ) -> None:
     name, secret = names("tells"), names("secret")
     source = write_function(f"def handle():\n    return open('/run/secrets/{secret}').read()\n")
-    ask("secret_set", name=secret, value=base64.b64encode(b"old").decode())
+    admin_api("secret_set", name=secret, value=base64.b64encode(b"old").decode())
     funker.ok("deploy", source, name, "--secret", secret)
     assert funker.ok("call", name, "-o", "json").json == "old"
 
     new = base64.b64encode(b"new").decode()
-    assert ask("secret_set", name=secret, value=new, replace=True) == {}
-    give_up = time.monotonic() + STEP_TIMEOUT_S
-    while (answer := funker.ok("call", name, "-o", "json").json) != "new":
-        assert answer == "old"
-        assert time.monotonic() < give_up
+    assert admin_api("secret_set", name=secret, value=new, replace=True) == {}
+    deadline = time.monotonic() + STEP_TIMEOUT_S
+    while (value := funker.ok("call", name, "-o", "json").json) != "new":
+        assert value == "old"
+        assert time.monotonic() < deadline
         time.sleep(PAUSE_S)
-    assert [each for each in ask("secrets") if each == secret] == [secret]
-    assert ask("inspect", name=name)["secrets"] == [secret]
+    assert [listed for listed in admin_api("secrets") if listed == secret] == [secret]
+    assert admin_api("inspect", name=name)["secrets"] == [secret]
 
 
-def _of(name: str, functions: list[dict[str, Any]]) -> dict[str, Any]:
+def _find(name: str, functions: list[dict[str, Any]]) -> dict[str, Any]:
     return next((function for function in functions if function["name"] == name), {})
 
 
 @pytest.mark.release
 def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
-    ask: Callable[..., Any],
+    admin_api: Callable[..., Any],
     funker: Funker,
     names: Callable[..., str],
     registry: str,
@@ -203,8 +209,8 @@ def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
         }
         gitlab = _steps("gitlab.yml")["deploy"]["script"]
         file = str(tmp_path / "ci.key")
-        said = _run(gitlab, tmp_path, FUNKER_KEY=file, **shared, **variables)
-        assert "1 function unchanged" in said
+        output = _run(gitlab, tmp_path, FUNKER_KEY=file, **shared, **variables)
+        assert "1 function unchanged" in output
 
         monkeypatch.setenv("FUNKER_KEY_FILE", str(tmp_path / "ci.key"))
         with pytest.raises(Unauthorized, match="the key ci may not call"):
@@ -217,21 +223,21 @@ def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
 def test_an_image_that_the_registry_has_for_the_same_source_is_not_built_again(
     engine: docker.DockerClient, registry: str, names: Callable[..., str], tmp_path: Path
 ) -> None:
-    name, said = names("shared"), []
+    name, output = names("shared"), []
     (tmp_path / "handler.py").write_text("def handle(x): return x\n")
     source = read_source(tmp_path, name=name)
     with closing(connect()) as swarm:
 
-        def made() -> PreparedImage:
-            with progress_handler(said.append):
+        def prepare_image() -> PreparedImage:
+            with progress_handler(output.append):
                 return images.prepare(swarm, source, base=BASE, registry=registry, tag=None)
 
-        first = made()
+        first = prepare_image()
         engine.images.remove(first.image_name, force=True)
-        assert any(line.startswith("building") for line in said)
-        said.clear()
-        assert made() == first
-        assert said == []
+        assert any(line.startswith("building") for line in output)
+        output.clear()
+        assert prepare_image() == first
+        assert output == []
         assert not engine.images.list(first.image_name)
 
 

@@ -16,7 +16,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.certificates import make_certificate
 from tests.journeys import checklist
 from tests.swarm.conftest import Names, task_of
-from tests.swarm.test_control_plane import UNCHANGED, ends, stack_deploy, tasks
+from tests.swarm.test_control_plane import UNCHANGED, describe_ended_tasks, stack_deploy, tasks
 from tests.waiting import until
 
 if TYPE_CHECKING:
@@ -61,11 +61,11 @@ def caddy(
     engine: DockerClient, module_names: Names, tmp_path_factory: pytest.TempPathFactory
 ) -> str:
     """The name of an image with Caddy."""
-    place = tmp_path_factory.mktemp("caddy")
-    (place / "Dockerfile").write_text(DOCKERFILE)
-    (place / "acme.caddyfile").write_text(ACME)
+    directory = tmp_path_factory.mktemp("caddy")
+    (directory / "Dockerfile").write_text(DOCKERFILE)
+    (directory / "acme.caddyfile").write_text(ACME)
     tag = f"test/{module_names('caddy')}:1"
-    engine.images.build(path=str(place), tag=tag, rm=True, forcerm=True)
+    engine.images.build(path=str(directory), tag=tag, rm=True, forcerm=True)
     return tag
 
 
@@ -88,37 +88,39 @@ def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_s
     changes = funker.ok(*words, "--acme", DIRECTORY, "--reset", env=image).stdout
     assert "created the secret funker-caddy-key\n" in changes
     assert "created the service funker_caddy\n" in changes
-    told, _, address = changes.splitlines()[-1].rpartition(" ")
-    assert told == "functions with a host name have HTTPS, if the name leads to"
+    message, _, address = changes.splitlines()[-1].rpartition(" ")
+    assert message == "functions with a host name have HTTPS, if the name leads to"
 
     name = names("shop")
     (tmp_path / name).mkdir()
     (tmp_path / name / "handler.py").write_text("def handle(request): return dict(request.headers)")
     funker.ok("deploy", tmp_path / name, "--public", "--http-host", "shop.example")
     hosts = dict.fromkeys(("shop.example", "funker.example"), address)
-    knows = {"extra_hosts": hosts, "init": True}
+    container_options = {"extra_hosts": hosts, "init": True}
     serve = ["caddy", "run", "--adapter", "caddyfile", "--config", "/acme.caddyfile"]
-    server = engine.containers.create(caddy, serve, name=names("acme"), **knows)
+    server = engine.containers.create(caddy, serve, name=names("acme"), **container_options)
     engine.networks.get("funker").connect(server, aliases=["acme"])
     server.start()
     sleep = ["sleep", "infinity"]
-    client = engine.containers.run(caddy, sleep, name=names("client"), detach=True, **knows)
+    client = engine.containers.run(
+        caddy, sleep, name=names("client"), detach=True, **container_options
+    )
 
     def get(url: str, *options: str) -> tuple[int, str]:
         """Return the exit code and the output of curl."""
         done = client.exec_run(["curl", "-sS", "-m", "30", *options, url])
         return done.exit_code, done.output.decode()
 
-    give_up = time.monotonic() + STEP_TIMEOUT_S
-    while (answer := get("https://shop.example", "-f"))[0]:
-        assert time.monotonic() < give_up, f"{answer}{server.logs().decode()}"
+    deadline = time.monotonic() + STEP_TIMEOUT_S
+    while (response := get("https://shop.example", "-f"))[0]:
+        assert time.monotonic() < deadline, f"{response}{server.logs().decode()}"
         time.sleep(0.2)
-    headers = json.loads(answer[1])
+    headers = json.loads(response[1])
     assert headers["x-forwarded-proto"] == "https"
     assert "funker-proxy" not in headers
-    page = funker.ok("open", "--no-browser").stdout
-    assert page.startswith("https://funker.example/#/sign-in/")
-    code, text = get(page.strip(), "-f")
+    dashboard_url = funker.ok("open", "--no-browser").stdout
+    assert dashboard_url.startswith("https://funker.example/#/sign-in/")
+    code, text = get(dashboard_url.strip(), "-f")
     assert (code, "<title>Funker</title>" in text) == (0, True)
     (*_, key) = funker.ok("keys", "ls", "-o", "name").stdout.split()
     funker.ok("keys", "rm", key)  # `down` would keep the controller's keys for it
@@ -127,12 +129,14 @@ def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_s
 
     before = tasks(engine), task_of(engine, "funker_caddy").container.id
     assert funker.ok("up").stdout == UNCHANGED
-    given = {"FUNKER_ACME": DIRECTORY, "FUNKER_EMAIL": "ada@example.com"}
-    given["FUNKER_PAGE_HOST"] = "funker.example"
-    given["FUNKER_CADDY_IMAGE"] = engine.images.get(caddy).id
-    stack_deploy(engine, "compose.yaml", "compose.https.yaml", **given)
+    variables = {"FUNKER_ACME": DIRECTORY, "FUNKER_EMAIL": "ada@example.com"}
+    variables["FUNKER_PAGE_HOST"] = "funker.example"
+    variables["FUNKER_CADDY_IMAGE"] = engine.images.get(caddy).id
+    stack_deploy(engine, "compose.yaml", "compose.https.yaml", **variables)
     assert funker.ok("up").stdout == UNCHANGED
-    assert (tasks(engine), task_of(engine, "funker_caddy").container.id) == before, ends(engine)
+    assert (tasks(engine), task_of(engine, "funker_caddy").container.id) == before, (
+        describe_ended_tasks(engine)
+    )
     assert "caddy" in funker.ok("nodes", "--json").json[0]["controller"]
 
     assert "removed the service funker_caddy\n" in funker.ok("up", "--no-https").stdout

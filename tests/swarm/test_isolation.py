@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 RESIDUE, EVERYDAY = ROOT / "tests" / "residue", ROOT / "tests" / "everyday"
 GUIDE = ROOT / "docs" / "security.md"
 
-#: Makes one call after the other. Prints each answer, or the error's code and message.
+#: Makes one call after the other. Prints each result, or the error's code and message.
 CALL_EACH = """
 import json, sys, funker
 
@@ -54,8 +54,8 @@ def deployed(
         caller = start_caller("funker")  # the first deploy has created the network
 
         def run(*calls: dict[str, Any]) -> list[Any]:
-            answers: list[Any] = caller.run(CALL_EACH, name, calls)
-            return answers
+            results: list[Any] = caller.run(CALL_EACH, name, calls)
+            return results
 
         return run
 
@@ -75,8 +75,10 @@ def test_state_leaks_to_the_next_call_only_through_the_documented_side_channels(
     found = call(*acts)[1::2]
     _, _, section = GUIDE.read_text().partition("## Side channels")
     documented = re.findall(r"^\| `(.+?)` \|", section, re.MULTILINE)
-    traces = {name: one for name, one in zip(channels, found, strict=True) if one != "'nothing'"}
-    assert {name: one for name, one in traces.items() if name not in documented} == {}
+    traces = {
+        name: trace for name, trace in zip(channels, found, strict=True) if trace != "'nothing'"
+    }
+    assert {name: trace for name, trace in traces.items() if name not in documented} == {}
 
 
 @pytest.mark.parametrize(
@@ -91,8 +93,8 @@ def test_a_destructive_call_does_not_affect_the_replica_or_later_calls(
     call: Call, act: str, outcome: str
 ) -> None:
     where = {"act": "hostile", "channel": "where"}
-    before, answer, after = call(where, {"act": "hostile", "channel": act}, where)
-    assert re.match(outcome, answer), answer
+    before, result, after = call(where, {"act": "hostile", "channel": act}, where)
+    assert re.match(outcome, result), result
     assert before == after, "another container, or other processes"
 
 
@@ -101,8 +103,8 @@ def test_calls_can_use_process_pools_shared_memory_and_a_volume(
     deployed: Callable[..., Call], module_names: Callable[..., str]
 ) -> None:
     volume = f"type=volume,source={module_names('ledger')},target=/ledger,volume-driver=local"
-    of_the_user = ",volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=uid=10001"
-    call = deployed(EVERYDAY, "--mount", volume + of_the_user, "--writable", "/var/tmp")
+    volume_options = ",volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=uid=10001"
+    call = deployed(EVERYDAY, "--mount", volume + volume_options, "--writable", "/var/tmp")
     squares = [0, 1, 4, 9, 16]
     acts = [
         {"act": act, "start": start} for act in ("pool", "queue") for start in ("fork", "spawn")

@@ -68,7 +68,7 @@ def test_a_functions_key_is_a_secret_that_stays_until_it_is_removed(
     now = engine.services.get(add).attrs["Spec"]
     assert now["TaskTemplate"] == spec["TaskTemplate"]
     assert now["Labels"]["funker.may-call"] == "-"
-    funker.ok("deploy", examples / "add", add, "--replicas", "1", "-e", "A=1")  # after a trial
+    funker.ok("deploy", examples / "add", add, "--replicas", "1", "-e", "A=1")  # has a preflight
     assert secrets_of(engine, add)[0]["ID"] == secret["ID"]
     assert funker.ok("call", add, "x=1", "y=2").stdout == "3\n"
     funker.ok("rm", add, "-y")
@@ -81,21 +81,21 @@ def test_rotating_a_functions_key_loses_no_call(
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
     (old,) = secrets_of(engine, add)
-    done, answers = threading.Event(), []
+    done, results = threading.Event(), []
 
     def calls() -> None:
         while not done.is_set():
-            answers.append(call(shared, add))
+            results.append(call(shared, add))
 
     with ThreadPoolExecutor() as threads:
-        calling = [threads.submit(calls) for _ in range(2)]
+        futures = [threads.submit(calls) for _ in range(2)]
         try:
             funker.ok("keys", "rotate", add)
         finally:
             done.set()
-        for one in calling:
-            one.result()
-    assert set(answers) == {"3"}
+        for future in futures:
+            future.result()
+    assert set(results) == {"3"}
     (new,) = secrets_of(engine, add)
     spec = engine.services.get(add).attrs["Spec"]
     (mounted,) = spec["TaskTemplate"]["ContainerSpec"]["Secrets"]

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.release
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "scripts" / "lab"
 #: Commands whose output shows traces of a lab.
-PLACES = [
+INSPECTION_COMMANDS = [
     ["ip", "-brief", "address"],
     ["ip", "netns", "list"],
     ["ip", "route", "show", "table", "all"],
@@ -77,8 +77,8 @@ def lab(engine: docker.DockerClient) -> Iterator[Lab]:
 
 
 def traces(lab_slot: object) -> list[str]:
-    """Return all lines of `PLACES` that mention the lab with this number."""
-    lines = [line for place in PLACES for line in run(*place).splitlines()]
+    """Return all lines of `INSPECTION_COMMANDS` that mention the lab with this number."""
+    lines = [line for command in INSPECTION_COMMANDS for line in run(*command).splitlines()]
     return [line for line in lines if f"funker{lab_slot}" in line or f"10.77.{lab_slot}." in line]
 
 
@@ -99,7 +99,7 @@ def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
     assert traces(slot) == []
     assert not lab.directory.exists()
     assert str(container.id) not in run("ps", "-e", "-o", "args")
-    assert engine.ping(), "the other lab's engine is none of its business"
+    assert engine.ping(), "the other lab's engine was stopped"
 
 
 def test_a_missing_package_gives_a_non_root_user_the_install_command(
@@ -108,15 +108,15 @@ def test_a_missing_package_gives_a_non_root_user_the_install_command(
     # The engine's mount namespace is a Debian with Python, but without the package python3-venv.
     engines = lab.state["engines"]
     assert isinstance(engines, dict)
-    there = ["nsenter", f"--mount=/proc/{engines['1']['pid']}/ns/mnt"]
+    in_namespace = ["nsenter", f"--mount=/proc/{engines['1']['pid']}/ns/mnt"]
     user = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
     with tempfile.TemporaryDirectory(prefix="funker-", dir="/tmp") as clone:
-        for part in ("scripts", "pyproject.toml", "constraints.txt"):
-            Path(clone, part).parent.mkdir(parents=True, exist_ok=True)
-            run("cp", "-r", str(ROOT / part), f"{clone}/{part}")
+        for path in ("scripts", "pyproject.toml", "constraints.txt"):
+            Path(clone, path).parent.mkdir(parents=True, exist_ok=True)
+            run("cp", "-r", str(ROOT / path), f"{clone}/{path}")
         run("chown", "-R", "nobody:", clone)
         done = subprocess.run(
-            [*there, *user, f"{clone}/scripts/demo", "--local"],
+            [*in_namespace, *user, f"{clone}/scripts/demo", "--local"],
             env={"PATH": "/usr/bin:/bin"},
             capture_output=True,
             text=True,

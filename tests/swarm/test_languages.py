@@ -9,18 +9,18 @@ import pytest
 pytestmark = [pytest.mark.swarm, pytest.mark.release]
 
 #: The functions that tests/integration runs on the local backend.
-ACTS = Path(__file__).parents[1] / "integration" / "local" / "languages"
+FUNCTIONS = Path(__file__).parents[1] / "integration" / "local" / "languages"
 
 
 @pytest.mark.usefixtures("control_plane")  # other languages call through the gateway
 @pytest.mark.parametrize("isolation", ["container", "process"])
-@pytest.mark.parametrize("language", sorted(place.name for place in ACTS.iterdir()))
+@pytest.mark.parametrize("language", sorted(directory.name for directory in FUNCTIONS.iterdir()))
 def test_a_function_has_its_library_and_calls_others(
     funker, name: str, tmp_path: Path, language: str, isolation: str
 ) -> None:
     (tmp_path / "double.py").write_text("def handle(x): return 2 * x\n")
     funker.ok("deploy", tmp_path / "double.py", "double")
-    funker.ok("deploy", ACTS / language, name, "--isolation", isolation)
+    funker.ok("deploy", FUNCTIONS / language, name, "--isolation", isolation)
     assert funker.ok("call", name, "do=library", "x=2").json == 6
     assert funker.ok("call", name, "do=call", "x=21").json == 42
     funker.ok("rm", "-y", "double")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 #: this includes the time at which the swarm notices the loss and changes its DNS records.
 WATCHED_S = by_tier(0.0, release=40.0)
 #: Prints 0 if the control socket is open. Only the active router opens this socket.
-SERVES = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
+PROBE_CONTROL_SOCKET = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
 
 
 def test_the_second_router_takes_over_from_a_lost_node(
@@ -33,31 +33,31 @@ def test_the_second_router_takes_over_from_a_lost_node(
     funker.ok("up", "--registry", registry, "--gateways", "2", "--http", "8080", env=two_nodes.env)
     words = ("--public", "--isolation", "process", "--replicas", "2")
     funker.ok("deploy", tmp_path, "near", *words, env=two_nodes.env)
-    (lost,) = (number for number in (1, 2) if _serves(two_nodes, number))
+    (lost,) = (number for number in (1, 2) if _is_active_router(two_nodes, number))
     survivor = 3 - lost
     address = next(
         line.split()[2] for line in two_nodes.lab("nodes").splitlines() if line[0] == str(survivor)
     )
     url = f"http://{address}:8080/function/near?x=1"
-    assert _answer(url) == b"2"
+    assert _get_body(url) == b"2"
     standby = _router(two_nodes, survivor)
 
     two_nodes.lab("link", str(lost), "down")
     two_nodes.lab("kill", str(lost))
     watched_until = time.monotonic() + WATCHED_S
 
-    until(lambda: _answer(url) == b"2", "a response from the other node")
-    assert _serves(two_nodes, survivor)
+    until(lambda: _get_body(url) == b"2", "a response from the other node")
+    assert _is_active_router(two_nodes, survivor)
     assert _router(two_nodes, survivor) == standby, "the swarm has started another router"
     while time.monotonic() < watched_until:
-        assert _answer(url) == b"2"
+        assert _get_body(url) == b"2"
 
 
 @pytest.mark.release
 def test_ls_reports_a_lost_node_and_jobs_on_its_disk_wait_for_it(
     two_nodes, funker: Funker, tmp_path: Path
 ) -> None:
-    """Only `up --new-jobs` starts the jobs process on another node than its jobs."""
+    """Only `up --new-jobs` starts the job service on another node than its jobs."""
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     on_node2 = {**two_nodes.env, "FUNKER_JOBS_PLACEMENT": "node.hostname==node2"}
     funker.ok("up", "--registry", two_nodes.registry, env=on_node2)
@@ -70,11 +70,11 @@ def test_ls_reports_a_lost_node_and_jobs_on_its_disk_wait_for_it(
     funker.ok("deploy", tmp_path, "near", *words, env=two_nodes.env)
 
     two_nodes.lab("kill", "2")
-    _until_it_is_missed(two_nodes, "node2")
-    missed = time.monotonic()
-    while "the node node2 is down" not in (seen := funker.ok("ls", env=two_nodes.env)).stderr:
-        assert time.monotonic() < missed + 60
-    assert "near   2/2" in seen.stdout
+    _until_node_is_down(two_nodes, "node2")
+    down_at = time.monotonic()
+    while "the node node2 is down" not in (listed := funker.ok("ls", env=two_nodes.env)).stderr:
+        assert time.monotonic() < down_at + 60
+    assert "near   2/2" in listed.stdout
     # Returns although the swarm still reports the lost replica as running.
     funker.ok("scale", "near=1", env=two_nodes.env)
     for command in (["up"], ["jobs", "ls"], ["jobs", "run", "funker.callback"]):
@@ -88,7 +88,7 @@ def test_ls_reports_a_lost_node_and_jobs_on_its_disk_wait_for_it(
     assert funker.ok("jobs", "ls", "-o", "name", env=two_nodes.env).stdout == ""
 
 
-def _until_it_is_missed(cluster, name: str) -> None:
+def _until_node_is_down(cluster, name: str) -> None:
     """Wait for the swarm's event for a node that is down."""
     client = docker.DockerClient(base_url=cluster.hosts[0])
     try:
@@ -110,18 +110,18 @@ def _router(cluster, number: int) -> str:
         return router.id
 
 
-def _serves(cluster, number: int) -> bool:
+def _is_active_router(cluster, number: int) -> bool:
     """Return whether the router on this node is the active router."""
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
         router = client.containers.get(_router(cluster, number))
-        return router.exec_run(["python3", "-c", SERVES]).output == b"0\n"
+        return router.exec_run(["python3", "-c", PROBE_CONTROL_SOCKET]).output == b"0\n"
 
 
-def _answer(url: str) -> bytes:
+def _get_body(url: str) -> bytes:
     """Return the response's body, which for an error is Funker's message."""
     try:
-        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
-            return answer.read()
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as response:
+            return response.read()
     except urllib.error.HTTPError as error:
         with error:
             return error.read()

@@ -25,8 +25,8 @@ from tests.waiting import until
 pytestmark = pytest.mark.release
 
 ROOT = Path(__file__).resolve().parents[2]
-#: Prints a registry's answer to a request from this node.
-ASK = """
+#: Prints a registry's response to a request from this node.
+PROBE_REGISTRY = """
 import socket, sys
 with socket.create_connection((sys.argv[1], 5000), timeout=5) as connection:
     try:
@@ -82,7 +82,7 @@ def _nodes(swarm: Swarm, name: str) -> set[str]:
     return {task["node"] for task in tasks if task["wanted"] == "running"}
 
 
-def _answer(swarm: Swarm, name: str) -> bytes | None:
+def _call(swarm: Swarm, name: str) -> bytes | None:
     with swarm.transport(name) as transport:
         return invoke(transport, name, b'{"x": 1}', deadline=60).body
 
@@ -94,26 +94,26 @@ def test_an_unpushed_image_pins_its_function_to_one_node_with_a_warning(
     assert "runs on node1 only" in done.warnings[0]
     assert _nodes(swarm, spec.name) == {"node1"}
     assert swarm.deploy(spec).outcome == "unchanged"
-    assert _answer(swarm, spec.name) == b"2"
+    assert _call(swarm, spec.name) == b"2"
 
 
 def test_a_pushed_image_runs_on_all_nodes(swarm: Swarm, pushed: FunctionSpec) -> None:
     done = swarm.deploy(pushed)
     assert done.warnings == ()
     assert _nodes(swarm, pushed.name) == {"node1", "node2"}
-    assert _answer(swarm, pushed.name) == b"2"
+    assert _call(swarm, pushed.name) == b"2"
 
 
 def test_a_deploy_warns_if_a_function_can_move_away_from_its_local_volume(
     swarm: Swarm, pushed: FunctionSpec
 ) -> None:
-    keeps = pushed.changed(mounts=[{"source": "ledger", "target": "/ledger"}], replicas=1)
-    (warning,) = swarm.deploy(keeps).warnings
+    with_volume = pushed.changed(mounts=[{"source": "ledger", "target": "/ledger"}], replicas=1)
+    (warning,) = swarm.deploy(with_volume).warnings
     assert warning.startswith("each node has a volume ledger of its own")
-    (home,) = _nodes(swarm, keeps.name)
-    assert f"--constraint node.hostname=={home}`" in warning
-    assert warning in swarm.inspect(keeps.name)["warnings"]
-    assert swarm.deploy(keeps.changed(constraints=[f"node.hostname=={home}"])).warnings == ()
+    (node,) = _nodes(swarm, with_volume.name)
+    assert f"--constraint node.hostname=={node}`" in warning
+    assert warning in swarm.inspect(with_volume.name)["warnings"]
+    assert swarm.deploy(with_volume.changed(constraints=[f"node.hostname=={node}"])).warnings == ()
 
 
 def test_an_image_is_referenced_by_digest_only_once_it_is_pushed(
@@ -129,7 +129,7 @@ def test_an_image_is_referenced_by_digest_only_once_it_is_pushed(
 def test_a_function_on_another_node_can_be_called(swarm: Swarm, pushed: FunctionSpec) -> None:
     swarm.deploy(pushed.changed(constraints=("node.hostname==node2",), replicas=1))
     assert _nodes(swarm, pushed.name) == {"node2"}
-    assert _answer(swarm, pushed.name) == b"2"
+    assert _call(swarm, pushed.name) == b"2"
 
 
 def test_a_local_image_can_t_run_on_another_node(swarm: Swarm, spec: FunctionSpec) -> None:
@@ -143,9 +143,9 @@ def test_an_error_names_the_node_that_can_t_get_the_image(
     swarm: Swarm, pushed: FunctionSpec
 ) -> None:
     gone = pushed.image.partition("@")[0] + "@sha256:" + "0" * 64
-    wish = pushed.changed(image=gone, constraints=("node.hostname==node2",), replicas=1)
+    unavailable = pushed.changed(image=gone, constraints=("node.hostname==node2",), replicas=1)
     with pytest.raises(ImageMissing, match="No such image") as caught:
-        swarm.deploy(wish)
+        swarm.deploy(unavailable)
     assert "removed again" in caught.value.hint
     assert swarm.functions() == []
 
@@ -168,7 +168,7 @@ def test_a_deploy_warns_of_nodes_that_can_t_pull_the_image(
             "no replica can run on node2, which can't pull the image"
         )
         assert _nodes(swarm, spec.name) == {"node1"}
-        assert _answer(swarm, spec.name) == b"2"
+        assert _call(swarm, spec.name) == b"2"
         assert not manager.services.list(filters={"label": "funker.trial"})
     finally:
         started.remove(force=True, v=True)
@@ -180,9 +180,9 @@ def test_every_node_reaches_the_swarm_s_own_registry(
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     variables = {**cluster.env, "FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
     try:
-        made = funker.ok("up", "--with-registry", env=variables).stdout
-        assert "created the service funker_registry\n" in made
-        assert "runs on node1 only" not in made
+        created = funker.ok("up", "--with-registry", env=variables).stdout
+        assert "created the service funker_registry\n" in created
+        assert "runs on node1 only" not in created
         assert _hosts(manager, "funker_anchor") == {"node1", "node2"}
         again = funker.ok("up", env=variables)
         assert again.stdout == "The controller is up already; nothing was changed.\n"
@@ -194,12 +194,12 @@ def test_every_node_reaches_the_swarm_s_own_registry(
         assert funker.ok("call", "far", "x=1", env=variables).stdout == "2\n"
 
         first = manager.info()["Swarm"]["NodeAddr"]
-        assert "200 OK" in cluster.lab("exec", "2", "python3", "-c", ASK, "127.0.0.1")
-        assert cluster.lab("exec", "2", "python3", "-c", ASK, first) == "nothing\n"
+        assert "200 OK" in cluster.lab("exec", "2", "python3", "-c", PROBE_REGISTRY, "127.0.0.1")
+        assert cluster.lab("exec", "2", "python3", "-c", PROBE_REGISTRY, first) == "nothing\n"
 
         down = funker.ok("down", "-y", env=variables).stdout
         assert "the registry stays: far may need its images\n" in down
-        assert {"far", "funker_registry"} < {each.name for each in manager.services.list()}
+        assert {"far", "funker_registry"} < {service.name for service in manager.services.list()}
         funker.ok("up", env=variables)
         assert funker.ok("call", "far", "x=2", env=variables).stdout == "3\n"
         funker.ok("rm", "-y", "far", env=variables)
@@ -233,7 +233,7 @@ def test_an_error_about_a_used_subnet_suggests_a_free_one(
         connection = Engine(Endpoint(cluster.hosts[0]))
         Swarm(connection, subnet="10.214.0.0/16").deploy(spec)
         connection.close()
-        assert _answer(swarm, spec.name) == b"2"
+        assert _call(swarm, spec.name) == b"2"
     finally:
         other.remove()
 
@@ -257,7 +257,7 @@ def test_either_the_stack_file_or_a_deploy_creates_the_network(
     )
     done = swarm.deploy(spec)
     assert done.outcome == ("created" if first == "stack" else "unchanged")
-    assert _answer(swarm, spec.name) == b"2"
+    assert _call(swarm, spec.name) == b"2"
     (network,) = manager.networks.list(names=["funker"])
     assert network.attrs["IPAM"]["Config"][0]["Subnet"] == "10.213.0.0/16"
     anchor = manager.services.get("funker_anchor").attrs["Spec"]
@@ -274,12 +274,12 @@ def test_the_controller_runs_on_the_node_with_its_image(
 ) -> None:
     unchanged = "The controller is up already; nothing was changed.\n"
     try:
-        made = funker.ok("up", "--reset", env=cluster.env)
-        assert "controller runs on node1 only" in made.stdout
-        assert "--registry" in made.stdout
+        created = funker.ok("up", "--reset", env=cluster.env)
+        assert "controller runs on node1 only" in created.stdout
+        assert "--registry" in created.stdout
         names = ("router", "reconciler", "jobs", "gateway", "anchor")
-        parts = [f"funker_{name}" for name in names]
-        assert [_hosts(manager, part) for part in parts] == [{"node1"}] * len(parts)
+        services = [f"funker_{name}" for name in names]
+        assert [_hosts(manager, service) for service in services] == [{"node1"}] * len(services)
         assert funker.ok("up", env=cluster.env).stdout == unchanged
 
         pushed = funker.ok("up", "--registry", cluster.registry, env=cluster.env)
@@ -310,19 +310,19 @@ def registry_image(manager: docker.DockerClient, cluster) -> str:
         "ENV REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY=/var/lib/registry\n"
         'ENTRYPOINT ["docker-registry", "serve", "/settings.yml"]\n'
     )
-    made, _ = manager.images.build(
+    created, _ = manager.images.build(
         fileobj=io.BytesIO(text.encode()), tag="test/registry:1", rm=True, forcerm=True
     )
-    return str(made.id)
+    return str(created.id)
 
 
 def pushed_once_it_listens(image: builder.Image, address: str, manager: docker.DockerClient) -> str:
-    give_up = time.monotonic() + 30
+    deadline = time.monotonic() + 30
     while True:
         try:
             return registry.push(image, address, docker=manager)
         except registry.PushError:
-            assert time.monotonic() < give_up
+            assert time.monotonic() < deadline
             time.sleep(0.1)
 
 

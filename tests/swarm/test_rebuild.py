@@ -52,9 +52,9 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
 
     rebuilt = funker.ok("rebuild", name)
     assert rebuilt.stdout == f"{name}\n"
-    doc, *told = funker.ok("call", name, "-o", "json").json
+    doc, *values = funker.ok("call", name, "-o", "json").json
     assert doc != "Of old."
-    assert told == [current_version(), "blue", 10001]
+    assert values == [current_version(), "blue", 10001]
     service = engine.services.get(name).attrs["Spec"]
     assert _without_image(service) == _without_image(before)
     assert f"{name} has the current runtime" in funker.ok("rebuild", name).stderr
@@ -91,9 +91,11 @@ def test_a_function_without_replicas_is_outdated_until_it_is_rebuilt(
 
 
 def _without_image(spec: dict[str, Any]) -> dict[str, Any]:
-    of_the_version = ("funker.image", NUMBER_LABEL, DEPLOY_LABEL)
-    labels = {key: value for key, value in spec["Labels"].items() if key not in of_the_version}
+    version_labels = ("funker.image", NUMBER_LABEL, DEPLOY_LABEL)
+    labels = {key: value for key, value in spec["Labels"].items() if key not in version_labels}
     template = spec["TaskTemplate"]
     container = {key: value for key, value in template["ContainerSpec"].items() if key != "Image"}
-    container["Env"] = sorted(one for one in container["Env"] if "FUNCTION_IMAGE" not in one)
+    container["Env"] = sorted(
+        variable for variable in container["Env"] if "FUNCTION_IMAGE" not in variable
+    )
     return spec | {"Labels": labels, "TaskTemplate": template | {"ContainerSpec": container}}

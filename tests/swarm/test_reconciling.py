@@ -38,10 +38,10 @@ if TYPE_CHECKING:
 Names = Callable[..., str]
 Docker = Callable[..., None]
 
-#: Seconds until a test gives up waiting.
+#: Seconds until a wait fails the test.
 STEP_TIMEOUT_S = 60.0
 #: Seconds in which a repeated log line would appear.
-QUIET = 2.5
+QUIET_S = 2.5
 
 
 class Reconciler:
@@ -55,22 +55,22 @@ class Reconciler:
             stderr=subprocess.PIPE,
             text=True,
         )
-        self._news = threading.Condition()
+        self._new_line = threading.Condition()
         self._reader = threading.Thread(target=self._read)
         self._reader.start()
 
-    def hears(self, words: str, *, times: int = 1) -> str:
-        """Wait until the log has `times` lines with these words. Returns the last such line."""
+    def wait_for_log(self, text: str, *, times: int = 1) -> str:
+        """Wait until the log has `times` lines with this text. Returns the last such line."""
         until = time.monotonic() + STEP_TIMEOUT_S
-        while len(found := self.said(words)) < times:
-            assert time.monotonic() < until, f"{words!r} is not in {self.lines}"
-            with self._news:
-                self._news.wait(0.5)
-        assert len(found) == times, found
-        return found[-1]
+        while len(matches := self.lines_with(text)) < times:
+            assert time.monotonic() < until, f"{text!r} is not in {self.lines}"
+            with self._new_line:
+                self._new_line.wait(0.5)
+        assert len(matches) == times, matches
+        return matches[-1]
 
-    def said(self, words: str) -> list[str]:
-        return [line for line in self.lines if words in line]
+    def lines_with(self, text: str) -> list[str]:
+        return [line for line in self.lines if text in line]
 
     def close(self) -> None:
         self._process.terminate()
@@ -83,8 +83,8 @@ class Reconciler:
         assert self._process.stderr is not None
         for line in self._process.stderr:
             self.lines.append(line.strip())
-            with self._news:
-                self._news.notify_all()
+            with self._new_line:
+                self._new_line.notify_all()
 
 
 @pytest.fixture(scope="module")
@@ -169,28 +169,28 @@ def test_the_reconciler_corrects_external_changes_and_logs_each_once(
     with forwarding(host.removeprefix("unix://")) as socket, function(host, name, **labels):
         reconciler = Reconciler(FUNKER_CONTROL=control, DOCKER_HOST=f"unix://{socket.path}")
         try:
-            reconciler.hears("found ")
-            _scale_by_hand(reconciler, engine, name, docker_command)
+            reconciler.wait_for_log("found ")
+            _scale_manually(reconciler, engine, name, docker_command)
             _edit_labels(reconciler, engine, name, docker_command)
-            _write_at_the_same_time(reconciler, engine, name)
-            _take_the_socket_away(reconciler, engine, name, docker_command, socket)
+            _update_concurrently(reconciler, engine, name)
+            _disconnect_engine(reconciler, engine, name, docker_command, socket)
             engine.services.get(name).remove()
-            reconciler.hears(f"{name} is gone")
-            time.sleep(QUIET)
+            reconciler.wait_for_log(f"{name} is gone")
+            time.sleep(QUIET_S)
         finally:
             reconciler.close()
         lines = [line for line in reconciler.lines if name in line or "engine" in line]
         assert len(lines) == len(set(lines)), lines
-        assert not reconciler.said("Traceback"), reconciler.lines
+        assert not reconciler.lines_with("Traceback"), reconciler.lines
 
 
-def _scale_by_hand(
+def _scale_manually(
     reconciler: Reconciler, engine: DockerClient, name: str, docker_command: Docker
 ) -> None:
     """Run `docker service scale` on a function with autoscaling."""
     docker_command("service", "scale", "--detach", f"{name}=3")
-    said = reconciler.hears(f"{name}: its number of replicas was set to 3")
-    assert f"back to 1. `funker scale {name}=3` pins a number" in said
+    line = reconciler.wait_for_log(f"{name}: its number of replicas was set to 3")
+    assert f"back to 1. `funker scale {name}=3` pins a number" in line
     _until(lambda: _wanted(engine, name) == 1)
 
 
@@ -198,12 +198,12 @@ def _edit_labels(
     reconciler: Reconciler, engine: DockerClient, name: str, docker_command: Docker
 ) -> None:
     docker_command("service", "update", "--detach", "--label-add", "funker.scale.min=2", name)
-    reconciler.hears(f"{name}: it is scaled automatically, from 2 to 4")
-    reconciler.hears(f"{name}: 1 → 2 replicas: its minimum is 2")
+    reconciler.wait_for_log(f"{name}: it is scaled automatically, from 2 to 4")
+    reconciler.wait_for_log(f"{name}: 1 → 2 replicas: its minimum is 2")
     _until(lambda: _wanted(engine, name) == 2)
 
 
-def _write_at_the_same_time(reconciler: Reconciler, engine: DockerClient, name: str) -> None:
+def _update_concurrently(reconciler: Reconciler, engine: DockerClient, name: str) -> None:
     """Update the service again and again, while the reconciler sets its number of replicas."""
     for number in range(20):
         newest = engine.api.inspect_service(name)
@@ -211,23 +211,23 @@ def _write_at_the_same_time(reconciler: Reconciler, engine: DockerClient, name: 
         spec["Labels"] |= {"stir": str(number), "funker.scale.min": "3"}
         url = engine.api._url("/services/{0}/update", newest["ID"])
         version = {"version": newest["Version"]["Index"]}
-        answer = engine.api._post_json(url, data=spec, params=version)
-        assert answer.status_code == 200 or "out of sequence" in answer.text
-    reconciler.hears(f"{name}: it is scaled automatically, from 3 to 4")
+        response = engine.api._post_json(url, data=spec, params=version)
+        assert response.status_code == 200 or "out of sequence" in response.text
+    reconciler.wait_for_log(f"{name}: it is scaled automatically, from 3 to 4")
     _until(lambda: _wanted(engine, name) == 3)
 
 
-def _take_the_socket_away(
+def _disconnect_engine(
     reconciler: Reconciler, engine: DockerClient, name: str, docker_command: Docker, socket
 ) -> None:
     """The reconciler loses the engine, while other clients still change the service."""
     socket.stop()
-    reconciler.hears("can't reach")
+    reconciler.wait_for_log("can't reach")
     docker_command("service", "update", "--detach", "--label-add", "funker.scale.min=4", name)
-    time.sleep(QUIET)
+    time.sleep(QUIET_S)
     assert _wanted(engine, name) == 3
     socket.start()
-    reconciler.hears("the engine is reachable again")
+    reconciler.wait_for_log("the engine is reachable again")
     _until(lambda: _wanted(engine, name) == 4)
 
 
@@ -255,7 +255,7 @@ def test_a_replica_that_dies_during_an_update_gets_only_one_replacement(
             _until(lambda: len(_running(engine, name)) == 2)
         finally:
             reconciler.close()
-        assert not reconciler.said("Traceback"), reconciler.lines
+        assert not reconciler.lines_with("Traceback"), reconciler.lines
 
 
 @pytest.mark.release
@@ -272,12 +272,12 @@ def test_functions_return_after_an_engine_s_restart(
             single_node.lab("restart", "1")
             _until(lambda: len(_running(client, name) - before) == 2)
             docker_command("service", "scale", "--detach", f"{name}=5", DOCKER_HOST=host)
-            reconciler.hears(f"{name}: its number of replicas was set to 5")
+            reconciler.wait_for_log(f"{name}: its number of replicas was set to 5")
             _until(lambda: _wanted(client, name) == 2)
         finally:
             reconciler.close()
-        assert not reconciler.said("Traceback"), reconciler.lines
-        # The engine may return before the reconciler notices, or answer for a moment without its
+        assert not reconciler.lines_with("Traceback"), reconciler.lines
+        # The engine may return before the reconciler notices, or respond for a moment without its
         # swarm.
-        assert len(reconciler.said("can't reach")) <= 1, reconciler.lines
+        assert len(reconciler.lines_with("can't reach")) <= 1, reconciler.lines
         assert len(reconciler.lines) == len(set(reconciler.lines)), reconciler.lines

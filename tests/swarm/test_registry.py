@@ -145,7 +145,7 @@ def test_a_deploy_with_a_key_uses_the_controller_s_login(
         assert funker.ok("call", name).stdout == "1\n"
 
         assert "nothing was changed" in funker.ok("up").stdout
-        funker.ok(*push_version(2))  # a changed version has a trial, which is a new service
+        funker.ok(*push_version(2))  # a changed version has a preflight, which is a new service
         assert funker.ok("call", name).stdout == "2\n"
 
         before = stored_logins()
@@ -182,8 +182,8 @@ def test_an_image_name_resolves_to_the_registry_s_newest_image(
     with closing(connect()) as swarm:
 
         def deployed(reference: str = repository) -> str:
-            made = adopt(swarm, reference, "f", port=None, base=None, registry=None)
-            return made.image
+            prepared = adopt(swarm, reference, "f", port=None, base=None, registry=None)
+            return prepared.image
 
         pushed = {}
         for version in ("old", "new"):

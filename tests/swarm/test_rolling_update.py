@@ -27,7 +27,7 @@ from tests.running_controller import (
 pytestmark = pytest.mark.release  # a second lab
 
 PORT = 8080
-PARTS = ("anchor", "router", "reconciler", "jobs", "gateway")
+COMPONENTS = ("anchor", "router", "reconciler", "jobs", "gateway")
 ROLLED_BACK = "The controller was rolled back"
 #: Commands that make other versions of the controller.
 NEXT_SCHEMA = "echo 'VERSION += 10' >> jobs/db/schema.py"
@@ -64,7 +64,9 @@ def state(manager: docker.DockerClient) -> dict[str, Any]:
     """Return everything that a failed `up` has to leave as it was."""
     return {
         "specs": {service.name: _spec(service) for service in manager.services.list()},
-        "nodes": {part: nodes_of(manager, part) for part in ("router", "gateway", "jobs")},
+        "nodes": {
+            component: nodes_of(manager, component) for component in ("router", "gateway", "jobs")
+        },
         "labels": {node.id: node.attrs["Spec"]["Labels"] for node in manager.nodes.list()},
         "secrets": {secret.name for secret in manager.secrets.list()},
         "memory": [
@@ -80,8 +82,8 @@ def _spec(service) -> dict[str, Any]:
     return spec
 
 
-def task_ids(manager: docker.DockerClient, *parts: str) -> set[str]:
-    return {task["ID"] for part in parts for task in tasks_of(manager, part)}
+def task_ids(manager: docker.DockerClient, *components: str) -> set[str]:
+    return {task["ID"] for component in components for task in tasks_of(manager, component)}
 
 
 def test_an_upgrade_goes_in_order_and_router_and_gateway_stay_on_their_nodes(
@@ -90,9 +92,11 @@ def test_an_upgrade_goes_in_order_and_router_and_gateway_stay_on_their_nodes(
     before, image = state(manager), other_image(manager, nodes.registry)
     done = run.ok("up", "--image", image)
     assert done.stdout.splitlines()[:5] == [
-        f"updated the service funker_{part} (image)" for part in PARTS
+        f"updated the service funker_{component} (image)" for component in COMPONENTS
     ]
-    started = [max(task["CreatedAt"] for task in tasks_of(manager, part)) for part in PARTS]
+    started = [
+        max(task["CreatedAt"] for task in tasks_of(manager, component)) for component in COMPONENTS
+    ]
     assert started == sorted(started)
     after = state(manager)
     assert (after["nodes"], after["labels"]) == (before["nodes"], before["labels"])
@@ -102,7 +106,7 @@ def test_a_web_app_serves_while_the_router_restarts(
     run: Funker, manager: docker.DockerClient
 ) -> None:
     router = task_ids(manager, "router")
-    # Slow enough that each request begins a new visit.
+    # Slow enough that each request needs a new lease.
     with under_load(node_addresses(manager), PORT, "/function/web/", rate=2) as load:
         run.ok("up", "--image", image_of(manager, "router"), env={"FUNKER_QUEUE_LIMIT": "12345"})
     assert task_ids(manager, "router") != router
@@ -113,12 +117,12 @@ def test_a_web_app_serves_while_the_router_restarts(
 def test_a_failed_pull_changes_nothing(
     run: Funker, manager: docker.DockerClient, nodes: Cluster
 ) -> None:
-    before, tasks = state(manager), task_ids(manager, *PARTS)
+    before, tasks = state(manager), task_ids(manager, *COMPONENTS)
     missing = f"{nodes.registry}/funker-controller@sha256:{'0' * 64}"
     failed = run("up", "--image", missing, "--page-host", "page.example.com")
     assert failed.code == 125, failed
     assert f"node1, node2, node3 can't pull {missing}" in failed.stderr
-    assert (state(manager), task_ids(manager, *PARTS)) == (before, tasks)
+    assert (state(manager), task_ids(manager, *COMPONENTS)) == (before, tasks)
 
 
 @pytest.mark.parametrize(
@@ -131,24 +135,24 @@ def test_a_failed_pull_changes_nothing(
 def test_impossible_settings_change_nothing(
     run: Funker, manager: docker.DockerClient, words: list[str], variables, message: str
 ) -> None:
-    before, tasks = state(manager), task_ids(manager, *PARTS)
+    before, tasks = state(manager), task_ids(manager, *COMPONENTS)
     failed = run("up", *words, env=variables)
     assert failed.code == 125, failed
     assert message in failed.stderr
-    assert (state(manager), task_ids(manager, *PARTS)) == (before, tasks)
+    assert (state(manager), task_ids(manager, *COMPONENTS)) == (before, tasks)
 
 
-@pytest.mark.parametrize("part", ["router", "reconciler", "jobs", "gateway"])
+@pytest.mark.parametrize("component", ["router", "reconciler", "jobs", "gateway"])
 def test_a_component_that_crashes_is_rolled_back_with_those_before_it(
-    run: Funker, manager: docker.DockerClient, nodes: Cluster, part: str
+    run: Funker, manager: docker.DockerClient, nodes: Cluster, component: str
 ) -> None:
-    later = PARTS[PARTS.index(part) + 1 :]
+    later = COMPONENTS[COMPONENTS.index(component) + 1 :]
     before, untouched = state(manager), task_ids(manager, *later)
-    image = other_image(manager, nodes.registry, crashing(part))
+    image = other_image(manager, nodes.registry, crashing(component))
     failed = run("up", "--image", image, env={"FUNKER_LOG": "json"}, timeout=300)
     assert failed.code == 125, failed
-    assert f"funker_{part} keeps exiting" in failed.stderr
-    assert f"broken {part}" in failed.stderr
+    assert f"funker_{component} keeps exiting" in failed.stderr
+    assert f"broken {component}" in failed.stderr
     assert ROLLED_BACK in " ".join(failed.stderr.split())
     assert (state(manager), task_ids(manager, *later)) == (before, untouched)
     assert run.ok("call", "add", "x=2").stdout == "3\n"
@@ -208,5 +212,5 @@ def test_a_rollback_stops_at_a_migrated_job_store(
     failed = run("up", "--image", image, timeout=300)
     assert failed.code == 125, failed
     assert "the job store was migrated" in " ".join(failed.stderr.split())
-    assert [image_of(manager, part) for part in PARTS] == [*[image] * 4, previous]
+    assert [image_of(manager, component) for component in COMPONENTS] == [*[image] * 4, previous]
     assert job in run.ok("jobs", "ls", "-o", "name").stdout

@@ -38,9 +38,9 @@ def test_run_with_a_call_creates_a_service_and_removes_it_afterwards(funker, eng
 
 
 def test_ctrl_c_removes_the_service(engine, source, name, tmp_path):
-    said = tmp_path / "stderr"
+    stderr_file = tmp_path / "stderr"
     with (
-        said.open("w") as stderr,
+        stderr_file.open("w") as stderr,
         subprocess.Popen(
             [FUNKER, "run", "-r", source, "--backend", "swarm", "-n", name],
             env=os.environ,
@@ -49,10 +49,10 @@ def test_ctrl_c_removes_the_service(engine, source, name, tmp_path):
             stderr=stderr,
         ) as process,
     ):
-        give_up = time.monotonic() + 120
-        while "Call it" not in said.read_text():
-            assert process.poll() is None, said.read_text()
-            assert time.monotonic() < give_up, said.read_text()
+        deadline = time.monotonic() + 120
+        while "Call it" not in stderr_file.read_text():
+            assert process.poll() is None, stderr_file.read_text()
+            assert time.monotonic() < deadline, stderr_file.read_text()
             time.sleep(0.1)
         assert name in _services(engine)
 

@@ -34,8 +34,8 @@ def write(source: Path, *, version: int, first: str = "") -> None:
 
 
 def call(funker, name: str) -> dict[str, Any]:
-    told: dict[str, Any] = json.loads(funker.ok("call", name).stdout)
-    return told
+    result: dict[str, Any] = json.loads(funker.ok("call", name).stdout)
+    return result
 
 
 def test_without_isolation_one_process_serves_consecutive_calls(

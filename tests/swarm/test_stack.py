@@ -18,8 +18,8 @@ from docker import DockerClient
 
 from tests.swarm.conftest import task_of
 
-#: Seconds from the start of a web app's service to its first answer, at most.
-START = 60.0
+#: Seconds from the start of a web app's service to its first response, at most.
+START_TIMEOUT_S = 60.0
 
 #: A second stack with a function `price`, on the first stack's network. The stack file has few
 #: settings. Tests make calls from `front`.
@@ -44,7 +44,7 @@ networks:
 """
 
 #: A stack whose replicas serve many calls, with the settings of docs/guides/stacks.md.
-STANDING = """
+PROCESS_ISOLATION_STACK = """
 version: "3.8"
 services:
   price:
@@ -72,7 +72,7 @@ services:
     deploy: {endpoint_mode: dnsrr}
 """
 
-#: The answer of the rival's function, for all arguments.
+#: The result of the rival's function, for all arguments.
 RIVAL_PRICE = 7
 
 CALL = """
@@ -116,8 +116,8 @@ class Shop:
         """Return status and text of a page of the web app."""
         url = f"http://{self.address}{path}?{urlencode(query)}"
         try:
-            with urllib.request.urlopen(url, timeout=60) as answer:
-                return answer.status, answer.read().decode()
+            with urllib.request.urlopen(url, timeout=60) as response:
+                return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
             with error:
                 return error.code, error.read().decode()
@@ -132,11 +132,11 @@ def shop(
     module_names: Names,
 ) -> Shop:
     name, stack = module_names("shop"), examples / "stack"
-    images = {each: f"test/{module_names(each)}:1" for each in ("price", "receipt", "web")}
-    for each in ("price", "receipt"):
-        funker.ok("build", stack / each, "--name", module_names(each), "-t", images[each])
+    images = {service: f"test/{module_names(service)}:1" for service in ("price", "receipt", "web")}
+    for service in ("price", "receipt"):
+        funker.ok("build", stack / service, "--name", module_names(service), "-t", images[service])
     docker_command("build", "-t", images["web"], stack / "web")
-    variables = {f"{each.upper()}_IMAGE": image for each, image in images.items()}
+    variables = {f"{service.upper()}_IMAGE": image for service, image in images.items()}
     # Port 0 means any free port of the node.
     docker_command(
         "stack", "deploy", "-c", stack / "compose.yaml", name, **variables, SHOP_PORT="0"
@@ -183,20 +183,20 @@ def rival(
 
 
 def web_address(engine: DockerClient, service: str) -> str:
-    """Wait for the first answer of the web app, and return its HOST:PORT."""
+    """Wait for the first response of the web app, and return its HOST:PORT."""
     node = engine.info()["Swarm"]["NodeAddr"]
-    give_up = time.monotonic() + START
+    deadline = time.monotonic() + START_TIMEOUT_S
     pause = threading.Event()
-    while time.monotonic() < give_up:
+    while time.monotonic() < deadline:
         for container in engine.containers.list(filters={"name": f"{service}."}):
             (binding, *_) = container.ports.get("8000/tcp") or [None]
-            if binding is not None and answers(address := f"{node}:{binding['HostPort']}"):
+            if binding is not None and responds(address := f"{node}:{binding['HostPort']}"):
                 return address
         pause.wait(0.1)
-    raise TimeoutError(f"{service} doesn't answer")
+    raise TimeoutError(f"{service} doesn't respond")
 
 
-def answers(address: str) -> bool:
+def responds(address: str) -> bool:
     try:
         urllib.request.urlopen(f"http://{address}/", timeout=5).close()
     except urllib.error.HTTPError as error:
@@ -214,8 +214,8 @@ def test_a_web_app_calls_two_functions_by_their_short_names(shop: Shop) -> None:
 
 def test_concurrent_requests_each_get_their_own_response(shop: Shop) -> None:
     counts = range(1, 5)
-    with ThreadPoolExecutor(len(counts)) as visitors:
-        receipts = visitors.map(lambda n: shop.get("/receipt", item="coffee", count=n), counts)
+    with ThreadPoolExecutor(len(counts)) as clients:
+        receipts = clients.map(lambda n: shop.get("/receipt", item="coffee", count=n), counts)
 
     assert [text.split() for _, text in receipts] == [
         [str(n), "x", "coffee", f"{2.8 * n:.2f}"] for n in counts
@@ -239,13 +239,13 @@ def test_the_command_line_lists_calls_and_inspects_a_stacks_functions(shop: Shop
     assert funker.ok("call", f"{shop.name}_price", "item=tea").stdout == "320\n"
     assert funker.ok("call", "price", "item=tea", "count=2").stdout == "640\n"
 
-    (shown,) = funker.ok("inspect", "price").json
-    assert shown["name"] == f"{shop.name}_price"
-    assert shown["networks"] == [shop.network]
+    (details,) = funker.ok("inspect", "price").json
+    assert details["name"] == f"{shop.name}_price"
+    assert details["networks"] == [shop.network]
     # The image is in no registry, so it has no digest. The file lacks no other settings, except
     # those for a router, which other tests may have left in this swarm.
-    advice = [one for one in shown["advice"] if "join the router" not in one["problem"]]
-    assert [one["lines"] for one in advice] == [f"image: {shop.images['price']}@sha256:..."]
+    advice = [item for item in details["advice"] if "join the router" not in item["problem"]]
+    assert [item["lines"] for item in advice] == [f"image: {shop.images['price']}@sha256:..."]
 
 
 def test_the_command_line_doesn_t_change_a_stack_s_function(shop: Shop, funker) -> None:
@@ -283,9 +283,9 @@ def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
     refused = funker("call", "price", "item=tea")
     assert refused.code == 2
     assert f'ambiguous_function: "price" matches {", ".join(sorted(prices))}' in refused.stderr
-    answer = caller.run(CALL, "price", {"item": "tea"})
-    assert answer["code"] == "ambiguous_function"
-    assert all(name in answer["message"] for name in prices)
+    response = caller.run(CALL, "price", {"item": "tea"})
+    assert response["code"] == "ambiguous_function"
+    assert all(name in response["message"] for name in prices)
 
     for name, price in prices.items():
         assert funker.ok("call", name, "item=tea").stdout == f"{price}\n"
@@ -293,9 +293,9 @@ def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
 
 
 def test_inspect_lists_the_missing_settings_of_a_bare_stack_file(rival: str, funker) -> None:
-    (shown,) = funker.ok("inspect", f"{rival}_price").json
+    (details,) = funker.ok("inspect", f"{rival}_price").json
 
-    lines = "\n".join(advice["lines"] for advice in shown["advice"])
+    lines = "\n".join(advice["lines"] for advice in details["advice"])
     assert "stop_grace_period: 105s" in lines
     assert "order: start-first" in lines
     assert 'FUNKER_FUNCTION: "{{.Service.Name}}"' in lines
@@ -312,16 +312,16 @@ def test_swarm_rolls_back_a_broken_version_without_a_failed_call(
 
     def deploy(image: str) -> None:
         images = {"PRICE_IMAGE": image, "FRONT_IMAGE": rival_image}
-        docker_command("stack", "deploy", "-c", "-", name, stdin=STANDING, **images)
+        docker_command("stack", "deploy", "-c", "-", name, stdin=PROCESS_ISOLATION_STACK, **images)
 
     deploy(rival_image)
     front = task_of(engine, f"{name}_front")
     front.run(UNTIL_IDLE, [f"{name}_price"])
     deploy(broken)
-    service, give_up = engine.services.get(f"{name}_price"), time.monotonic() + START
+    service, deadline = engine.services.get(f"{name}_price"), time.monotonic() + START_TIMEOUT_S
     while service.attrs.get("UpdateStatus", {}).get("State") != "rollback_completed":
         assert front.run(CALL, "price", {}) == RIVAL_PRICE
-        assert time.monotonic() < give_up, service.attrs["UpdateStatus"]
+        assert time.monotonic() < deadline, service.attrs["UpdateStatus"]
         time.sleep(1)  # each call costs a container
         service.reload()
     assert service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == rival_image

@@ -67,8 +67,8 @@ def test_an_automatic_rollback_keeps_the_narrower_access(stack, engine, funker):
     def is_known_to_work():
         configs = engine.configs.list(filters={"label": f"funker.rollout-of={app.name}"})
         return any(
-            json.loads(base64.b64decode(each.attrs["Spec"]["Data"]))["last_good"]
-            for each in configs
+            json.loads(base64.b64decode(config.attrs["Spec"]["Data"]))["last_good"]
+            for config in configs
         )
 
     until(is_known_to_work, "the first version's record")

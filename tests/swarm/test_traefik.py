@@ -28,7 +28,7 @@ USERS = "ada:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()).decode(
 LOGIN = {"authorization": "Basic " + base64.b64encode(b"ada:secret").decode()}
 
 
-def recipe():
+def documented_commands():
     """Return the commands of each code block in the manual's section on Traefik."""
     page = (ROOT / "docs/guides/https.md").read_text("utf-8")
     section = page.partition("\n## Traefik\n")[2].partition("\n## ")[0]
@@ -42,7 +42,7 @@ def run(*commands):
     subprocess.run(["bash", "-ec", script], env=environ, check=True)
 
 
-def own_labels(name):
+def traefik_labels(name):
     """Return the labels with which an app is behind Traefik, with a login."""
     return {
         "traefik.enable": "true",
@@ -106,14 +106,14 @@ def site(tmp_path):
 def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s_login(
     engine, funker, names, get, site
 ):
-    wildcard, (_, *login) = recipe()
-    asks_for_password = (401, 'Basic realm="traefik"')
-    asks_for_token = (401, 'Basic realm="funker"')
+    wildcard, (_, *login) = documented_commands()
+    password_challenge = (401, 'Basic realm="traefik"')
+    token_challenge = (401, 'Basic realm="funker"')
     engine.services.create(
         BASE,
         SERVE.split(),
         name=names("blog"),
-        labels=own_labels("blog"),
+        labels=traefik_labels("blog"),
         networks=["funker"],
         endpoint_spec=EndpointSpec(mode="dnsrr"),
     )
@@ -122,16 +122,16 @@ def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s
     until(lambda: get("blog", **LOGIN)[0] == 200)
 
     run(*wildcard)
-    until(lambda: get("wiki") == asks_for_token)
-    assert (get("blog"), get("blog", **LOGIN)[0]) == (asks_for_password, 200)
+    until(lambda: get("wiki") == token_challenge)
+    assert (get("blog"), get("blog", **LOGIN)[0]) == (password_challenge, 200)
 
     key = names("traefik")
     run(*(line.replace("traefik --call wiki", f"{key} --call {wiki}") for line in login))
-    until(lambda: get("wiki") == asks_for_password)
+    until(lambda: get("wiki") == password_challenge)
     until(lambda: not engine.containers.list(filters={"name": f"{wiki}."}), "the app's sleep")
     for state in ("asleep", "awake"):
-        assert get("wiki") == asks_for_password, state
-        assert get("other", f"/function/{wiki}/") == asks_for_token, state
+        assert get("wiki") == password_challenge, state
+        assert get("other", f"/function/{wiki}/") == token_challenge, state
         assert get("wiki", **LOGIN)[0] == 200, state
     funker.ok("keys", "rm", key)
 
@@ -140,7 +140,7 @@ def test_deploy_ls_and_inspect_warn_about_traefik_labels_on_a_function(
     control_plane, funker, names, site
 ):
     wiki = names("wiki")
-    labels = [f"--label={name}={value}" for name, value in own_labels("wiki").items()]
+    labels = [f"--label={name}={value}" for name, value in traefik_labels("wiki").items()]
     deploy = ("deploy", "--public", *labels, *site, wiki)
     for command in (deploy, deploy, ("ls",), ("inspect", wiki)):
         output = str(funker.ok(*command))

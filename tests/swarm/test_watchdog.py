@@ -41,9 +41,9 @@ def watchdog_image(engine: DockerClient, name: str) -> str:
         f"FROM {BASE}\nCOPY watchdog /usr/bin/fwatchdog\nRUN chmod 755 /usr/bin/fwatchdog\n"
         'ENTRYPOINT []\nCMD ["fwatchdog"]\n'
     )
-    theirs = f"theirs/{name}:1"
-    builder.run(engine, dockerfile=dockerfile, extra={"watchdog": WATCHDOG.encode()}, tag=theirs)
-    return theirs
+    image = f"theirs/{name}:1"
+    builder.run(engine, dockerfile=dockerfile, extra={"watchdog": WATCHDOG.encode()}, tag=image)
+    return image
 
 
 @pytest.mark.release
@@ -51,13 +51,13 @@ def test_an_openfaas_image_is_imported_deployed_and_called(
     funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     name = names("greet")
-    theirs = watchdog_image(engine, name)
+    image = watchdog_image(engine, name)
 
     stack = tmp_path / "stack.yaml"
-    stack.write_text(f"functions: {{{name}: {{image: '{theirs}'}}}}")
-    made = funker.ok("import", stack).stdout
-    assert f"image: funker/{name}:" in made
+    stack.write_text(f"functions: {{{name}: {{image: '{image}'}}}}")
+    imported = funker.ok("import", stack).stdout
+    assert f"image: funker/{name}:" in imported
 
     for isolation in ("container", "none"):
-        funker.ok("deploy", "--image", theirs, "--isolation", isolation, name)
+        funker.ok("deploy", "--image", image, "--isolation", isolation, name)
         assert funker.ok("call", name, "--data", "Ada").stdout.strip() == "Hello, Ada!"

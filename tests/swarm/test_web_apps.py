@@ -58,7 +58,7 @@ COPY server.py /srv/
 WORKDIR /srv
 CMD ["server", "server.py"]
 """
-#: A web server that reads its port from PORT, and says which version it is.
+#: A web server that reads its port from PORT, and responds with its version.
 SERVER = """\
 import os, time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -92,8 +92,8 @@ def image(engine: DockerClient, module_names: Names) -> Callable[[str], str]:
 
 
 def get(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        return str(answer.read().decode())
+    with urllib.request.urlopen(url, timeout=60) as response:
+        return str(response.read().decode())
 
 
 def test_an_image_without_a_shell_serves_as_an_unprivileged_user(
@@ -147,20 +147,20 @@ def test_the_old_version_serves_until_a_slow_server_is_ready(
     (tmp_path / "server.py").write_text(SERVER)
     deploy = ["deploy", tmp_path, name, "--port", "81", "--public"]
     funker.ok(*deploy)
-    page, seen = f"{url}/function/{name}/", list[str]()
+    page, versions = f"{url}/function/{name}/", list[str]()
     with ThreadPoolExecutor() as threads:
         update = threads.submit(funker.ok, *deploy, "-e", "VERSION=2", "-e", "START_S=10")
         while not wait([update], PAUSE_S).done:
-            seen.append(get(page))
+            versions.append(get(page))
         update.result()
-    assert seen[0] == "1"
+    assert versions[0] == "1"
     assert get(page) == "2"
 
 
 def test_a_deploy_fails_if_the_replicas_exit_immediately(
     funker: Funker, image: Callable[[str], str], names: Names, url: str
 ) -> None:
-    """The autoscaler soon gives up such a function, and then wants no replicas."""
+    """The autoscaler soon stops restarting such a function, and then wants no replicas."""
     failed = funker("deploy", "--image", image(f'FROM {BASE}\nCMD ["false"]'), names("shop"))
     assert failed.code == 1, failed
     assert "Its image may need `--port PORT`." in failed.stderr

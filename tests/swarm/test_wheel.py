@@ -30,7 +30,7 @@ CONSTRAINTS = ROOT / "constraints.txt"
 COMMAND_TIMEOUT_S = 300
 
 #: A caller's image with only pyzmq and the wheel.
-RECIPE = f"""
+DOCKERFILE = f"""
 FROM {BASE}
 ENV PIP_BREAK_SYSTEM_PACKAGES=1
 COPY . /tmp/wheel
@@ -100,8 +100,8 @@ class Environment:
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The wheel in FUNKER_WHEEL, or a new wheel from the source distribution, as for a release."""
-    if given := os.environ.get("FUNKER_WHEEL"):
-        return Path(given)
+    if path := os.environ.get("FUNKER_WHEEL"):
+        return Path(path)
     directory = tmp_path_factory.mktemp("dist")
     subprocess.run(
         [sys.executable, "-m", "build", "--outdir", directory, ROOT],
@@ -146,8 +146,8 @@ def bare(wheel: Path, new_environment: Callable[[], Environment]) -> Environment
 def hello(installed: Environment, module_names: Names) -> str:
     """A function that the installed wheel has created, built and deployed."""
     name = module_names("hello")
-    made = installed("funker", "new", name)
-    assert made == f"{name}/handler.py\n{name}/funker.yaml\n{name}/.dockerignore\n"
+    created = installed("funker", "new", name)
+    assert created == f"{name}/handler.py\n{name}/funker.yaml\n{name}/.dockerignore\n"
     assert installed("funker", "build", name).startswith(f"funker/{name}:")
     assert installed("funker", "deploy", name) == f"{name}\n"
     return name
@@ -205,7 +205,7 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
 def test_a_container_with_pyzmq_and_the_wheel_alone_calls_by_service_name(
     wheel: Path, hello: str, engine: DockerClient, name: str
 ) -> None:
-    files = {"Dockerfile": RECIPE.encode(), wheel.name: wheel.read_bytes()}
+    files = {"Dockerfile": DOCKERFILE.encode(), wheel.name: wheel.read_bytes()}
     files[CONSTRAINTS.name] = CONSTRAINTS.read_bytes()
     image, _ = engine.images.build(
         fileobj=context_of(files), custom_context=True, tag=f"test/{name}:1", rm=True
@@ -231,8 +231,8 @@ def test_callers_and_serving_programs_need_only_pyzmq_and_the_wheel(
 
     address = f"127.0.0.1:{free_port()}"
     with serving(bare, PROGRAM, address) as process:
-        answer = bare("python", "-c", CALL, *map(json.dumps, ("add", address, {"x": 1, "y": 2})))
-        assert answer == "3\n"
+        result = bare("python", "-c", CALL, *map(json.dumps, ("add", address, {"x": 1, "y": 2})))
+        assert result == "3\n"
         assert process.wait(COMMAND_TIMEOUT_S) == 0
 
 
@@ -252,7 +252,7 @@ def context_of(files: dict[str, bytes]) -> io.BytesIO:
 def serving(
     environment: Environment, program: str, address: str
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Start a program that answers one call, on the loopback interface."""
+    """Start a program that serves one call, on the loopback interface."""
     process = subprocess.Popen(
         [environment.directory / "bin" / "python", "-c", program],
         cwd=environment.directory,

@@ -45,11 +45,11 @@ def handle(act: Any = "echo", **given: Any) -> Any:
             return Path(os.environ.get(given["variable"], given["path"])).read_text()
         case "remember":
             SEEN.append(given["word"])
-            notes = Path(tempfile.gettempdir(), "contract-notes")
-            with notes.open("a") as file:
+            trace_file = Path(tempfile.gettempdir(), "contract-notes")
+            with trace_file.open("a") as file:
                 file.write(given["word"])
             os.environ["CONTRACT_WORD"] = given["word"]
-            return [SEEN, notes.read_text()]
+            return [SEEN, trace_file.read_text()]
     return given
 
 

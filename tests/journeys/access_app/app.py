@@ -1,4 +1,4 @@
-"""A web server that says which version it is. FAULT makes it fail in one of three ways."""
+"""A web server that reports its version. FAULT makes it fail in one of three ways."""
 
 import json
 import os
@@ -11,12 +11,12 @@ FAULT = os.environ.get("FAULT", "")
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        page = {
+        fields = {
             "version": int(os.environ["VERSION"]),
             "access": os.environ["ACCESS"],
             "email": self.headers.get("X-Forwarded-Email"),
         }
-        body = json.dumps(page).encode()
+        body = json.dumps(fields).encode()
         self.send_response(500 if FAULT == "errors" and self.path == "/hook" else 200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
