@@ -2,7 +2,7 @@
 
 plan             decides which pytest processes run, and what they need (pure)
 execution        installs tools, starts engines, runs a plan, and prints the summary
-leftovers        stops the local controllers of an interrupted run
+leftovers        stops the local controllers and labs of an interrupted run
 release          `scripts/test release`: runs jobs, and records their results
 release_jobs     the jobs of the release tier (pure)
 release_results  the stored result of each job, and their table

@@ -58,7 +58,7 @@ def execute(plan: Plan, *, engine: str, flaky_file: Path | None = None) -> int:
     codes: dict[str, int] = {}
     followers: dict[Run, Callable[[], int]] = {}
     with ExitStack() as cleanup, ThreadPoolExecutor(1) as setup, ExitStack() as running:
-        os.environ.update(running.enter_context(leftovers.controllers_stopped()))
+        os.environ.update(running.enter_context(leftovers.stopped_afterwards()))
         reruns = None
         if flaky_file:
             reports = Path(running.enter_context(TemporaryDirectory(prefix="funker-reports-")))

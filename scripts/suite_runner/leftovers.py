@@ -1,6 +1,6 @@
-"""Stops the local controllers that an interrupted pytest leaves behind.
+"""Stops the local controllers and the labs that an interrupted pytest leaves behind.
 
-Their agents are daemons, and pytest kills its workers before their fixtures have cleaned up.
+They are daemons, and pytest kills its workers before their fixtures have cleaned up.
 """
 
 from __future__ import annotations
@@ -12,26 +12,36 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
+import workspace
+
 #: Every process of one run inherits this variable, with a value that no other run has.
 #: Fixtures drop variables that begin with FUNKER_.
 MARKER = "TEST_RUN_TOKEN"
-AGENT = b"funker.backends.local.agent"
+AGENT = "funker.backends.local.agent"
 
 
 @contextlib.contextmanager
-def controllers_stopped() -> Iterator[dict[str, str]]:
-    """Yield variables for the tests. Afterwards, stop the agents that have inherited them."""
+def stopped_afterwards() -> Iterator[dict[str, str]]:
+    """Yield variables for the tests. Afterwards, stop the daemons that have inherited them."""
     token = secrets.token_hex(8)
     try:
         yield {MARKER: token}
     finally:
+        labs = set()
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # the process has ended, or is another user's
-                if _is_agent_with(f"{MARKER}={token}".encode(), process):
+                variables = dict(entry.partition("=")[::2] for entry in _read(process / "environ"))
+                if variables.get(MARKER) != token:
+                    continue
+                command = _read(process / "cmdline")
+                if AGENT in command:
                     os.kill(int(process.name), signal.SIGTERM)
+                # Only labs that a test has started: other runs may share the script's own lab.
+                elif command[0] == "dockerd" and "PYTEST_CURRENT_TEST" in variables:
+                    labs.add(variables.get("FUNKER_LAB_DIR", ""))
+        for lab in filter(None, labs):
+            workspace.child(str(workspace.SCRIPTS / "lab"), "down", env={"FUNKER_LAB_DIR": lab})
 
 
-def _is_agent_with(variable: bytes, process: Path) -> bool:
-    if AGENT not in (process / "cmdline").read_bytes().split(b"\0"):
-        return False
-    return variable in (process / "environ").read_bytes().split(b"\0")
+def _read(file: Path) -> list[str]:
+    return os.fsdecode(file.read_bytes()).split("\0")

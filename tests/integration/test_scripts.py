@@ -110,7 +110,7 @@ def test_a_run_stops_the_controllers_that_it_has_left_and_no_other():
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:
         other = started(f"{directory}/other", {})
         try:
-            with leftovers.controllers_stopped() as variables:
+            with leftovers.stopped_afterwards() as variables:
                 started(f"{directory}/left", variables)
             until(lambda: not Path(directory, "left/sockets/agent").exists(), "the agent's exit")
             assert Path(directory, "other/sockets/agent").exists()

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import docker
 import pytest
+from suite_runner import leftovers
 
 pytestmark = pytest.mark.release
 
@@ -99,6 +100,15 @@ def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
     assert traces(slot) == []
     assert not lab.directory.exists()
     assert str(container.id) not in run("ps", "-e", "-o", "args")
+    assert engine.ping(), "the other lab's engine was stopped"
+
+
+def test_a_run_stops_a_lab_that_its_tests_have_left(lab: Lab, engine, monkeypatch) -> None:
+    lab("down")
+    with leftovers.stopped_afterwards() as variables:
+        monkeypatch.setenv(leftovers.MARKER, variables[leftovers.MARKER])
+        lab("up", "--private-engine")
+    assert not lab.directory.exists()
     assert engine.ping(), "the other lab's engine was stopped"
 
 
