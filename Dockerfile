@@ -4,6 +4,7 @@
 #     docker build -t funker .
 #
 # --build-arg BASE=IMAGE selects another base image, which needs pip and Python 3.11 or later.
+# --build-arg COMMIT=$(git rev-parse HEAD) sets the commit that `funker --version` shows.
 ARG BASE=python:3.12-slim
 FROM ${BASE}
 USER root
@@ -34,7 +35,9 @@ COPY compose.yaml compose.publish.yaml compose.http.yaml compose.https.yaml \
      compose.postgresql.yaml compose.registry.yaml /opt/funker/
 COPY runtime/ /opt/funker/runtime/
 COPY funker/ /opt/funker/funker/
-RUN python3 -m compileall -q --invalidation-mode unchecked-hash /opt/funker
+ARG COMMIT
+RUN python3 -m compileall -q --invalidation-mode unchecked-hash /opt/funker \
+    && if [ -n "$COMMIT" ]; then echo "$COMMIT" > /opt/funker/funker/packaged/commit.txt; fi
 WORKDIR /tmp
 USER 10001:10001
 ENTRYPOINT ["funker"]

@@ -79,7 +79,12 @@ GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
+        from funker.images.runtime import program_version
+        from funker.packaged import source_commit
+
         output.data(f"funker {__version__}\n")
+        # On stderr, because up to release 0.2.0-4, scripts get only the version on stdout.
+        output.note(f"commit {source_commit.find() or 'unknown'}, code {program_version()}")
         raise typer.Exit
 
 
@@ -107,7 +112,10 @@ def _global_options(
     version: Annotated[  # noqa: ARG001  # handled by its callback
         bool,
         typer.Option(
-            "--version", callback=_print_version, is_eager=True, help="Show the version and exit."
+            "--version",
+            callback=_print_version,
+            is_eager=True,
+            help="Show the version and the commit, and exit.",
         ),
     ] = False,
 ) -> None:

@@ -27,6 +27,7 @@ from funker.images.builder import (
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.plan import LABEL_BASE, LABEL_PLATFORM, TAG_DIGITS, Plan, digest, file_digests
 from funker.images.registry import PullError, pull
+from funker.packaged import source_commit
 from funker.progress_log import report_progress
 
 NAME = "funker-controller"
@@ -84,13 +85,15 @@ def build(*, docker: DockerClient, base: str | None = None) -> Image:
     with engine_errors(f"can't build {NAME}"):
         base_attrs = base_image(docker, base or DEFAULT_BASE)
         planned = _plan_on(base_attrs, files)
-        buildargs = {"BASE": str(base_attrs["Id"])}
-        image = ensure_planned(docker, planned, extra=files, buildargs=buildargs)
+        if not (image := find_planned(docker, planned)):
+            # The commit isn't part of the tag, or every commit would restart the controller.
+            buildargs = {"BASE": str(base_attrs["Id"]), "COMMIT": source_commit.find()}
+            image = ensure_planned(docker, planned, extra=files, buildargs=buildargs)
     return Image(image, planned.tag, NAME, platform_of(base_attrs))
 
 
 def plan(dockerfile: str, files: Mapping[str, bytes], *, base_id: str, platform: str) -> Plan:
-    """Plan the image, with a hash of all build inputs as its tag."""
+    """Plan the image, with a hash of its files, base and platform as its tag."""
     version = digest([dockerfile, base_id, platform, file_digests(files)])
     return Plan(
         tag=f"{NAME}:{version[:TAG_DIGITS]}",

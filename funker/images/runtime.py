@@ -26,6 +26,8 @@ SHARED_PACKAGES = ("client", "protocol", "rpc", "util")
 _VERSION_DIGITS = 12
 #: File types of the Python and Node.js code, and of the dashboard with its libraries' licences.
 _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"})
+#: Where a wheel has the templates of `funker new`. A clone has them elsewhere, and the same hash.
+_TEMPLATES = "funker/packaged/languages/"
 
 
 @cache
@@ -74,7 +76,8 @@ def program_version() -> str:
     paths = code_files(Path(funker.__file__).parent, "funker") | code_files(
         directory(), "funker_runtime"
     )
-    return runtime_version({name: path.read_bytes() for name, path in paths.items()})
+    names = [name for name in paths if not name.startswith(_TEMPLATES)]
+    return runtime_version({name: paths[name].read_bytes() for name in names})
 
 
 @cache

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 import funker
@@ -33,8 +35,10 @@ def test_a_group_without_a_command_shows_its_help(run_cli):
     assert run_cli("jobs") == run_cli("jobs", "--help")
 
 
-def test_the_version_is_one_line(run_cli):
-    assert run_cli("--version") == (0, f"funker {funker.__version__}\n", "")
+def test_the_version_is_alone_on_stdout_and_the_commit_goes_to_stderr(run_cli):
+    code, stdout, stderr = run_cli("--version")
+    assert (code, stdout) == (0, f"funker {funker.__version__}\n")
+    assert re.fullmatch(r"commit ([0-9a-f]{12}(-dirty)?|unknown), code [0-9a-f]{12}\n", stderr)
 
 
 @pytest.mark.parametrize(
