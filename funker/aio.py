@@ -65,5 +65,5 @@ def _as_function(function: str | Function) -> Function:
     return functions.function(function) if isinstance(function, str) else function
 
 
-#: Importable from here in released versions.
+#: Importable from here up to release 0.2.0-4.
 answer = decode_result

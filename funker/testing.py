@@ -354,6 +354,6 @@ async def _awaited(value: Any) -> Any:
     return await value
 
 
-# Importable from here in released versions.
+# Importable from here up to release 0.2.0-4.
 choose = resolve_name
 prepared = prepare_handler

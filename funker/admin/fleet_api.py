@@ -15,12 +15,12 @@ from funker.protocol.key_permissions import FLEET, PREVIEW
 
 class ControllerInfo(TypedDict):
     version: str
-    #: A hash of the controller's code. Older releases don't send it.
+    #: A hash of the controller's code. Missing up to release 0.2.0-1.
     program: NotRequired[str]
     backend: str
     arch: str
     remote_deploy: bool
-    #: The port of `funker up --https`, or 0. Release 0.2.0 doesn't send it.
+    #: The port of `funker up --https`, or 0. Missing up to release 0.2.0-4.
     https_port: NotRequired[int]
 
 
@@ -65,7 +65,7 @@ class DeployFields(TypedDict):
     named: NotRequired[bool]
     message: NotRequired[str]
     commit: NotRequired[str]
-    #: The commit's subject. Release 0.2.0 refuses this field.
+    #: The commit's subject. Up to release 0.2.0-4, controllers refuse this field.
     subject: NotRequired[str]
 
 

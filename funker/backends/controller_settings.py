@@ -76,7 +76,7 @@ class ControllerSetting(NamedTuple):
     replaces: str = ""
     #: On the local backend, the only process that gets the variable. None for all.
     process: Literal["agent", "jobs"] | None = None
-    #: An older name of the flag.
+    #: The flag's name up to release 0.2.0-3.
     alias: str = ""
     secret: SecretFile | None = None
     #: Whether the value is saved as a setting, but never shown.

@@ -40,7 +40,7 @@ ROLLOUT_LABEL = "funker.rollout-of"
 ALERTS_LABEL = "funker.alerts"
 #: Marks the config with the state of scheduled backups.
 BACKUP_STATE_LABEL = "funker.backup-state"
-#: Format version of a stored key. Increment it for any change that would make an older release
+#: Format version of a stored key. Increment it for any change after which an older release would
 #: grant the key too many permissions.
 _KEY_FORMAT = 1
 #: Docker's limit for the name of a config or secret, in characters.

@@ -1,6 +1,6 @@
 """Parses the structured (JSON) log lines of replicas.
 
-Replicas write `{"time":…,"function":…,"call":…,"stream":…,"text":…}`. Older replicas, replicas with
+Replicas write `{"time":…,"function":…,"call":…,"stream":…,"text":…}`. Replicas with
 FUNKER_LOG=plain and other programs in a container write plain text.
 """
 

@@ -1,7 +1,7 @@
 """Takes a consistent copy of an SQLite job store that is in use.
 
 Imports only the standard library, because the swarm backend runs this source in the controller's
-image, which may be from an earlier release.
+image, which may be from any release.
 """
 
 import contextlib

@@ -134,7 +134,7 @@ def _ending(
 
 
 def _ending_without_record(backend: Backend, name: str, canary: StartedCanary) -> _Ending:
-    """Read the decision of a controller of an earlier release from the function's versions."""
+    """Read the decision from the versions. Controllers store no record up to release 0.2.0-4."""
     with contextlib.suppress(FunctionNotFound):
         newest = next(iter(backend.versions(name)), None)
         if newest is not None and newest.number != canary.previous_version:

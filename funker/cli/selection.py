@@ -115,8 +115,8 @@ def _from_project(
 def _from_other_project(request: Request, warn: Callable[[str], object]) -> Selection | None:
     """Select from the project in the directory that the argument names, if there is one.
 
-    Released versions deploy any directory that is a function under the directory's name. So a
-    project applies only where it keeps that name, or where the directory isn't a function.
+    Up to release 0.2.0-4, any directory that is a function is deployed under the directory's name.
+    So a project applies only where it keeps that name, or where the directory isn't a function.
     """
     from funker.images.source.git import default_name
     from funker.project import discovery, reader

@@ -110,7 +110,8 @@ def _encode_converted(value: Any) -> tuple[str, bytes]:
             "the arguments can't be sent (a model would replace its secret with asterisks): "
             "pass its fields, with the secret's get_secret_value()"
         )
-    if field := lost_field(value):  # no error, because released programs send such models
+    # No error, because such models are accepted up to release 0.2.0-4.
+    if field := lost_field(value):
         warn_caller(
             f"{field} has `exclude=True` and isn't sent, so the function may get its default. "
             "Pass the model's fields to send it, or its model_dump() to leave it out"

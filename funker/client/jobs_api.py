@@ -103,7 +103,7 @@ class JournalEntry(Step):
 
 class Journal(TypedDict):
     steps: list[JournalEntry]
-    #: When the journal is loaded: the answers of `funker.patched`. Earlier releases have none.
+    #: When the journal is loaded: the answers of `funker.patched`. Missing up to release 0.2.0-4.
     patches: NotRequired[dict[str, bool]]
     #: The `after` of the next page, if there is one.
     next: NotRequired[str]

@@ -1,4 +1,4 @@
-"""Legacy entry points for the router and the reconciler, which old copies of compose.yaml start.
+"""The entry points that compose.yaml starts up to release 0.1.0-1.
 
-They are aliases of `funker.router` and `funker.reconciler`. Needed until 0.3.
+They are aliases of `funker.router` and `funker.reconciler`.
 """

@@ -1,4 +1,4 @@
-"""`python -m funker.controller.reconciler`: a legacy alias of `python -m funker.reconciler`."""
+"""`python -m funker.controller.reconciler`: an alias of `python -m funker.reconciler`."""
 
 from funker.reconciler.loop import main
 

@@ -1,4 +1,4 @@
-"""Refuses settings that the running controller is too old to enforce."""
+"""Refuses settings that controllers up to release 0.2.0-4 would ignore."""
 
 from __future__ import annotations
 

@@ -289,7 +289,7 @@ class Deployer:
         except FunkerError:
             records = self.backend.rollouts(spec.name)
             is_decided = any(record.id == started.id and record.decided for record in records)
-            # A controller of an earlier release stores no record, but versions.
+            # Up to release 0.2.0-4, a controller stores no record, but versions.
             if not is_decided and self._latest_version(spec.name) == started.previous_version:
                 raise
         self.canaries[spec.name] = started

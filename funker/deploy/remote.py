@@ -148,7 +148,7 @@ class KeyDeployer:
         try:
             result = self._send(fleet_api.deploy(fields, wait=True, scope=plan.scope))
         except DeployFailed as error:
-            if not error.message.startswith("subject: no such setting"):  # from release 0.2.0
+            if not error.message.startswith("subject: no such setting"):  # up to release 0.2.0-4
                 raise
             result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})

@@ -55,7 +55,7 @@ def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]
             f"the image of {name} contains no runtime to renew",
             hint=f"Deploy the function again: `funker deploy PATH {name}`, or with --image.",
         )
-    # In 0.1.0, JavaScript functions had a separate replica program. Needed until 0.3.
+    # Up to release 0.1.0-1, JavaScript functions had a separate replica program.
     is_node = entrypoint[2:3] == ["node"] or any(
         variable.startswith("FUNKER_JAVASCRIPT=") for variable in config.get("Env") or []
     )

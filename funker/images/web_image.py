@@ -132,7 +132,8 @@ def has_relocatable_runtime(config: Mapping[str, Any]) -> bool:
 def server_entrypoint(config: Mapping[str, Any]) -> list[str]:
     """Return an image's ENTRYPOINT without the runtime.
 
-    It is empty for images of earlier releases, which have the server's whole command in CMD.
+    It is empty for images built up to release 0.2.0-4, which have the server's whole command in
+    CMD.
     """
     entrypoint = [*(config.get("Entrypoint") or [])]
     if has_relocatable_runtime(config):

@@ -27,7 +27,7 @@ from funker.spec.parse.build_options import (
 )
 from funker.spec.settings_table import SETTINGS
 
-#: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
+#: The last-applied label. Looks like a user's label, so it is preserved up to release 0.1.0-2.
 LABEL = "io.funker.said"
 #: Fields that apply to a single deploy, and aren't recorded.
 _UNRECORDED_FIELDS = ("source", "image", "name", "checks", "pull")

@@ -167,7 +167,7 @@ class Project(NamedTuple):
             is_in_environment(function.name, function.labels, label, self.suffix, names)
             for declared in self.functions
             if declared.name == function.name
-            for label in (declared.project, "")  # earlier releases wrote no label
+            for label in (declared.project, "")  # no label up to release 0.2.0-3
         )
 
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:

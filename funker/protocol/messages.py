@@ -397,7 +397,8 @@ class Cancel(Message, kind="CANCEL"):
 class Withdraw(Message, kind="WITHDRAW"):
     """Cancel a call only if it is queued at the router and has never started.
 
-    This isn't a field of CANCEL, because an older router would ignore it and stop a running call.
+    This isn't a field of CANCEL, because a router up to release 0.2.0-3 would ignore it and stop a
+    running call.
     """
 
     id: Id
@@ -559,7 +560,8 @@ class Pong(Message, kind="PONG"):
     known: bool = True
     #: Maximum body size in bytes. 0 if unknown.
     max_body: Count = 0
-    # Clients check the next two fields until 0.3, because 0.1.0 routers support neither feature.
+    # Clients check the next two fields because routers up to release 0.1.0-2 support neither
+    # feature.
     #: From a router to a new client: batched ACKs are supported.
     many_acks: bool = False
     #: From a router: streaming (PART) is supported.

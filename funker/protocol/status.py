@@ -331,7 +331,7 @@ class RouterStatus:
     facts: list[HealthReport] = field(default_factory=list)
     #: Number of messages and connections that were rejected because of their key.
     refused: int = 0
-    #: Whether the controller enforces `--hide-errors`. Earlier releases ignore its label.
+    #: Whether the controller enforces `--hide-errors`. Its label is ignored up to release 0.2.0-4.
     can_hide_errors: bool = False
     #: Whether the controller reads the schedules `cron(…)`, `rate(…)` and `at(…)`.
     can_read_aws_schedules: bool = False

@@ -253,7 +253,7 @@ class Planner:
         return json.dumps(body).encode()
 
     def on_snapshot_confirmed(self, status: Mapping[str, Any]) -> None:
-        """Record that the router has the last snapshot. Earlier releases name no version."""
+        """Record that the router has the last snapshot. No version up to release 0.2.0-3."""
         self._catalogue_version = status.get("catalogue_version")
 
     def _full_snapshot(

@@ -57,7 +57,7 @@ class BuiltinFunction(NamedTuple):
 class BuiltinServer:
     """Serves functions from the running event loop, each on a channel of one connection.
 
-    A router of an earlier release rejects channels. Each function then gets its own connection.
+    A router up to release 0.2.0-4 rejects channels. Each function then gets its own connection.
     """
 
     def __init__(
@@ -105,7 +105,7 @@ class BuiltinServer:
         link.connection.watch(LoopWatcher(functools.partial(self._read, link)))
 
     def _connect_separately(self) -> None:
-        """Replace the shared connection. Needed until 0.3, for routers without channels."""
+        """Replace the shared connection. Routers have no channels up to release 0.2.0-4."""
         self._links.pop().connection.close(linger=0)
         for served in self._served:
             served.session.disconnected()

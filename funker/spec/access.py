@@ -20,7 +20,7 @@ from funker.spec.labels import read_http, write_policies
 from funker.spec.settings_table import SETTINGS
 
 #: Holds the version's own access while it is restricted. Outside the reserved `funker.` prefix, so
-#: earlier releases preserve it as a user label.
+#: it is preserved as a user label up to release 0.2.0-4.
 LABEL = "io.funker.access"
 #: Format version of the label.
 FORMAT = 1

@@ -24,7 +24,7 @@ PROMOTION_CALLS = 50
 #: A canary that hasn't received enough calls within this time is aborted.
 CANARY_TIMEOUT_S = 600.0
 
-#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
+#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.1.0-2.
 LABEL = "io.funker.canary"
 
 
@@ -75,7 +75,7 @@ def as_canary(
     # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
     scaling = {} if weight else {"replicas": 1, "scale": None}
     fields = asdict(about)
-    # The subject is outside of `about`, because release 0.2.0 refuses unknown fields there.
+    # The subject is outside of `about`, where unknown fields are refused up to release 0.2.0-4.
     subject = fields.pop("subject")
     content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
     content |= {"subject": subject} if subject else {}

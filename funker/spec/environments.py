@@ -16,7 +16,7 @@ from typing import NamedTuple
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers
 
-#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
+#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
 LABEL = "io.funker.environment"
 #: The function's project and environment, such as `shop/staging`. Also preserved as a user label.
 PROJECT_LABEL = "io.funker.project"
@@ -49,7 +49,7 @@ class EnvironmentLabel(NamedTuple):
         return self.expires or math.inf
 
     def label(self) -> dict[str, str]:
-        # Omit newer fields when empty, so a label from an earlier release is unchanged.
+        # Omit newer fields when empty, so a label written up to release 0.2.0-2 is unchanged.
         newer = ("branch", "expires", "cleanup")
         fields = {
             name: value for name, value in self._asdict().items() if value or name not in newer
@@ -76,7 +76,7 @@ def is_in_environment(
 
 
 def _has_suffix(function: str, suffix: str, names: Collection[str]) -> bool:
-    """Infer from its name whether a function has this suffix. Earlier releases didn't record it.
+    """Infer from its name whether a function has this suffix: unrecorded up to release 0.2.0-1.
 
     `web-b-a` could be `web-b` with `-a`, or `web` with `-b-a`. Unless the project has a `web-b`,
     the longer suffix is assumed, so that a function of another environment is never removed by

@@ -76,8 +76,8 @@ DEFAULT_WATCH_S = 300.0
 
 _MIN_MEMORY_BYTES = 6 * 1024 * 1024  # Docker rejects lower memory limits
 _RESERVED_LABEL_PREFIXES = ("funker.", "com.docker.")
-#: Fields that aren't serialized while they have their default value, because earlier releases
-#: reject stored specs that contain them.
+#: Fields that aren't serialized while they have their default value, because stored specs that
+#: contain unknown fields are rejected up to release 0.2.0-4.
 _OPTIONAL_FIELDS = (
     "watch",
     "update_order",

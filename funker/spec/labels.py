@@ -32,7 +32,7 @@ from funker.spec.route import parse_origins, parse_public_paths, split_list
 from funker.spec.settings_table import SETTINGS
 
 #: Holds the id of the command, such as `funker dev`, that runs a temporary function. Outside the
-#: reserved `funker.` prefix, so earlier releases preserve it as a user label.
+#: reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-4.
 TEMPORARY_LABEL = "io.funker.temporary"
 #: Marks a version whose image stayed on one node, because the push to the registry failed.
 UNPUSHED_LABEL = "io.funker.unpushed"

@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
+#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
 LABEL = "io.funker.parameters"
 #: Longer docstrings are truncated.
 MAX_DOC_CHARS = 4000
@@ -40,7 +40,7 @@ class Signature(NamedTuple):
     parameters: tuple[Parameter, ...] | None = None
     #: Whether the handler's only parameter receives the entire body.
     takes_body: bool = False
-    # New fields are safe here. In `Parameter`, earlier releases would reject them.
+    # New fields are safe here. In `Parameter`, they are rejected up to release 0.2.0-4.
     #: JSON schemas of the classes and aliases from the handler's module that annotations refer to.
     types: Mapping[str, Any] = {}
     #: Whether the handler has `**kwargs`.
@@ -84,7 +84,8 @@ class Signature(NamedTuple):
         serialized = (
             None if parameters is None else [parameter._asdict() for parameter in parameters]
         )
-        # Omit newer fields at their defaults, so a label from an earlier release is unchanged.
+        # Omit newer fields at their defaults, so a label written up to release 0.2.0-4 is
+        # unchanged.
         newer_fields = self._fields[self._fields.index("types") :]
         defaults = {name: self._field_defaults[name] for name in newer_fields}
         fields = {

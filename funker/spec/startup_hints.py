@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
+#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
 LABEL = "io.funker.remedies"
 
 

@@ -30,7 +30,7 @@ FORMAT = 1
 #: Longer deploy messages are truncated when stored.
 MAX_MESSAGE_CHARS = 500
 #: Service label with the number of the running version. Outside the reserved `funker.` prefix, so
-#: earlier releases preserve it as a user label.
+#: it is preserved as a user label up to release 0.2.0-1.
 NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
@@ -174,7 +174,7 @@ def version_from_labels(labels: Mapping[str, str]) -> Version | None:
     try:
         fields = json.loads(labels[DEPLOY_LABEL])
         return Version.from_json({**fields, "number": version_number_of(labels) or 1})
-    except (KeyError, ValueError, TypeError):  # from an earlier release, or edited by hand
+    except (KeyError, ValueError, TypeError):  # missing up to release 0.2.0-2, or edited by hand
         return None
 
 

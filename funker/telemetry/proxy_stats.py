@@ -93,7 +93,7 @@ class ProxyStats:
     def from_json(cls, body: bytes) -> ProxyStats:
         """Parse the body of a SERVED message. Raises `ProtocolError`.
 
-        Earlier releases send shorter arrays.
+        Up to release 0.2.0-3, gateways send shorter arrays.
         """
         stats = cls()
         try:

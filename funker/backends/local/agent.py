@@ -203,7 +203,7 @@ class Agent:
             "leaving": bool(self._shutdown_requests),
             "remote_deploy": os.environ.get("FUNKER_REMOTE_DEPLOY") == "1",
             "children": {process.name: process.pid for process in self._controller},
-            # Earlier releases expect `problem`.
+            # Up to release 0.2.0-1, commands read `problem` instead of `refused`.
             "http": {
                 "address": self._gateway.address,
                 "refused": self._gateway.listen_error,

@@ -57,7 +57,7 @@ def _wait_until_stable(
     stable_at = math.inf
     while True:
         preflight: dict[str, Any] | None = status.get("trials", {}).get(id)
-        if preflight is None:
+        if preflight is None:  # up to release 0.2.0-3, agents run no preflights
             problem = "the controller has restarted, or is from an earlier release"
             raise Unverified(name, problem, hint="Run `funker up`, and try again.")
         if failure := preflight["failure"]:

@@ -194,7 +194,8 @@ class LocalRollout:
                 self._after = before
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
-                # Released agents start replicas without limit if the target counts as rolled back.
+                # Up to release 0.2.0-4, agents start replicas without limit if the target counts as
+                # rolled back.
                 is_replaced = self._immediate and replace(old, spec=spec).revision != old.revision
                 rolled_back_revision = old.revision if is_replaced else ""
                 access = access_after_write(spec.name, (current or old).access, Access.of(spec))

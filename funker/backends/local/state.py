@@ -52,8 +52,8 @@ from funker.spec.access import Access, AccessState, with_own_access
 from funker.spec.content import Kind
 from funker.spec.replica_env import environment
 
-#: Format version of function files; the oldest files have none. Increment it for changes that older
-#: releases would misread, not for new fields.
+#: Format version of function files, which have none up to release 0.1.0-2. Increment it for changes
+#: that older releases would misread, not for new fields.
 FORMAT = 1
 #: The top-level fields of a function file that this release supports.
 _FIELDS = {

@@ -1,4 +1,4 @@
-"""Implements `LabelledStore` on the state directory, in the file layout of earlier releases.
+"""Implements `LabelledStore` on the state directory, in a layout that all releases share.
 
 functions/NAME.versions  the versions of a function: a list of JSON objects, newest first
 keys/NAME.json           a user-created key

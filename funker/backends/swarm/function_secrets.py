@@ -25,8 +25,8 @@ from funker.backends.swarm.services.store import SwarmStore
 _LABEL = "funker.secret"
 #: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
 _DEPLOYER_LABEL = "funker.secret.of-deployers"
-#: The value of `funker.secret` in releases that couldn't replace secrets. It stands for the
-#: secret's own name.
+#: The value of `funker.secret` up to release 0.1.0-2, which couldn't replace secrets. It stands for
+#: the secret's own name.
 _LEGACY_LABEL_VALUE = "true"
 #: Marks the staged secret of a replacement. Its `funker.secret` label is a name, even if "true".
 _STAGED_LABEL = "funker.secret.staged"

@@ -255,7 +255,7 @@ def _deploy_by_key(
                 output.note(f"{removed_name} removed")
         try:
             _print_project_summary(project, deployer.endpoints(functions))
-        except FunkerError:  # released controllers report only the URLs of previews
+        except FunkerError:  # up to release 0.2.0-4, controllers report only the URLs of previews
             _print_project_summary(project, [])
             for url in preview_urls:
                 output.note(f"  {url}")

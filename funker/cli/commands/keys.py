@@ -57,7 +57,7 @@ def keys(
 
     Without a command, this runs `init`.
     """
-    # Earlier releases had only these options, and scripts use them.
+    # Up to release 0.1.0-1 there were only these options, and scripts use them.
     if ctx.invoked_subcommand is None:
         if show:
             shared(ctx, format, json)

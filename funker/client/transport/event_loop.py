@@ -202,7 +202,7 @@ class LoopTransport:
 
     @property
     def standing(self) -> dict[str, int]:
-        """Alias for `routers`, kept for backward compatibility."""
+        """Alias for `routers`, which had this name up to release 0.1.0-2."""
         return self.routers
 
     async def query(
@@ -242,7 +242,7 @@ class LoopTransport:
         async for value in self._long_poll(query):
             yield value
 
-    #: The released name of `watch`, which `funker.aio.Client` inherits.
+    #: The name of `watch` up to release 0.2.0-3. `funker.aio.Client` inherits it.
     news = watch
 
     async def statuses(self) -> AsyncIterator[RouterStatus]:

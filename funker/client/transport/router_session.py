@@ -308,8 +308,8 @@ class RouterSession:
         # Pending queries by number, each with its deadline.
         self._queries: dict[int, tuple[Query, float]] = {}
         self._acked: OrderedDict[str, float] = OrderedDict()
-        # Whether the router supports batched ACKs, and streaming. Needed until 0.3, because 0.1.0
-        # routers support neither.
+        # Whether the router supports batched ACKs, and streaming. Up to release 0.1.0-2, routers
+        # support neither.
         self._many_acks = False
         self._supports_streaming = False
         # The call IDs for the next batched ACK, and when it is due.

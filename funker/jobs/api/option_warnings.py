@@ -1,6 +1,6 @@
 """Finds the options of a new job that are accepted, but won't have the effect that they ask for.
 
-Such a job is still stored, because released programs may submit it. Pure.
+Such a job is still stored, because it is accepted up to release 0.2.0-4. Pure.
 """
 
 from __future__ import annotations

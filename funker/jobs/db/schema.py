@@ -223,8 +223,8 @@ MIGRATIONS: Sequence[Sequence[str]] = (
         "DROP INDEX jobs_created",
         "DROP INDEX jobs_key",
     ),
-    # Exclude held jobs from this index. The new version also locks out earlier releases, which
-    # would run held jobs and mistake a suspension for a result.
+    # Exclude held jobs from this index. The new version also locks out the job service
+    # up to release 0.2.0-2, which would run held jobs and mistake a suspension for a result.
     ("DROP INDEX IF EXISTS jobs_later",),
 )
 #: The current schema version. The initial schema is 1, and each migration adds 1.
@@ -259,7 +259,7 @@ def migrate(connection: sa.Connection, name: str) -> None:
         for index in table.indexes:
             index.create(connection, checkfirst=True)
     if is_new or version < VERSION:
-        # Older releases print this release in `NewerStore`.
+        # After a downgrade, `NewerStore` names this release.
         version_values = {"version": str(VERSION), "release": __version__}
         connection.execute(notes.delete().where(notes.c.name.in_(version_values)))
         connection.execute(

@@ -57,7 +57,7 @@ def _prepare(store: Store, job: Job, run: str, stored: list[Step]) -> list[Step]
 
 
 def with_order(step: Step) -> Step:
-    """Derive the order of a step that was begun without a journal, as by an earlier release."""
+    """Derive the order of a step that was begun without a journal, as up to release 0.2.0-3."""
     if step.begun_after is not None or not step.position:
         return step
     sequence = step.position if step.state in FINAL_STEP_STATES else 0

@@ -88,7 +88,8 @@ def after_call(
         )
     error = {name: value for name, value in outcome.__dict__.items() if value}
     for newer_field in ("permanent", "invalid_arguments", "http"):
-        error.pop(newer_field, None)  # earlier releases can't read an error with unknown fields
+        # Up to release 0.2.0-4, an error with unknown fields is unreadable.
+        error.pop(newer_field, None)
     failures = job.failures
     if outcome.code == "cancelled":
         return Transition(State.CANCELLED, failures=failures, error=error)

@@ -97,7 +97,7 @@ def result(ended: Job | Transition) -> dict[str, Any]:
     """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`.
 
     A `CallerError` also has `failure_http`, its status and headers. They aren't in `failure`,
-    because clients of release 0.2.0 can't read one with unknown fields.
+    because clients up to release 0.2.0-4 can't read one with unknown fields.
     """
     if ended.state == State.DONE:
         return content(ended.answer or b"", ended.answer_type)

@@ -44,8 +44,8 @@ from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_dela
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
-#: Limit on the total size of a job's step results and signals. The step protocol and earlier
-#: runtimes load them in one message.
+#: Limit on the total size of a job's step results and signals. The step protocol and runtimes
+#: up to release 0.2.0-4 load them in one message.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 #: Maximum number of a job's steps, sleeps, waits and children.
 MAX_STEPS = 200_000
@@ -391,7 +391,7 @@ def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step
     """
 
     def is_of_call(step: Step) -> bool:
-        # Needed until 0.3: earlier releases didn't record the attempt of a waiting step.
+        # Up to release 0.2.0-3, the attempt of a waiting step wasn't recorded.
         has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
         return step.attempt == job.attempt or has_ended_since
 

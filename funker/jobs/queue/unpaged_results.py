@@ -1,7 +1,7 @@
 """Keeps the journal within one response for runtimes that can't load it in pages.
 
-Such a runtime, from an earlier release, knows no outcome but success and failure. As in that
-release, a child whose result doesn't fit is a failure to its parent, which may never ask for it.
+Such a runtime, up to release 0.2.0-4, knows no outcome but success and failure. So a child whose
+result doesn't fit is a failure to its parent, which may never ask for it.
 """
 
 from __future__ import annotations

@@ -220,7 +220,7 @@ class Forwarder:
     router is active, which makes the clients select again. If they were closed immediately, a
     client would reconnect repeatedly and conclude that the router's key is wrong.
 
-    Needed until 0.3, because only 0.1.0 clients connect to an arbitrary router.
+    Only clients up to release 0.2.0-1 connect to an arbitrary router.
     """
 
     def __init__(self, host: str | None = None, port: int = ROUTER_PORT) -> None:

@@ -36,7 +36,7 @@ class CallPolicy(Value):
     ) -> dict[str, Any]:
         fields: dict[str, Any] = serialize(self)
         if not self.workflow:
-            fields.pop("workflow", None)  # earlier releases reject stored specs that contain it
+            fields.pop("workflow", None)  # rejected in stored specs up to release 0.2.0-4
         return fields
 
     def __str__(self) -> str:

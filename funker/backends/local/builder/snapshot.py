@@ -41,7 +41,7 @@ UNUSED_SNAPSHOT_TTL_S = 3600.0
 
 #: Python arguments that run a replica. A command may follow.
 _REPLICA_ARGUMENTS = ("-m", "funker_runtime")
-#: Format version of manifests. A manifest without one is version 1, and `restore` upgrades it.
+#: Format version of manifests. Up to release 0.1.0-2 they have none: `restore` upgrades them.
 #: Version 3 added `inside`, the function's directory within the snapshot.
 FORMAT = 3
 #: Environments work with one version of Python only, because they contain compiled code.
@@ -126,7 +126,7 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
     manifest = _manifest(state, name)
     leading_arguments = manifest["arguments"][: len(_REPLICA_ARGUMENTS)]
     command = manifest["arguments"][len(_REPLICA_ARGUMENTS) :]
-    # The oldest release ran JavaScript without Python.
+    # Up to release 0.1.0-1, JavaScript ran without Python.
     is_node = manifest.get("node") or Path(manifest["interpreter"]).name == "node"
     source = read_source(
         directory / manifest.get("inside", ""),
@@ -263,7 +263,7 @@ def load(state: StateDirectory, name: str) -> Snapshot:
         raise _missing(directory)
     interpreter = str(manifest["interpreter"])
     node = str(manifest.get("node", ""))
-    linked = manifest.get("linked", ["node_modules"])  # as in earlier releases
+    linked = manifest.get("linked", ["node_modules"])  # missing up to release 0.1.0-2
     links = [link for path in linked if (link := directory / path).is_symlink()]
     needed = [Path(interpreter), Path(node), *links]
     # -P: the replica must not import a function's `json.py`.

@@ -61,7 +61,8 @@ class LocalJobStores:
                 pass
         changes += lifecycle.up(self._state, environ=self._environ, options=self._new)
         if store is not None and not move_jobs:
-            if store == history.in_use:  # an earlier release, or a failed `up`, may have switched
+            # An `up` switches without a record up to release 0.2.0-4, or if it fails.
+            if store == history.in_use:
                 history = self._stored or StoreHistory(in_use=DEFAULT)
             job_stores.warn_of_jobs_left(self, history, store)
         return changes
@@ -118,7 +119,7 @@ class LocalJobStores:
                 fcntl.flock(lock, fcntl.LOCK_EX)
 
     def _history(self) -> StoreHistory:
-        # Earlier releases keep no history, and may have left jobs in the default store.
+        # Up to release 0.2.0-4 there is no history, and jobs may remain in the default store.
         history = self._stored or StoreHistory(in_use=DEFAULT)
         if self._stored and "FUNKER_STORE_FILE" in self._saved.settings:
             return history  # the file may have changed since

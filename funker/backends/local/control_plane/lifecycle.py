@@ -106,7 +106,7 @@ def up(
 
 def needs_restart(status: agent_api.Status, old: UpOptions, new: UpOptions) -> bool:
     """Whether the running agent has another version or other settings."""
-    # The oldest releases report no version.
+    # Up to release 0.1.0-2, agents report no `program`.
     return status.get("program") != program_version() or new.settings != old.settings
 
 

@@ -30,7 +30,7 @@ OFF = "off"
 #: Boolean settings that have their own field in the file, with their variables.
 _FIELDS = {"https": "FUNKER_HTTPS", "remote_deploy": "FUNKER_REMOTE_DEPLOY"}
 
-#: Matches the gateway's address in the log. Needed until 0.3, because 0.1.0 has no `options.json`.
+#: Matches the gateway's address in the log. Up to release 0.2.0-1 there is no `options.json`.
 _SERVING_LOG_LINE = re.compile(r'serving http://([^\s"]+)')
 
 
@@ -128,7 +128,7 @@ def write(state: StateDirectory, options: UpOptions) -> None:
 
 
 def _legacy_options(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
-    """Recover the options of a release without `options.json`, from its status or its log."""
+    """Recover options from the agent's status or log: none are stored up to release 0.2.0-1."""
     if running is not None:
         http = running.get("http") or {"address": "", "problem": "that release has no gateway"}
         address = "" if http["problem"] else http["address"] or OFF

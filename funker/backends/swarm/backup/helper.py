@@ -8,7 +8,7 @@
 own CURVE key pair in FUNKER_TRANSFER_KEY: the receiver gets the secret key, and only a sender that
 has the public key can connect.
 
-This source runs with `python3 -c` in the controller's image, which may be from an earlier release.
+This source runs with `python3 -c` in the controller's image, which may be from any release.
 So it imports nothing from Funker at run time: the source of `job_snapshot` is prepended.
 """
 

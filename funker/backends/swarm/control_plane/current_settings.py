@@ -118,6 +118,6 @@ def _jobs_placement(jobs: Service) -> str:
 
 
 def _registry_of(service: Service) -> str:
-    """Derive the registry from the image, for releases that didn't set FUNKER_REGISTRY."""
+    """Derive the registry from the image. FUNKER_REGISTRY is missing up to release 0.1.0-2."""
     name, _, digest = str(container_of(service)["Image"]).partition("@")
     return name.removesuffix(f"/{NAME}") if digest and name.endswith(f"/{NAME}") else ""

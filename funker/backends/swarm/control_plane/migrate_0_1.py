@@ -1,8 +1,7 @@
-"""Migrates the labels of the controller's secrets from release 0.1.0.
+"""Migrates the labels of the secrets that `funker up` created up to release 0.1.0-1.
 
-Both secrets need the router's public key as a label, where release 0.1.0 wrote a digest. The API
-never returns a secret's content, so a container that mounts the secret prints the key. This module
-can be removed in 0.3.
+Both secrets need the router's public key as a label, where they had a digest. The API never returns
+a secret's content, so a container that mounts the secret prints the key.
 """
 
 from __future__ import annotations
@@ -18,14 +17,14 @@ from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.temporary_service import run_on_nodes, secret_reference
 from funker.protocol.key_files import CLIENT_FILE
 
-#: The label that release 0.1.0 wrote, with the same digest on both secrets.
+#: The label up to release 0.1.0-1, with the same digest on both secrets.
 _PAIR_LABEL = "funker.keys"
 #: The field of the client key file that holds the router's public key.
 _PUBLIC_KEY_FIELD = "ROUTER_PUBLIC"
 
 
 def needs_migration(pair: Iterable[Item]) -> bool:
-    """Whether release 0.1.0 created both secrets, as a pair."""
+    """Whether both secrets have the same digest, and no public key."""
     labels = [secret.labels for secret in pair]
     digests = {secret_labels.get(_PAIR_LABEL) for secret_labels in labels}
     return (

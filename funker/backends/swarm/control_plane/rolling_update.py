@@ -255,7 +255,7 @@ class RollingUpdate:
 
 
 def _restorable(service: Service) -> ServiceSpec:
-    """Return the previous spec, adding the `node_hold` constraint that earlier releases lack."""
+    """Return the previous spec, with the `node_hold` constraint: missing up to release 0.2.0-3."""
     spec = copy.deepcopy(service["Spec"])
     component = components.component_of(service)
     constraints = constraints_of(spec)

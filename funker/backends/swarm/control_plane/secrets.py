@@ -46,8 +46,8 @@ _PAIR_TIMEOUT_S = 5.0
 def ensure(engine: Engine, *, image: str = "") -> list[str]:
     """Create the missing keys, and return a line for each change.
 
-    `image` is the controller's image, which is needed to read keys from release 0.1.0. Raises
-    `MissingResource` if the router's secret and the client secret aren't a pair.
+    `image` is the controller's image, which is needed to read keys created up to release 0.1.0-1.
+    Raises `MissingResource` if the router's secret and the client secret aren't a pair.
     """
     lines = _ensure_caddy(engine)
     if not _pair(engine):

@@ -1,6 +1,6 @@
 """Reads a function's identity and settings from its Docker service. Pure.
 
-A service may come from `funker deploy`, from an earlier release, or from a stack file, which omits
+A service may come from `funker deploy` of any release, or from a stack file, which omits
 most settings. `service_spec` is the inverse.
 """
 

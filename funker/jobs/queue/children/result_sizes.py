@@ -34,7 +34,7 @@ _select_result = Prepared(
 def total(database: Database, id: str, *, of_children: bool = False) -> int:
     """Return the size of the results of the job's steps and signals, or of its children."""
     size = database.execute(_select_total[of_children], of_job=id)[0][0]
-    if size is None:  # there is no result yet, or an earlier release has stored them
+    if size is None:  # no result yet, or stored up to release 0.2.0-4
         size = database.execute(_select_sum[of_children], of_job=id)[0][0]
     return int(size or 0)
 

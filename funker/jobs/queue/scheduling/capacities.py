@@ -26,7 +26,7 @@ COUNT_INTERVAL_S = 0.5
 MAX_COUNTED_JOBS = 1000
 #: How long a function is still reported after its last due job. Longer than the runner's poll.
 KEEP_REPORTING_S = 2.5
-#: The capacity if the router is of an earlier release. Its queue is all that its autoscaler sees.
+#: The capacity with a router up to release 0.2.0-4. Its queue is all that its autoscaler sees.
 FALLBACK_CAPACITY = JobCapacity(slots=64)
 #: The same for a stopped function, whose queue starts no replica.
 STOPPED_FALLBACK_CAPACITY = JobCapacity(slots=1)

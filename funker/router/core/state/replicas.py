@@ -115,7 +115,7 @@ class Replica(Peer):
     def max_body(self) -> int:
         """The replica's maximum body size in bytes.
 
-        Replicas of earlier releases don't report it, and a larger body would permanently close
+        Replicas up to release 0.1.0-2 don't report it, and a larger body would permanently close
         their connection.
         """
         return self.ready.max_body or self.pool.policy.max_body

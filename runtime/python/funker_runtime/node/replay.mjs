@@ -188,7 +188,7 @@ export class Replay {
     return true
   }
 
-  /** Needed until 0.3: once steps had overlapped, earlier releases only numbered unnamed sleeps. */
+  /** Up to release 0.2.0-3, unnamed sleeps were only numbered once steps had overlapped. */
   #unorderedSleep() {
     const isCounted = ({name, kind}) => kind === 'sleep' && /^sleep( \(\d+\))?$/.test(name)
     return [...this.#entries.values()].find((entry) => !entry.position && isCounted(entry) && !this.reached.has(entry.name))

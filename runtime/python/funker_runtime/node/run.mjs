@@ -40,7 +40,7 @@ export class Run {
   #call
   #activity
   #replay
-  #hasPages = true // undefined omits the field, which earlier controllers refuse
+  #hasPages = true // undefined omits the field, which controllers refuse up to release 0.2.0-4
   /** Undefined until the journal is loaded. */
   #patches
   #token = randomUUID()
@@ -165,7 +165,7 @@ export class Run {
     } catch (error) {
       if (!error.message.includes('after: no such setting')) throw error
       this.#hasPages = undefined
-      return yield request // controllers up to 711148d have no pages
+      return yield request // controllers up to release 0.2.0-4 have no pages
     }
     const {steps} = page
     while (page.next) {

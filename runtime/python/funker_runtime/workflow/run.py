@@ -333,7 +333,7 @@ class Run:
         except FunkerError as error:
             if "after: no such setting" not in error.message:
                 raise
-            # Controllers up to 711148d have no pages.
+            # Controllers up to release 0.2.0-4 have no pages.
             self._has_pages = False
             page = self._request(jobs_api.load_journal(self.job_id, run=self.token))
         entries = page["steps"]
