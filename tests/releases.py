@@ -10,14 +10,25 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
+#: The commit of each release, oldest first, as in docs/reference/releases.md.
+RELEASES = {
+    "0.1.0-1": "6ca62b7",
+    "0.1.0-2": "2f1ba64",
+    "0.2.0-1": "5fffb1d",
+    "0.2.0-2": "94728cd",
+    "0.2.0-3": "4a63c2d",
+    "0.2.0-4": "711148d",
+}
 #: The first release has no jobs, no projects and no gateway.
-FIRST, *RELEASES = "6ca62b7", "2f1ba64", "5fffb1d", "94728cd"
-#: The latest release, from which `benchmarks/upgrade.py` upgrades.
-PREVIOUS = "4a63c2d"
+FIRST = RELEASES["0.1.0-1"]
+#: Releases that have jobs, but no workflows.
+WITHOUT_WORKFLOWS = (RELEASES["0.1.0-2"], RELEASES["0.2.0-1"], RELEASES["0.2.0-2"])
+#: The release before the latest. The benchmarks compare with it, and upgrade from it.
+PREVIOUS = RELEASES["0.2.0-3"]
 #: The last release whose reconciler keeps the state of rollouts only in memory.
-WITHOUT_ROLLOUT_RECORDS = "711148d"
+WITHOUT_ROLLOUT_RECORDS = RELEASES["0.2.0-4"]
 #: Releases whose routers and replicas support neither streams nor large bodies.
-WITHOUT_STREAMS = ("2f1ba64",)
+WITHOUT_STREAMS = (RELEASES["0.1.0-2"],)
 
 
 def unpacked(release: str, directory: Path) -> Path:

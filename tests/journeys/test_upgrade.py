@@ -22,7 +22,7 @@ from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.journeys.access import App
 from tests.journeys.waiting_workflows import ORDER, Order
 from tests.ports import free_port
-from tests.releases import FIRST, PREVIOUS, RELEASES, WITHOUT_ROLLOUT_RECORDS, unpacked
+from tests.releases import FIRST, PREVIOUS, WITHOUT_ROLLOUT_RECORDS, WITHOUT_WORKFLOWS, unpacked
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 SOURCE = """
@@ -41,7 +41,10 @@ def handle(nap):
 
 
 @pytest.fixture(
-    params=[*(pytest.param(old, marks=pytest.mark.release) for old in RELEASES[:-1]), RELEASES[-1]]
+    params=[
+        *(pytest.param(old, marks=pytest.mark.release) for old in WITHOUT_WORKFLOWS[:-1]),
+        WITHOUT_WORKFLOWS[-1],
+    ]
 )
 def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return unpacked(request.param, tmp_path)
@@ -184,7 +187,7 @@ def test_a_swarm_s_job_that_waits_between_steps_survives_an_upgrade(
 
 @pytest.mark.release
 @pytest.mark.swarm
-@pytest.mark.parametrize("commit", [FIRST, *RELEASES])
+@pytest.mark.parametrize("commit", [FIRST, *WITHOUT_WORKFLOWS])
 def test_a_swarm_s_functions_and_jobs_survive_an_upgrade(
     commit: str, swarm: Mapping[str, str], tmp_path: Path
 ) -> None:

@@ -46,7 +46,7 @@ CASES = [
     for name in SECRETS
     if CONTROLLER_SETTINGS[name].only in (None, backend)
 ]
-#: The names under which release 0.2.0 stores the first value, and where its process finds it.
+#: The names under which release 0.2.0-4 stores the first value, and where its process finds it.
 RELEASED = {
     ("swarm", "FUNKER_NOTIFY"): ("funker-notify-74b0d2e7bb3f", "/run/secrets/funker-notify"),
     ("swarm", "FUNKER_HEARTBEAT"): (

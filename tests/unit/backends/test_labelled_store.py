@@ -109,7 +109,7 @@ def test_contents_of_functions_and_their_versions_stay(state: StateDirectory) ->
     assert remaining == {"token.1", "token.2", "token.4"}
 
 
-#: What the release 5fffb1d wrote for the content `one`.
+#: What release 0.2.0-1 wrote for the content `one`.
 DIGEST = (
     "61c6cc74da578e81b27102e9f56ece94:"
     "79bfa3525e4ceb349ce4f3d55a79ab31e2eee387ecf5fa960ac4d18737a583d6"
@@ -128,7 +128,7 @@ def test_contents_that_other_releases_have_stored_are_found(state: StateDirector
     assert (directory / "shop_token.8").read_bytes() == b"two"
 
 
-#: Written by the release 5fffb1d.
+#: Written by release 0.2.0-1.
 STORED: dict[str, Any] = {
     "format": 1,
     "funker": "0.1.0",
@@ -175,7 +175,7 @@ def test_keys_of_a_later_format_and_corrupt_keys_are_ignored(
     state: StateDirectory,
 ) -> None:
     key = Key("ann", "a" * 40, call=("add",))
-    # The release 2f1ba64 wrote no format.
+    # Release 0.1.0-2 wrote no format.
     for name, format_field in (("ann", {}), ("ben", {"format": 99})):
         fields = {**format_field, **key.to_json(), "name": name}
         (state.keys / f"{name}.json").write_text(json.dumps(fields, indent=2) + "\n")

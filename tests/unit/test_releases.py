@@ -1,0 +1,121 @@
+"""The table of releases, `tests/releases.py`, the changelog and the source's comments agree."""
+
+import ast
+import io
+import re
+import subprocess
+import tokenize
+
+import pytest
+
+import funker
+from funker.jobs.db import schema
+from tests.releases import RELEASES, ROOT
+
+PAGE = ROOT / "docs/reference/releases.md"
+SOURCES = {
+    file: file.read_text(encoding="utf-8")
+    for top in ("funker", "runtime")
+    for file in sorted((ROOT / top).rglob("*"))
+    if file.suffix in (".py", ".mjs", ".js") and "vendor" not in file.parts
+}
+DOCUMENTS = {
+    file: file.read_text(encoding="utf-8")
+    for file in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+}
+
+#: Compatibility code names the newest release that needs it in this form, on one line.
+MARKER = re.compile(r"[Uu]p to release (\d[\d.-]*\d)")
+#: The other ways to refer to past releases. What a future format change would do is no such way.
+UNMARKED = re.compile(
+    r"\b(?:older|oldest|earlier|previous|former) (?:releases?|runtimes?)\b(?! would)"
+    r"|\breleased (?:agent|client|controller|name|program|router|runtime|version)"
+    rf"|(?<!up to )\brelease \d|{'|'.join(RELEASES.values())}",
+    re.IGNORECASE,
+)
+EXPIRY = re.compile(r"\b(?:until|removed in|dropped in) (?:release |version )?0\.\d+\b(?! ?m?s\b)")
+FORMAT_CONSTANT = re.compile(
+    r'^(?:\w*FORMAT(?:_VERSION)?|VERSION|    format: Literal\[\d+\]) = "?(\d+)"?$', re.MULTILINE
+)
+
+
+def table():
+    """Return the rows of the table as (release, commit, reported version, formats)."""
+    row = r"^\| (\d\S+|unreleased) \| (?:`(\w+)` )?\| (\S+) \| (.+) \|$"
+    return re.findall(row, DOCUMENTS[PAGE], re.MULTILINE)
+
+
+def on_one_line(text):
+    return re.sub(r"\s*\n\s*(?:#:?|//|\*)?\s*", " ", text)
+
+
+def comments(file):
+    """Return a Python file's comments and docstrings, or all of a JavaScript file."""
+    source = SOURCES[file]
+    if file.suffix != ".py":
+        return source
+    tokens = tokenize.generate_tokens(io.StringIO(source).readline)
+    lines = [token.string for token in tokens if token.type == tokenize.COMMENT]
+    documented = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
+    nodes = [node for node in ast.walk(ast.parse(source)) if isinstance(node, documented)]
+    return "\n".join([*lines, *(ast.get_docstring(node) or "" for node in nodes)])
+
+
+def test_the_table_lists_the_releases_that_the_tests_use():
+    listed = [(release, commit) for release, commit, _, _ in table()]
+    assert listed == [*RELEASES.items(), ("unreleased", "")]
+
+
+def test_the_changelog_has_a_section_for_each_release():
+    headings = re.findall(r"^## (\d\S+)", DOCUMENTS[ROOT / "CHANGELOG.md"], re.MULTILINE)
+    assert headings == [*reversed(RELEASES)]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_release_is_named_after_the_version_that_its_commit_reports(release):
+    command = ["git", "-C", ROOT, "show", f"{RELEASES[release]}:funker/__init__.py"]
+    shown = subprocess.run(command, capture_output=True, text=True, check=False)
+    if shown.returncode:
+        pytest.skip(f"this clone has no history: {shown.stderr.strip()}")
+    (reported,) = [version for name, _, version, _ in table() if name == release]
+
+    assert f'__version__ = "{reported}"' in shown.stdout
+    assert release.partition("-")[0] == reported
+
+
+def test_the_last_row_has_the_current_version():
+    assert table()[-1][2] == funker.__version__
+
+
+def test_the_table_has_the_current_number_of_each_stored_format():
+    links = re.findall(r"\]\(\.\./\.\./(\S+\.py)\) (\d+)", DOCUMENTS[PAGE])
+    newest_in_table = {ROOT / path: int(number) for path, number in links}
+    in_source = {
+        file: int(match[1])
+        for file, source in SOURCES.items()
+        if (match := FORMAT_CONSTANT.search(source))
+    }
+    assert newest_in_table == {**in_source, ROOT / "funker/jobs/db/schema.py": schema.VERSION}
+
+
+def test_each_marker_names_a_release_and_is_on_one_line():
+    for file, text in (SOURCES | DOCUMENTS).items():
+        if "release" in text:
+            names = MARKER.findall(on_one_line(text))
+            assert set(names) <= set(RELEASES), f"{file} names a release that isn't in {PAGE}"
+            assert MARKER.findall(text) == names, f"{file}: git grep misses a wrapped marker"
+
+
+def test_comments_refer_to_past_releases_only_with_the_marker():
+    unmarked = {
+        str(file.relative_to(ROOT)): phrases
+        for file, source in SOURCES.items()
+        if UNMARKED.search(on_one_line(source))
+        and (phrases := UNMARKED.findall(on_one_line(comments(file))))
+    }
+    latest = [*RELEASES][-1]
+    assert unmarked == {}, f"name the newest release that needs this: 'up to release {latest}'"
+
+
+def test_nothing_announces_the_end_of_compatibility():
+    assert [file for file, text in (SOURCES | DOCUMENTS).items() if EXPIRY.search(text)] == []
