@@ -34,20 +34,20 @@ def measure(report: Report, *, children: int, start: str) -> None:
             rig.function(name, replicas=1, source=Path(source), isolation="none")
 
         def run(count: int) -> float:
-            """Return the milliseconds of processor time for each child."""
+            """Return the milliseconds of CPU time for each child."""
             before = cpu_seconds(rig.agent_pid)
             value = {"children": count, "start": start}
-            id = rig.ask_jobs(do="submit", function="whole", value=value)["id"]
+            id = rig.request_jobs(do="submit", function="whole", value=value)["id"]
             reply: dict[str, object] = {"state": "waiting"}
             while reply["state"] in ("waiting", "running"):
-                reply = rig.ask_jobs(do="result", id=id, wait=10)
+                reply = rig.request_jobs(do="result", id=id, wait=10)
             if reply.get("value") != count:
                 raise RuntimeError(f"the parent has ended with {reply}")
             return 1000 * (cpu_seconds(rig.agent_pid) - before) / count
 
         floor = percentile([run(FEW) for _ in range(TURNS)][1:], 50)
         report.add(
-            f"processor time for each of {children} children",
+            f"CPU time for each of {children} children",
             run(children),
             "ms",
             floor=floor,

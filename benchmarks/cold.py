@@ -27,33 +27,33 @@ def measure(report: Report, *, turns: int) -> None:
     starts = []
     with Rig(controlled=True) as rig:
         rig.function("warm", replicas=1, router=rig.controller)
-        until(lambda: rig.known("warm").free == 1, "a warm replica")
+        until(lambda: rig.status("warm").free == 1, "a warm replica")
         for turn in range(turns + 1):
             calls.append(first_call(rig, f"add-{turn}"))
-            starts.append(swarms_own(rig, f"idle-{turn}"))
+            starts.append(plain_start(rig, f"idle-{turn}"))
 
     # The first turn fills the engine's caches.
     calls, starts = calls[1:], starts[1:]
-    answered = [call for call in calls if call is not None]
-    report.add("first calls answered", len(answered), "calls", target=at_least(turns, "all"))
+    succeeded = [call for call in calls if call is not None]
+    report.add("successful first calls", len(succeeded), "calls", target=at_least(turns, "all"))
     floor = percentile(starts, 50)
     report.add(
         "first call of a function without replicas, median",
-        percentile(answered, 50),
+        percentile(succeeded, 50),
         "ms",
         floor=floor,
         floor_is="the swarm's own start of a first replica, median",
         target=at_most_times(MAX_RATIO, floor),
     )
     report.add(
-        "first call, slowest", max(answered), "ms", floor=max(starts), floor_is="slowest start"
+        "first call, slowest", max(succeeded), "ms", floor=max(starts), floor_is="slowest start"
     )
 
 
 def first_call(rig: Rig, name: str) -> float | None:
-    """Return the milliseconds of the call, or None without the right answer."""
+    """Return the milliseconds of the call, or None without the correct result."""
     rig.function(name, replicas=0, router=rig.controller, scale=POLICY)
-    until(lambda: rig.known(name).wanted is not None, f"the controller's knowledge of {name}")
+    until(lambda: rig.status(name).wanted is not None, f"the controller's knowledge of {name}")
     took: float | None = rig.run(
         "first.py", rig.full_name("warm"), rig.full_name(name), router=rig.controller
     )
@@ -61,7 +61,7 @@ def first_call(rig: Rig, name: str) -> float | None:
     return took
 
 
-def swarms_own(rig: Rig, name: str) -> float:
+def plain_start(rig: Rig, name: str) -> float:
     """Return the milliseconds from the request for one replica to the start of its container."""
     rig.one_shot(name, ["sleep", "infinity"], router=rig.controller)
     began = time.time()

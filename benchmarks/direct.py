@@ -34,15 +34,17 @@ def measure(report: Report) -> None:
 def latency(report: Report, rig: Rig) -> None:
     rig.function(FUNCTION, replicas=1)
     rig.one_shot(ECHO, ["python3", "/app/echo.py"], replicas=1)
-    times = rig.run("pace.py", rig.full_name(FUNCTION), rig.full_name(ECHO), SAMPLES, SETTLE_S)
+    times = rig.run(
+        "direct_latency.py", rig.full_name(FUNCTION), rig.full_name(ECHO), SAMPLES, SETTLE_S
+    )
     for name in (FUNCTION, ECHO):
         rig.scale(name, 0)
-    for share, name in ((50, "median"), (90, "90 %")):
+    for percent, name in ((50, "median"), (90, "90 %")):
         report.add(
             f"direct call of a warm replica, {name}",
-            percentile(times["call_ms"], share),
+            percentile(times["call_ms"], percent),
             "ms",
-            floor=percentile(times["round_trip_ms"], share),
+            floor=percentile(times["round_trip_ms"], percent),
             floor_is="bare ZeroMQ connection and round trip to a fresh process, same overlay",
         )
 
@@ -58,22 +60,22 @@ def load(report: Report, rig: Rig) -> None:
         compare(report, ours, theirs, f"original funker, restart delay {delay} s")
 
 
-def compare(report: Report, ours: Load, theirs: Load, who: str) -> None:
+def compare(report: Report, ours: Load, theirs: Load, baseline: str) -> None:
     where = f"{CALLERS} callers on {REPLICAS} replicas"
     report.add(
-        f"{where}, calls answered",
-        ours.share,
+        f"{where}, successful calls",
+        ours.success_percent,
         "%",
-        floor=theirs.share,
-        floor_is=who,
-        target=at_least(100, "every call is answered"),
+        floor=theirs.success_percent,
+        floor_is=baseline,
+        target=at_least(100, "every call succeeds"),
     )
     report.add(
-        f"{where}, answers",
-        ours.answers_per_second,
+        f"{where}, results",
+        ours.results_per_second,
         "per second",
-        floor=theirs.answers_per_second,
-        floor_is=who,
+        floor=theirs.results_per_second,
+        floor_is=baseline,
     )
 
 

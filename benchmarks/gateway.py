@@ -42,7 +42,7 @@ def measure(report: Report, *, seconds: float) -> None:
         with serving(GATEWAY, rig.environment) as gateway, serving(ALONE, rig.environment) as alone:
             latency(report, rig, gateway, alone)
             rate(report, rig, gateway, seconds)
-    double(report, seconds)
+    with_echo_peers(report, seconds)
 
 
 def latency(report: Report, rig: LocalRig, gateway: Serving, alone: Serving) -> None:
@@ -53,20 +53,23 @@ def latency(report: Report, rig: LocalRig, gateway: Serving, alone: Serving) -> 
     }
     turns = rig.run("turns.py", json.dumps(callers), TURNS, CALLS, GAP_S)
     # Skip the first call of each turn, which follows a pause: see warm_call.
-    times = {name: [ms for turn in each for ms in turn[1:]] for name, each in turns.items()}
+    times = {
+        name: [ms for turn in caller_turns for ms in turn[1:]]
+        for name, caller_turns in turns.items()
+    }
     # Other work on the machine disturbs the fastest 10 % least.
-    for share, name in ((10, "10 %"), (50, "median"), (90, "90 %")):
-        floor = percentile(times["zeromq"], share)
+    for percent, name in ((10, "10 %"), (50, "median"), (90, "90 %")):
+        floor = percentile(times["zeromq"], percent)
         report.add(
             f"warm call with process over HTTP, {name}",
-            percentile(times["ours"], share),
+            percentile(times["ours"], percent),
             "ms",
             floor=floor,
             floor_is="the same call over ZeroMQ",
-            target=at_most_times(MAX_LATENCY_RATIO, floor) if share == 50 else None,
+            target=at_most_times(MAX_LATENCY_RATIO, floor) if percent == 50 else None,
         )
     report.add(
-        "request that the server answers by itself, median", percentile(times["alone"], 50), "ms"
+        "request that the server handles by itself, median", percentile(times["alone"], 50), "ms"
     )
 
 
@@ -76,7 +79,7 @@ def rate(report: Report, rig: LocalRig, gateway: Serving, seconds: float) -> Non
     for _ in range(ROUNDS):
         ours.append(requests(gateway, seconds).rate)
         load = rig.run("load.py", "add", CALLERS, seconds, env=rig.environment)
-        zeromq.append(len(load["answers"]) / seconds)
+        zeromq.append(len(load["results"]) / seconds)
     report.add(
         f"{CALLERS} callers of it over HTTP",
         percentile(ours, 50),
@@ -86,7 +89,7 @@ def rate(report: Report, rig: LocalRig, gateway: Serving, seconds: float) -> Non
     )
 
 
-def double(report: Report, seconds: float) -> None:
+def with_echo_peers(report: Report, seconds: float) -> None:
     """Measure echo peers: requests per second, and the CPU time of each process per request."""
     # With a bare router, which has no reconciler, HTTP calls never reach the replicas.
     with LocalRig() as rig:
@@ -98,7 +101,7 @@ def double(report: Report, seconds: float) -> None:
             serving(GATEWAY, environment) as gateway,
             serving(ALONE, environment) as alone,
         ):
-            replicas.ask(queue=0, serve_s=3600)
+            replicas.request(queue=0, serve_s=3600)
             pids = {
                 "gateway": gateway.process.pid,
                 "router": rig.router_pid,
@@ -115,35 +118,35 @@ def double(report: Report, seconds: float) -> None:
         percentile([load.rate for load in ours], 50),
         "per second",
         floor=percentile([load.rate for load in floor], 50),
-        floor_is="the server answers by itself",
+        floor_is="the server responds by itself",
     )
-    answers = sum(load.answers for load in ours)
+    results = sum(load.results for load in ours)
     cpu["callers"] = sum(load.cpu_seconds for load in ours)
     for name, spent in cpu.items():
         is_gateway = name == "gateway"
         report.add(
-            f"computing time of the {name} for each",
-            spent / answers * 1e6,
+            f"CPU time of the {name} for each",
+            spent / results * 1e6,
             "µs",
-            floor=cpu_alone / sum(load.answers for load in floor) * 1e6 if is_gateway else None,
-            floor_is="the server's that answers by itself" if is_gateway else "",
+            floor=cpu_alone / sum(load.results for load in floor) * 1e6 if is_gateway else None,
+            floor_is="the server's that responds by itself" if is_gateway else "",
         )
     report.add(
-        "what two cores that do nothing else could answer, by these times",
-        2 * answers / sum(cpu.values()),
+        "what two cores that do nothing else could serve, by these times",
+        2 * results / sum(cpu.values()),
         "per second",
     )
 
 
 class Load(NamedTuple):
-    answers: int
+    results: int
     seconds: float
     #: CPU time of the callers.
     cpu_seconds: float
 
     @property
     def rate(self) -> float:
-        return self.answers / self.seconds
+        return self.results / self.seconds
 
 
 def requests(
@@ -166,7 +169,7 @@ class Serving(NamedTuple):
 @contextlib.contextmanager
 def serving(module: str, environment: Mapping[str, str]) -> Iterator[Serving]:
     address = f"127.0.0.1:{free_port()}"
-    process = Process(module, says_on="stderr", env={**environment, "FUNKER_HTTP": address})
+    process = Process(module, ready_stream="stderr", env={**environment, "FUNKER_HTTP": address})
     try:
         yield Serving(process, address)
     finally:

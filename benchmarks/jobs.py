@@ -14,37 +14,37 @@ from benchmarks.rig.local import LocalRig
 
 TURNS = 5
 #: Jobs to submit at once.
-AT_ONCE = 64
-#: Target: a share of the bare writer's pace.
-OF_THE_WRITER = 0.5
+CONCURRENCY = 64
+#: Target: a ratio to the bare writer's rate.
+MIN_RATE_RATIO = 0.5
 
 
 def measure(report: Report, *, seconds: float) -> None:
-    with tempfile.TemporaryDirectory(prefix="funker-bench-") as place:
-        submits(report, Path(place), seconds)
+    with tempfile.TemporaryDirectory(prefix="funker-bench-") as directory:
+        submits(report, Path(directory), seconds)
 
 
-def submits(report: Report, place: Path, seconds: float) -> None:
+def submits(report: Report, directory: Path, seconds: float) -> None:
     ours = []
     bare = []
     with LocalRig() as rig:
         rig.function("add", replicas=1, isolation="process")
         for turn in range(TURNS):
-            bare.append(rate(rig.run("insert.py", place / f"{turn}.db", seconds)))
-            ours.append(rate(rig.run("submit.py", seconds, AT_ONCE, env=rig.environment)))
+            bare.append(rate(rig.run("insert.py", directory / f"{turn}.db", seconds)))
+            ours.append(rate(rig.run("submit.py", seconds, CONCURRENCY, env=rig.environment)))
     floor = percentile(bare, 50)
     report.add(
-        f"jobs stored, {AT_ONCE} submitted at a time",
+        f"jobs stored, {CONCURRENCY} submitted at a time",
         percentile(ours, 50),
         "per second",
         floor=floor,
         floor_is="bare writer with one insert a commit",
-        target=at_least(OF_THE_WRITER * floor, f"{OF_THE_WRITER:g} of the writer"),
+        target=at_least(MIN_RATE_RATIO * floor, f"{MIN_RATE_RATIO:g} of the writer"),
     )
 
 
-def rate(told: dict[str, float]) -> float:
-    return told["jobs"] / told["seconds"]
+def rate(summary: dict[str, float]) -> float:
+    return summary["jobs"] / summary["seconds"]
 
 
 if __name__ == "__main__":

@@ -70,17 +70,17 @@ PROGRAMS = {
 
 
 def measure(report: Report) -> None:
-    with LocalRig() as rig, tempfile.TemporaryDirectory() as place:
+    with LocalRig() as rig, tempfile.TemporaryDirectory() as root:
         for language, program in PROGRAMS.items():
             if shutil.which(program.needs) is None:
                 print(f"{language}: there is no {program.needs} here", flush=True)
                 continue
             name = language.lower()
-            directory = Path(place, name)
+            directory = Path(root, name)
             directory.mkdir()
             (directory / program.file).write_text(program.code)
             rig.function(name, replicas=1, source=directory, isolation="process", slots=1)
-            beside(report, rig, language, by_hand(program, directory), directory)
+            compare(report, rig, language, by_hand(program, directory), directory)
             rig.scale(name, 0)
 
 
@@ -92,7 +92,7 @@ def by_hand(program: Program, directory: Path) -> tuple[str, ...]:
     return program.by_hand or source.command
 
 
-def beside(
+def compare(
     report: Report, rig: LocalRig, language: str, command: tuple[str, ...], directory: Path
 ) -> None:
     """Measure calls and runs by hand in turns."""
@@ -101,15 +101,15 @@ def beside(
     for _ in range(TURNS):
         time.sleep(SETTLE_S)
         began = time.perf_counter()
-        answer = rig.answer(language.lower(), BODY)
+        result = rig.call(language.lower(), BODY)
         between = time.perf_counter()
         done = subprocess.run(
             command, cwd=directory, input=BODY, stdout=subprocess.PIPE, check=True
         )
         calls.append((between - began) * 1000)
         programs.append((time.perf_counter() - between) * 1000)
-        if not int(answer) == int(done.stdout) == len(BODY):
-            raise AssertionError(f"{language}: {answer!r}, {done.stdout!r}")
+        if not int(result) == int(done.stdout) == len(BODY):
+            raise AssertionError(f"{language}: {result!r}, {done.stdout!r}")
     floor = percentile(programs, 50)
     max_ratio = MAX_RATIOS.get(language)
     report.add(

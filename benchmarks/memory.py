@@ -21,7 +21,7 @@ from benchmarks.rig.local import LocalRig
 SLOTS = (1, 4, 16)
 #: Calls of one replica, calls before the first measurement, and callers at once.
 CALLS, WARM_UP, CALLERS = 100_000, 2_000, 8
-#: Seconds until the load gives up, enough for 50 calls per second.
+#: Timeout of the load, enough for 50 calls per second.
 CALLS_S = CALLS / 50
 #: Seconds for a replica to park all its processes.
 SETTLE_S = 2.0
@@ -29,7 +29,7 @@ SETTLE_S = 2.0
 GROWTH_MB = 2.0
 
 #: Measures the only replica of the function with this name.
-Look = Callable[[str], dict[str, float]]
+ReadUsage = Callable[[str], dict[str, float]]
 
 
 def measure(report: Report, *, backend: str, calls: int) -> None:
@@ -43,13 +43,13 @@ def on_swarm(report: Report, calls: int) -> None:
     with Rig() as rig:
         router = rig.router("router")
 
-        def look(name: str) -> dict[str, float]:
+        def read_usage(name: str) -> dict[str, float]:
             time.sleep(SETTLE_S)
             (replica,) = rig.containers(name)
             command = ["python3", "/app/usage.py", "1"]
             output: Any = replica.exec_run(command).output
-            found: dict[str, float] = json.loads(output)
-            return found
+            usage: dict[str, float] = json.loads(output)
+            return usage
 
         def load(name: str, number: int) -> Load:
             arguments = (rig.full_name(name), CALLERS, CALLS_S, number)
@@ -58,60 +58,60 @@ def on_swarm(report: Report, calls: int) -> None:
         def function(name: str, slots: int) -> None:
             rig.function(name, replicas=1, router=router, isolation="process", slots=slots)
 
-        compare(report, function, load, look, rig.scale, calls)
+        compare(report, function, load, read_usage, rig.scale, calls)
 
 
 def locally(report: Report, calls: int) -> None:
     with LocalRig() as rig:
 
-        def look(name: str) -> dict[str, float]:
+        def read_usage(name: str) -> dict[str, float]:
             time.sleep(SETTLE_S)
-            found: dict[str, float] = rig.run("usage.py", rig.idle(name).pid)
-            return found
+            usage: dict[str, float] = rig.run("usage.py", rig.idle(name).pid)
+            return usage
 
         def load(name: str, number: int) -> Load:
-            told = rig.run("load.py", name, CALLERS, CALLS_S, number, env=rig.environment)
-            return Load(**told)
+            summary = rig.run("load.py", name, CALLERS, CALLS_S, number, env=rig.environment)
+            return Load(**summary)
 
         def function(name: str, slots: int) -> None:
             rig.function(name, replicas=1, isolation="process", slots=slots)
 
-        compare(report, function, load, look, rig.scale, calls)
+        compare(report, function, load, read_usage, rig.scale, calls)
 
 
 def compare(
     report: Report,
     function: Callable[[str, int], None],
     load: Callable[[str, int], Load],
-    look: Look,
+    read_usage: ReadUsage,
     scale: Callable[[str, int], Any],
     calls: int,
 ) -> None:
     for slots in SLOTS:
         name = f"slots-{slots}"
         function(name, slots)
-        load(name, 1)  # an answer shows that the replica is up
-        held = look(name)
+        load(name, 1)  # a result shows that the replica is up
+        usage = read_usage(name)
         what = f"idle replica with {slots} slot{'s' * (slots > 1)}"
-        report.add(f"{what}, PSS", held["pss"], "MB")
-        report.add(f"{what}, RSS (shared pages once for each process)", held["rss"], "MB")
-        report.add(f"{what}, processes", held["processes"], "processes")
+        report.add(f"{what}, PSS", usage["pss"], "MB")
+        report.add(f"{what}, RSS (shared pages once for each process)", usage["rss"], "MB")
+        report.add(f"{what}, processes", usage["processes"], "processes")
         if slots != SLOTS[1]:
             scale(name, 0)
-    after_many(report, f"slots-{SLOTS[1]}", load, look, calls)
+    after_many(report, f"slots-{SLOTS[1]}", load, read_usage, calls)
 
 
 def after_many(
-    report: Report, name: str, load: Callable[[str, int], Load], look: Look, calls: int
+    report: Report, name: str, load: Callable[[str, int], Load], read_usage: ReadUsage, calls: int
 ) -> None:
     load(name, WARM_UP)
-    before = look(name)
+    before = read_usage(name)
     done = load(name, calls)
-    after = look(name)
+    after = read_usage(name)
     report.add(
-        "right answers", len(done.answers), "calls", target=at_least(calls, "all of the calls")
+        "correct results", len(done.results), "calls", target=at_least(calls, "all of the calls")
     )
-    report.add("answers", len(done.answers) / (max(done.answers) - done.began), "per second")
+    report.add("results", len(done.results) / (max(done.results) - done.began), "per second")
     units = {"pss": "MB", "rss": "MB"}
     for what, first in before.items():
         slack = GROWTH_MB if what in units else 0

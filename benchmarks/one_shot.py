@@ -1,6 +1,6 @@
 """Measures throughput and latency when every call gets a fresh process.
 
-pace        throughput of 16 callers of `add` with `isolation: process` on one replica, through a
+rate         throughput of 16 callers of `add` with `isolation: process` on one replica, through a
             router, alternating with a bare loop that forks, runs the handler, sends the result and
             exits; compared with `container` on 8 replicas, the engine's container start rate, and
             the original funker 0.0.1
@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig import Rig, floors
-from benchmarks.rig.events import pace
+from benchmarks.rig.events import event_rate
 from benchmarks.rig.floors import RAMP_S, SLEEP
 from benchmarks.rig.load import Load, offer, offer_to_original
 from benchmarks.rig.local import LocalRig
@@ -41,9 +41,9 @@ CONTAINER_S = 30.0
 #: Turns of the two callers of warm replicas, calls per turn, and seconds between calls.
 WARM_TURNS, WARM_CALLS, GAP_S = 8, 11, 0.8
 #: Target: a multiple of the time of a warm call with `container`.
-WARM = 1.3
+MAX_WARM_RATIO = 1.3
 
-LOOP_IS = "bare loop of fork, call, handler, answer, end"
+LOOP_IS = "bare loop of fork, call, handler, result, end"
 
 
 class Cost(NamedTuple):
@@ -53,7 +53,7 @@ class Cost(NamedTuple):
     faults: float
 
 
-#: The cost of each part of a call: router, front, zygote, supervisor, worker.
+#: The cost of each component: router, main process, zygote, supervisor, worker.
 Costs = dict[str, Cost]
 
 
@@ -72,8 +72,8 @@ def on_swarm(report: Report, seconds: float) -> None:
             return offer(rig, name, callers=CALLERS, seconds=lasting, router=router)
 
         def used() -> Costs:
-            _init, *replica = rig.look(PROCESS, "computing.py")
-            return by_part(replica, rig.look("router", "computing.py"))
+            _init, *replica = rig.exec_program(PROCESS, "computing.py")
+            return by_component(replica, rig.exec_program("router", "computing.py"))
 
         rig.function(PROCESS, replicas=1, router=router, isolation="process")
         ours = by_turns(report, rig.run, lambda s: load(PROCESS, s), used, seconds)
@@ -91,23 +91,23 @@ def on_swarm(report: Report, seconds: float) -> None:
 
         floors.create(rig, router=router)
         churn = floors.starts_per_second(rig, SLEEP, replicas=CONTAINERS, seconds=CONTAINER_S)
-        add_pace(report, ours, churn, floors.WHAT[SLEEP])
+        add_rate(report, ours, churn, floors.DESCRIPTIONS[SLEEP])
         theirs = offer_to_original(
             rig, callers=CALLERS, replicas=CONTAINERS, seconds=CONTAINER_S, delay=0
         )
-        add_pace(report, ours, theirs.answers_per_second, "original funker, restart delay 0 s")
+        add_rate(report, ours, theirs.results_per_second, "original funker, restart delay 0 s")
 
 
 def locally(report: Report, seconds: float) -> None:
     with LocalRig() as rig:
 
         def load(name: str, lasting: float) -> Load:
-            told = rig.run("load.py", name, CALLERS, lasting, env=rig.environment)
-            return Load(**told)
+            summary = rig.run("load.py", name, CALLERS, lasting, env=rig.environment)
+            return Load(**summary)
 
         def used() -> Costs:
             replica = rig.run("computing.py", rig.idle(PROCESS).pid)
-            return by_part(replica, rig.run("computing.py", rig.router_pid))
+            return by_component(replica, rig.run("computing.py", rig.router_pid))
 
         rig.function(PROCESS, replicas=1, isolation="process")
         ours = by_turns(report, rig.run, lambda s: load(PROCESS, s), used, seconds)
@@ -121,17 +121,19 @@ def locally(report: Report, seconds: float) -> None:
         warm(report, rig.run("turns.py", json.dumps(callers), WARM_TURNS, WARM_CALLS, GAP_S))
 
 
-def by_part(replica: list[dict[str, Any]], router: list[dict[str, Any]]) -> Costs:
-    """Sort the output of `computing.py` for the replica's front and for the router."""
-    front, zygote, supervisor, *_ = replica
-    parts = {
-        "front": front,
+def by_component(replica: list[dict[str, Any]], router: list[dict[str, Any]]) -> Costs:
+    """Sort the output of `computing.py` for the replica's main process and for the router."""
+    main_process, zygote, supervisor, *_ = replica
+    components = {
+        "main process": main_process,
         "zygote": zygote,
         "supervisor": supervisor,
         "worker": supervisor["ended"],
     }
-    parts["router"] = {name: sum(each[name] for each in router) for name in Cost._fields}
-    return {name: Cost(used["cpu"], used["faults"]) for name, used in parts.items()}
+    components["router"] = {
+        name: sum(generation[name] for generation in router) for name in Cost._fields
+    }
+    return {name: Cost(used["cpu"], used["faults"]) for name, used in components.items()}
 
 
 def by_turns(
@@ -141,7 +143,7 @@ def by_turns(
     used: Callable[[], Costs],
     seconds: float,
 ) -> float:
-    """Measure the loop and the function in turns. Returns the function's answers per second."""
+    """Measure the loop and the function in turns. Returns the function's results per second."""
     cpus = os.cpu_count() or 1
     ours = []
     loop = []
@@ -153,40 +155,41 @@ def by_turns(
         one = run("forks.py", seconds)
         loop.append(one["calls"] / one["seconds"])
         before = used()
-        answered = load(WARM_S + seconds)
-        errors += answered.errors
-        calls = len(answered.answers)
+        measured = load(WARM_S + seconds)
+        errors += measured.errors
+        calls = len(measured.results)
         of_a_call = {
-            part: Cost(
-                *((now - then) / calls for now, then in zip(after, before[part], strict=True))
+            component: Cost(
+                *((now - then) / calls for now, then in zip(after, before[component], strict=True))
             )
-            for part, after in used().items()
+            for component, after in used().items()
         }
-        of_a_call["caller"] = Cost(answered.cpu_seconds / calls, 0)
+        of_a_call["caller"] = Cost(measured.cpu_seconds / calls, 0)
         of_a_call["loop"] = Cost(one["cpu_seconds"] / one["calls"], one["faults"] / one["calls"])
         costs.append(of_a_call)
-        ours.append(pace(answered.between(answered.began + WARM_S, answered.ended)))
-        each = run("forks.py", seconds, cpus)
-        loops.append(each["calls"] / each["seconds"])
+        ours.append(event_rate(measured.between(measured.began + WARM_S, measured.ended)))
+        parallel = run("forks.py", seconds, cpus)
+        loops.append(parallel["calls"] / parallel["seconds"])
     floor = percentile(loop, 50)
     rate = percentile(ours, 50)
-    report.add("calls without an answer", errors, "calls", target=at_most(0, "none"))
-    add_pace(report, rate, floor, LOOP_IS)
-    add_pace(report, rate, percentile(loops, 50), f"{LOOP_IS}, one for each CPU")
+    report.add("calls without a result", errors, "calls", target=at_most(0, "none"))
+    add_rate(report, rate, floor, LOOP_IS)
+    add_rate(report, rate, percentile(loops, 50), f"{LOOP_IS}, one for each CPU")
     add_costs(report, costs)
     return rate
 
 
 def add_costs(report: Report, turns: list[Costs]) -> None:
-    """Report the CPU time of a call: of each part, and in total beside the loop."""
-    *parts, loop = turns[0]
-    for part in parts:
-        cpu = percentile([costs[part].cpu for costs in turns], 50)
-        report.add(f"computing time of a call, {part}", cpu * 1000, "ms")
+    """Report the CPU time of a call: of each component, and in total beside the loop."""
+    *components, loop = turns[0]
+    for component in components:
+        cpu = percentile([costs[component].cpu for costs in turns], 50)
+        report.add(f"CPU time of a call, {component}", cpu * 1000, "ms")
     floor = percentile([costs[loop].cpu for costs in turns], 50) * 1000
     report.add(
-        "computing time of a call, all of them",
-        percentile([sum(costs[part].cpu for part in parts) for costs in turns], 50) * 1000,
+        "CPU time of a call, all of them",
+        percentile([sum(costs[component].cpu for component in components) for costs in turns], 50)
+        * 1000,
         "ms",
         floor=floor,
         floor_is=LOOP_IS,
@@ -201,29 +204,33 @@ def add_costs(report: Report, turns: list[Costs]) -> None:
 
 
 def beside_containers(report: Report, ours: float, load: Load) -> None:
-    name = f"{CALLERS} callers with container, calls without an answer"
+    name = f"{CALLERS} callers with container, calls without a result"
     report.add(name, load.errors, "calls", target=at_most(0, "none"))
-    rate = pace(load.between(load.began + RAMP_S, load.ended))
-    add_pace(report, ours, rate, "the same callers with container")
+    rate = event_rate(load.between(load.began + RAMP_S, load.ended))
+    add_rate(report, ours, rate, "the same callers with container")
 
 
-def add_pace(report: Report, ours: float, theirs: float, who: str) -> None:
-    name = f"{CALLERS} callers of one replica with process, answers"
-    report.add(name, ours, "per second", floor=theirs, floor_is=who)
+def add_rate(report: Report, ours: float, theirs: float, baseline: str) -> None:
+    name = f"{CALLERS} callers of one replica with process, results"
+    report.add(name, ours, "per second", floor=theirs, floor_is=baseline)
 
 
 def warm(report: Report, times: Times) -> None:
     # Skip the first call of each turn, which follows a pause: see warm_call.
-    later = {name: [ms for turn in each for ms in turn[1:]] for name, each in times.items()}
-    for share, name in ((50, "median"), (90, "90 %")):
-        floor = percentile(later[CONTAINER], share)
+    later = {
+        name: [ms for turn in turn_times for ms in turn[1:]] for name, turn_times in times.items()
+    }
+    for percent, name in ((50, "median"), (90, "90 %")):
+        floor = percentile(later[CONTAINER], percent)
         report.add(
             f"warm call with process, {name}",
-            percentile(later[PROCESS], share),
+            percentile(later[PROCESS], percent),
             "ms",
             floor=floor,
             floor_is="warm call with container",
-            target=at_most(WARM * floor, f"{WARM:g} of container's") if share == 50 else None,
+            target=at_most(MAX_WARM_RATIO * floor, f"{MAX_WARM_RATIO:g} of container's")
+            if percent == 50
+            else None,
         )
 
 

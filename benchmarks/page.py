@@ -26,8 +26,8 @@ from benchmarks.router import Address, Process, cpu_s, peers
 FUNCTIONS = 1000
 FEW = 10
 CALLS_PER_S = 500
-#: Visits for the first picture, and updates with new figures.
-VISITS, UPDATES = 15, 20
+#: Page loads for the first render, and updates with new figures.
+PAGE_LOADS, UPDATES = 15, 20
 #: Seconds for which open pages are watched, their number, and rounds. The median round counts.
 WATCHED_S, PAGES, ROUNDS = 10.0, 10, 5
 SIZE_KB = 100
@@ -48,16 +48,16 @@ def measure(report: Report, *, functions: int) -> None:
     with contextlib.ExitStack() as stack:
         rig = stack.enter_context(LocalRig())
         gateway = stack.enter_context(serving(GATEWAY, rig.environment))
-        visitor = Visitor(stack.enter_context(browser()), gateway, rig.token())
+        client = DashboardClient(stack.enter_context(browser()), gateway, rig.token())
         # The router's other work for a thousand functions would hide the pages.
         deploy(rig, range(FEW))
-        cost_of_pages(report, visitor, rig)
+        cost_of_pages(report, client, rig)
         deploy(rig, range(FEW, functions))
-        first_picture(report, visitor)
+        first_render(report, client)
         router = Address(rig.environment["FUNKER_ROUTER"], rig.environment["FUNKER_KEY_FILE"])
         replicas = {f"shop-{number}": 1 for number in range(functions)}
-        with peers(router, replicas, callers=1) as there:
-            updates(report, visitor, there)
+        with peers(router, replicas, callers=1) as echo_peers:
+            updates(report, client, echo_peers)
 
 
 def deploy(rig: LocalRig, numbers: range) -> None:
@@ -65,7 +65,7 @@ def deploy(rig: LocalRig, numbers: range) -> None:
         rig.function(f"shop-{number}", replicas=0)
 
 
-class Visitor:
+class DashboardClient:
     """Opens pages in new profiles, signed in."""
 
     def __init__(self, browser: Browser, gateway: Serving, token: str) -> None:
@@ -98,12 +98,12 @@ def browser() -> Iterator[Browser]:
         chromium.close()
 
 
-def first_picture(report: Report, visitor: Visitor) -> None:
+def first_render(report: Report, client: DashboardClient) -> None:
     times = []
-    for _ in range(VISITS + 1):
-        with visitor.page() as page:
+    for _ in range(PAGE_LOADS + 1):
+        with client.page() as page:
             times.append(page.evaluate("window.seen"))
-    with visitor.page() as page:
+    with client.page() as page:
         page.wait_for_load_state("networkidle")  # the other pages load when there is time
         page.evaluate("import('uplot').then(() => {})")
         size = page.evaluate(LOADED)
@@ -128,21 +128,21 @@ performance.getEntriesByType("navigation").concat(performance.getEntriesByType("
 """
 
 
-def cost_of_pages(report: Report, visitor: Visitor, rig: LocalRig) -> None:
-    """Compare the router's computing time with no page, with one, and with ten."""
+def cost_of_pages(report: Report, client: DashboardClient, rig: LocalRig) -> None:
+    """Compare the router's CPU time with no page, with one, and with ten."""
     spent: dict[int, list[float]] = {0: [], 1: [], PAGES: []}
     for _ in range(ROUNDS):
-        for number, each in spent.items():
+        for number, samples in spent.items():
             with contextlib.ExitStack() as pages:
-                opened = [pages.enter_context(visitor.page()) for _ in range(number)]
+                opened = [pages.enter_context(client.page()) for _ in range(number)]
                 for page in opened:
                     page.wait_for_load_state("networkidle")  # only open pages count, not opening
                 before = cpu_s(rig.router_pid)
                 time.sleep(WATCHED_S)
-                each.append((cpu_s(rig.router_pid) - before) / WATCHED_S * 1000)
-    none, one, ten = (percentile(each, 50) for each in spent.values())
+                samples.append((cpu_s(rig.router_pid) - before) / WATCHED_S * 1000)
+    none, one, ten = (percentile(samples, 50) for samples in spent.values())
     report.add(
-        f"computing time of the router per second with {PAGES} open pages",
+        f"CPU time of the router per second with {PAGES} open pages",
         ten,
         "ms",
         floor=one,
@@ -150,39 +150,40 @@ def cost_of_pages(report: Report, visitor: Visitor, rig: LocalRig) -> None:
     )
 
 
-def updates(report: Report, visitor: Visitor, there: Process) -> None:
-    """Measure script, style and layout for each answer with new figures."""
-    there.tell(calls=CALLS_PER_S * 5 * UPDATES, pause_s=1 / CALLS_PER_S)
-    with visitor.page() as page:
+def updates(report: Report, client: DashboardClient, echo_peers: Process) -> None:
+    """Measure script, style and layout for each response with new figures."""
+    echo_peers.send(calls=CALLS_PER_S * 5 * UPDATES, pause_s=1 / CALLS_PER_S)
+    with client.page() as page:
         page.wait_for_load_state("networkidle")  # the other pages load once
         session = page.context.new_cdp_session(page)
-        # Processor time. By default, waiting for other processes on this machine counts, too.
+        # CPU time. By default, waiting for other processes on this machine counts, too.
         session.send("Performance.enable", {"timeDomain": "threadTicks"})
         took = []
-        before = worked(session)
+        before = render_time_ms(session)
         for _ in range(UPDATES):
-            with page.expect_response("**/function/funker.page") as answer:
+            with page.expect_response("**/function/funker.page") as response:
                 pass
-            answer.value.finished()
+            response.value.finished()
             page.evaluate("new Promise((done) => setTimeout(done, 300))")
-            took.append((after := worked(session)) - before)
+            took.append((after := render_time_ms(session)) - before)
             before = after
-    for share, name in ((50, "median"), (95, "95 %")):
+    for percent, name in ((50, "median"), (95, "95 %")):
         report.add(
-            f"computing time for script and layout of {FUNCTIONS:,} functions' new figures, {name}",
-            percentile(took, share),
+            f"CPU time for script and layout of {FUNCTIONS:,} functions' new figures, {name}",
+            percentile(took, percent),
             "ms",
-            target=at_most(UPDATE_MS, "a frame") if share == 95 else None,
+            target=at_most(UPDATE_MS, "a frame") if percent == 95 else None,
         )
 
 
-def worked(session: CDPSession) -> float:
+def render_time_ms(session: CDPSession) -> float:
     """Return the milliseconds of script, style and layout so far."""
-    found = {
-        each["name"]: each["value"] for each in session.send("Performance.getMetrics")["metrics"]
+    metrics = {
+        metric["name"]: metric["value"]
+        for metric in session.send("Performance.getMetrics")["metrics"]
     }
-    parts = ("ScriptDuration", "LayoutDuration", "RecalcStyleDuration")
-    return 1000 * sum(float(found[part]) for part in parts)
+    phases = ("ScriptDuration", "LayoutDuration", "RecalcStyleDuration")
+    return 1000 * sum(float(metrics[phase]) for phase in phases)
 
 
 if __name__ == "__main__":

@@ -19,13 +19,13 @@ from benchmarks.report import Report, at_most, main, percentile
 FUNCTIONS = 20
 TURNS = 5
 #: The target for an unchanged project, as a multiple of the time of Docker's own command.
-SHARE = 1.5
+MAX_RATIO = 1.5
 STACK = "bench-project"
 
 
 def measure(report: Report, *, functions: int, turns: int) -> None:
-    place = Path(tempfile.mkdtemp(prefix="funker-bench-"))
-    project = Project(place, functions)
+    directory = Path(tempfile.mkdtemp(prefix="funker-bench-"))
+    project = Project(directory, functions)
     try:
         project.funker("up", "--http", "off")
         report.add(f"{functions} functions, first deploy", project.funker("deploy"), "s")
@@ -44,35 +44,35 @@ def measure(report: Report, *, functions: int, turns: int) -> None:
             "s",
             floor=floor,
             floor_is="docker stack deploy of the same services",
-            target=at_most(SHARE * floor, f"{SHARE} times as long"),
+            target=at_most(MAX_RATIO * floor, f"{MAX_RATIO} times as long"),
         )
         report.add(f"{functions} functions, one of them changed", one, "s")
     finally:
         subprocess.run(["docker", "stack", "rm", STACK], check=False, capture_output=True)
-        shutil.rmtree(place)
+        shutil.rmtree(directory)
 
 
 class Project:
     """A directory with so many small functions, each with one replica."""
 
-    def __init__(self, place: Path, functions: int) -> None:
+    def __init__(self, directory: Path, functions: int) -> None:
         self.names = [f"f{number}" for number in range(functions)]
-        self._place = place
+        self._directory = directory
         lines = ["name: bench", "defaults: {replicas: 1, isolation: process}", "functions:"]
         for name in self.names:
-            (place / name).mkdir()
-            (place / name / "handler.py").write_text(f"def handle(): return {name!r}\n")
+            (directory / name).mkdir()
+            (directory / name / "handler.py").write_text(f"def handle(): return {name!r}\n")
             lines.append(f"  {name}: {{source: {name}}}")
-        (place / "funker.yaml").write_text("\n".join(lines) + "\n")
+        (directory / "funker.yaml").write_text("\n".join(lines) + "\n")
 
     def change(self, name: str) -> None:
-        with (self._place / name / "handler.py").open("a") as file:
+        with (self._directory / name / "handler.py").open("a") as file:
             file.write("# another version\n")
 
     def stack_file(self) -> Path:
         command = [*FUNKER, "config", "--compose"]
-        done = subprocess.run(command, cwd=self._place, check=True, stdout=subprocess.PIPE)
-        file = self._place / "stack.yaml"
+        done = subprocess.run(command, cwd=self._directory, check=True, stdout=subprocess.PIPE)
+        file = self._directory / "stack.yaml"
         file.write_bytes(done.stdout)
         return file
 
@@ -82,7 +82,9 @@ class Project:
     def run(self, command: list[str]) -> float:
         """Run the command, and return the seconds that the command took."""
         began = time.monotonic()
-        done = subprocess.run(command, cwd=self._place, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, cwd=self._directory, capture_output=True, text=True, check=False
+        )
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)}: {done.stderr[-2000:]}")
         return time.monotonic() - began

@@ -25,8 +25,8 @@ from typing import Any
 
 from benchmarks.report import Report, at_least, at_most, main, percentile
 from benchmarks.rig import Rig, floors
-from benchmarks.rig.events import pace
-from benchmarks.rig.floors import IMPORTS, LIFE, RAMP_S, SLEEP
+from benchmarks.rig.events import event_rate
+from benchmarks.rig.floors import IMPORTS, LIFETIME_S, RAMP_S, SLEEP
 from benchmarks.rig.load import offer
 from benchmarks.rig.local import IMPORT_ZMQ, LocalRig
 
@@ -82,9 +82,12 @@ def memory(report: Report, rig: Rig) -> None:
     pss = sum(int(size) for size in re.findall(r"^Pss: +(\d+) kB", sizes, re.MULTILINE)) / 1024
     rss = sum(int(size) for size in re.findall(r"^Rss: +(\d+) kB", sizes, re.MULTILINE)) / 1024
     report.add(
-        "idle replica, PSS of front and worker", pss, "MB", target=at_most(PSS_MB, f"{PSS_MB} MB")
+        "idle replica, PSS of main process and worker",
+        pss,
+        "MB",
+        target=at_most(PSS_MB, f"{PSS_MB} MB"),
     )
-    report.add("idle replica, RSS of front and worker (shared pages twice)", rss, "MB")
+    report.add("idle replica, RSS of main process and worker (shared pages twice)", rss, "MB")
 
 
 #: Leaves out the shell itself, whose command line doesn't begin with a path.
@@ -109,7 +112,7 @@ def recycle(report: Report, rig: Rig) -> None:
         began = time.time()
         rig.scale(FUNCTION, 1)
         # Each replica stays idle for as long as the floor's service sleeps.
-        idle = rig.run("watch.py", rig.full_name(FUNCTION), RECYCLE_S, LIFE)
+        idle = rig.run("watch.py", rig.full_name(FUNCTION), RECYCLE_S, LIFETIME_S)
         rig.scale(FUNCTION, 0)
         recycles += gaps(rig.events.ends(FUNCTION), idle, began)
         starts += gaps(rig.events.starts(FUNCTION), idle, began)
@@ -137,12 +140,12 @@ def gaps(causes: list[float], effects: list[float], since: float) -> list[float]
     Skips a cause if the next cause comes before the effect.
     """
     times = [at for at in causes if at >= since]
-    found = []
+    durations = []
     for at, following in zip(times, [*times[1:], float("inf")], strict=True):
         first = min((effect for effect in effects if effect > at), default=float("inf"))
         if first < following:
-            found.append((first - at) * 1000)
-    return found
+            durations.append((first - at) * 1000)
+    return durations
 
 
 def churn(report: Report, rig: Rig) -> None:
@@ -156,24 +159,24 @@ def churn(report: Report, rig: Rig) -> None:
                 else floors.starts_per_second(rig, name, replicas=POOL, seconds=CHURN_S)
             )
     ours = percentile(rates[FUNCTION], 50)
-    for name, share in floors.SHARE.items():
+    for name, min_ratio in floors.MIN_RATIOS.items():
         floor = percentile(rates[name], 50)
         report.add(
             f"pool of {POOL}, starts beside {name}",
             ours,
             "per second",
             floor=floor,
-            floor_is=floors.WHAT[name],
-            target=at_least(share * floor, f"{share} of the floor"),
+            floor_is=floors.DESCRIPTIONS[name],
+            target=at_least(min_ratio * floor, f"{min_ratio} of the floor"),
         )
 
 
 def starts_per_second(rig: Rig) -> float:
-    """Return the pace of starts while callers use up the function's replicas at once."""
+    """Return the rate of starts while callers use up the function's replicas at once."""
     rig.scale(FUNCTION, POOL)
     ended = offer(rig, FUNCTION, callers=CALLERS, seconds=RAMP_S + CHURN_S).ended
     rig.scale(FUNCTION, 0)
-    return pace([at for at in rig.events.starts(FUNCTION) if ended - CHURN_S <= at < ended])
+    return event_rate([at for at in rig.events.starts(FUNCTION) if ended - CHURN_S <= at < ended])
 
 
 def locally(report: Report) -> None:
@@ -190,17 +193,17 @@ def local_recycle(report: Report, rig: LocalRig) -> None:
     for _ in range(LOCAL_RECYCLES):
         # Let the previous process finish its cleanup.
         time.sleep(LOCAL_PAUSE_S)
-        ended = rig.use_up(FUNCTION, replica)
+        ended = rig.consume(FUNCTION, replica)
         replica = rig.idle(FUNCTION, after=replica)
         recycles.append((time.perf_counter() - ended) * 1000)
         time.sleep(LOCAL_PAUSE_S)
         starts.append(rig.start_python())
-    for share, name in ((50, "median"), (90, "90 %")):
+    for percent, name in ((50, "median"), (90, "90 %")):
         report.add(
             f"pool of 1, exit to idle, {name}",
-            percentile(recycles, share),
+            percentile(recycles, percent),
             "ms",
-            floor=percentile(starts, share),
+            floor=percentile(starts, percent),
             floor_is=f"start of {PYTHON_IS}",
         )
 
@@ -213,14 +216,14 @@ def local_churn(report: Report, rig: LocalRig) -> None:
         rig.scale(FUNCTION, LOCAL_POOL)
         load = rig.run("load.py", FUNCTION, LOCAL_POOL, lasting, env=rig.environment)
         rig.scale(FUNCTION, 0)
-        ours.append(pace([at for at in load["answers"] if 0 <= load["ended"] - at < LOCAL_S]))
+        ours.append(event_rate([at for at in load["results"] if 0 <= load["ended"] - at < LOCAL_S]))
 
-        kept = rig.keep(LOCAL_POOL, "-c", IMPORT_ZMQ)
+        pool = rig.keep(LOCAL_POOL, "-c", IMPORT_ZMQ)
         time.sleep(lasting)
         ended = time.time()
-        floor.append(pace([at for at in kept.end() if 0 <= ended - at < LOCAL_S]))
+        floor.append(event_rate([at for at in pool.end() if 0 <= ended - at < LOCAL_S]))
     report.add(
-        f"pool of {LOCAL_POOL}, answers as fast as replicas come",
+        f"pool of {LOCAL_POOL}, results as fast as replicas come",
         percentile(ours, 50),
         "per second",
         floor=percentile(floor, 50),

@@ -191,12 +191,12 @@ def main(
         if isinstance(default, tuple):
             parser.add_argument(f"--{name}", choices=default, default=default[0])
         else:
-            told = f"({default})"
-            parser.add_argument(f"--{name}", type=type(default), default=default, help=told)
+            help_text = f"({default})"
+            parser.add_argument(f"--{name}", type=type(default), default=default, help=help_text)
     arguments = parser.parse_args()
-    given = {name: getattr(arguments, name) for name in options}
+    values = {name: getattr(arguments, name) for name in options}
     report = Report(benchmark, plot=arguments.plot, publish=getattr(arguments, "publish", None))
-    for name, value in given.items():
+    for name, value in values.items():
         if isinstance(options[name], tuple):
             report.chosen[name] = value
         elif value != options[name]:
@@ -206,7 +206,7 @@ def main(
     for name, value in report.changed.items():
         print(f"not a full run: --{name} is {value}, not {options[name]}", flush=True)
     try:
-        measure(report, **given)
+        measure(report, **values)
     finally:
         # After a failure, the figures until then are still useful.
         if arguments.json:
@@ -215,14 +215,14 @@ def main(
     sys.exit(1 if arguments.check and report.missed else 0)
 
 
-def percentile(values: Sequence[float], share: float) -> float:
-    """Return the smallest value that at least `share` percent of the values don't exceed.
+def percentile(values: Sequence[float], percent: float) -> float:
+    """Return the smallest value that at least `percent` percent of the values don't exceed.
 
     50 is the median. Raises ValueError if there are no values.
     """
     if not values:
         raise ValueError("no values to take a percentile of")
-    rank = -(-len(values) * share // 100)
+    rank = -(-len(values) * percent // 100)
     return sorted(values)[max(int(rank), 1) - 1]
 
 

@@ -43,7 +43,7 @@ PROBES, PAUSE_S, ROUNDS = 400, 0.002, 9
 IDLE_REPLICAS = 1000
 #: Target: calls per second with one function, as a ratio to the bare forwarder's.
 MIN_RATE_RATIO = 0.41
-PATIENCE_S = 60.0
+WAIT_TIMEOUT_S = 60.0
 
 
 def measure(report: Report) -> None:
@@ -55,13 +55,15 @@ def measure(report: Report) -> None:
 
 
 def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
-    each = -(-REPLICAS // functions)
-    replicas = {f"f{n}": each for n in range(functions)}
-    with forwarder(replicas) as there, peers(there, replicas, pings=False) as callers:
-        floor, floor_cpu = pace(there, callers)
-    with router(curve=curve) as there, peers(there, replicas) as callers:
-        calls, cpu = pace(there, callers)
-    what = f"{functions} function{'s' if functions > 1 else ''}, {functions * each} replicas"
+    per_function = -(-REPLICAS // functions)
+    replicas = {f"f{n}": per_function for n in range(functions)}
+    with forwarder(replicas) as target, peers(target, replicas, pings=False) as callers:
+        floor, floor_cpu = measure_rate(target, callers)
+    with router(curve=curve) as target, peers(target, replicas) as callers:
+        calls, cpu = measure_rate(target, callers)
+    what = (
+        f"{functions} function{'s' if functions > 1 else ''}, {functions * per_function} replicas"
+    )
     what += ", CURVE" if curve else ""
     has_target = functions == 1 and not curve
     report.add(
@@ -73,7 +75,7 @@ def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
         target=at_least_times(MIN_RATE_RATIO, floor) if has_target else None,
     )
     report.add(
-        f"{what}: computing time of the router for a call",
+        f"{what}: CPU time of the router for a call",
         cpu,
         "µs",
         floor=floor_cpu,
@@ -81,65 +83,65 @@ def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
     )
 
 
-def pace(there: Server, callers: Process) -> tuple[float, float]:
+def measure_rate(target: Server, callers: Process) -> tuple[float, float]:
     """Return the calls per second, and the server's CPU time per call in µs."""
-    callers.ask(calls=WARM_UP, window=WINDOW)
-    before = there.cpu_s()
-    seconds = callers.ask(calls=CALLS, window=WINDOW)["seconds"]
-    return CALLS / seconds, (there.cpu_s() - before) / CALLS * 1e6
+    callers.request(calls=WARM_UP, window=WINDOW)
+    before = target.cpu_s()
+    seconds = callers.request(calls=CALLS, window=WINDOW)["seconds"]
+    return CALLS / seconds, (target.cpu_s() - before) / CALLS * 1e6
 
 
 def memory(report: Report) -> None:
-    with router() as there:
-        there.settle()
-        before = there.memory()
-        with peers(there, {"idle": IDLE_REPLICAS}):
-            there.settle(free=IDLE_REPLICAS)
-            idle = there.memory() - before
+    with router() as target:
+        target.settle()
+        before = target.memory()
+        with peers(target, {"idle": IDLE_REPLICAS}):
+            target.settle(free=IDLE_REPLICAS)
+            idle = target.memory() - before
     report.add("idle replica, memory of the router", idle / IDLE_REPLICAS / 1024, "KiB")
-    with router() as there, peers(there, {"none": 0}, body_bytes=100) as callers:
-        before = there.memory()
-        callers.ask(queue=WAITING)
-        there.settle(queued=WAITING)
-        waiting = there.memory() - before
+    with router() as target, peers(target, {"none": 0}, body_bytes=100) as callers:
+        before = target.memory()
+        callers.request(queue=WAITING)
+        target.settle(queued=WAITING)
+        waiting = target.memory() - before
     report.add("queued call of 100 bytes, memory of the router", waiting / WAITING / 1024, "KiB")
 
 
 def fairness(report: Report) -> None:
-    with router() as there, peers(there, {"quick": 1}, callers=1, prefix="q") as probe:
-        probe.ask(calls=PROBES, pause_s=PAUSE_S)
+    with router() as target, peers(target, {"quick": 1}, callers=1, prefix="q") as probe:
+        probe.request(calls=PROBES, pause_s=PAUSE_S)
         alone = rounds(probe)
-        with peers(there, {"slow": 4}, delay_s=BUSY_S, prefix="s") as crowd:
-            crowd.ask(queue=WAITING, serve_s=PATIENCE_S)
-            there.settle(queued=WAITING // 2)
+        with peers(target, {"slow": 4}, delay_s=BUSY_S, prefix="s") as crowd:
+            crowd.request(queue=WAITING, serve_s=WAIT_TIMEOUT_S)
+            target.settle(queued=WAITING // 2)
             beside = rounds(probe)
             crowd.kill()
-    for share in (50, 99):
-        floor = typical(alone, share)
+    for percent in (50, 99):
+        floor = typical(alone, percent)
         report.add(
-            f"a call beside {WAITING:,} that wait for another function, {share} %",
-            typical(beside, share),
+            f"a call beside {WAITING:,} that wait for another function, {percent} %",
+            typical(beside, percent),
             "ms",
             floor=floor,
             floor_is="with nothing beside",
             target=at_most(2 * floor, "twice the time with an empty queue")
-            if share == 99
+            if percent == 99
             else None,
         )
 
 
 def rounds(probe: Process) -> list[list[float]]:
     """Return the latencies of each round in ms."""
-    return [probe.ask(calls=PROBES, pause_s=PAUSE_S)["latencies_ms"] for _ in range(ROUNDS)]
+    return [probe.request(calls=PROBES, pause_s=PAUSE_S)["latencies_ms"] for _ in range(ROUNDS)]
 
 
-def typical(latencies: list[list[float]], share: float) -> float:
+def typical(latencies: list[list[float]], percent: float) -> float:
     """Return this percentile of the median round."""
-    return percentile([percentile(one_round, share) for one_round in latencies], 50)
+    return percentile([percentile(one_round, percent) for one_round in latencies], 50)
 
 
 def cpu_s(pid: int) -> float:
-    """Return the computing time of a process so far."""
+    """Return the CPU time of a process so far."""
     # As `clock_getcpuclockid`, which Python lacks. /proc only counts in steps of 10 ms.
     return time.clock_gettime(~pid << 3 | 2)
 
@@ -154,25 +156,25 @@ class Address(NamedTuple):
 class Process:
     """A child process that prints a line when ready."""
 
-    def __init__(self, *command: str, says_on: str, env: dict[str, str] | None = None) -> None:
+    def __init__(self, *command: str, ready_stream: str, env: dict[str, str] | None = None) -> None:
         self._child: subprocess.Popen[str] = subprocess.Popen(
             [sys.executable, "-m", *command],
             stdin=subprocess.PIPE,
             env={**os.environ, **(env or {})},
             text=True,
-            **{says_on: subprocess.PIPE},  # type: ignore[call-overload]
+            **{ready_stream: subprocess.PIPE},  # type: ignore[call-overload]
         )
-        self._says = getattr(self._child, says_on)
-        first = self._says.readline()
+        self._output = getattr(self._child, ready_stream)
+        first = self._output.readline()
         if not first:
             raise RuntimeError(f"{command[0]} ended with status {self._child.wait()}")
 
-    def ask(self, **command: Any) -> Any:
-        """Send a command to echo peers, and return their answer."""
-        self.tell(**command)
-        return json.loads(self._says.readline())
+    def request(self, **command: Any) -> Any:
+        """Send a command to echo peers, and return their reply."""
+        self.send(**command)
+        return json.loads(self._output.readline())
 
-    def tell(self, **command: Any) -> None:
+    def send(self, **command: Any) -> None:
         """Send a command to echo peers, and don't wait until it is done."""
         assert self._child.stdin is not None
         self._child.stdin.write(json.dumps(command) + "\n")
@@ -201,7 +203,7 @@ class Server(Process):
     def __init__(
         self, url: str, *command: str, key_file: str = "", env: dict[str, str] | None = None
     ) -> None:
-        super().__init__(*command, says_on="stderr", env=env)
+        super().__init__(*command, ready_stream="stderr", env=env)
         self.url = url
         self.key_file = key_file
 
@@ -210,24 +212,24 @@ class Server(Process):
         with zmq.Context() as context, context.socket(zmq.DEALER) as sock:
             sock.linger = 0
             sock.connect(self.url)
-            for _ in range(round(PATIENCE_S / 0.1)):
+            for _ in range(round(WAIT_TIMEOUT_S / 0.1)):
                 sock.send_multipart([b"QUERY", b'{"number":1,"what":"status"}'])
                 functions = json.loads(sock.recv_multipart()[2])["functions"].values()
                 if all(sum(f[what] for f in functions) >= n for what, n in wanted.items()):
                     return
                 sock.poll(100)
-        raise TimeoutError(f"waited {PATIENCE_S:g} s in vain for {wanted}")
+        raise TimeoutError(f"waited {WAIT_TIMEOUT_S:g} s in vain for {wanted}")
 
 
 @contextlib.contextmanager
 def router(*, curve: bool = False) -> Iterator[Server]:
     url = f"tcp://127.0.0.1:{free_port()}"
-    with tempfile.TemporaryDirectory() as place:
-        control = f"ipc://{place}/control"
+    with tempfile.TemporaryDirectory() as directory:
+        control = f"ipc://{directory}/control"
         env = {"FUNKER_LISTEN": url, "FUNKER_CONTROL": control, "FUNKER_INSECURE": "1"}
         client_file = ""
         if curve:
-            router_file, client_file = key_files(Path(place))
+            router_file, client_file = key_files(Path(directory))
             env |= {"FUNKER_INSECURE": "", "FUNKER_ROUTER_KEY_FILE": router_file}
         server = Server(url, "funker.router", key_file=client_file, env=env)
         try:
@@ -248,25 +250,25 @@ def forwarder(replicas: dict[str, int]) -> Iterator[Server]:
 
 
 @contextlib.contextmanager
-def peers(there: Server | Address, replicas: dict[str, int], **options: Any) -> Iterator[Process]:
-    arguments = {"url": there.url, "key_file": there.key_file, "callers": CALLERS}
+def peers(target: Server | Address, replicas: dict[str, int], **options: Any) -> Iterator[Process]:
+    arguments = {"url": target.url, "key_file": target.key_file, "callers": CALLERS}
     arguments |= {"replicas": replicas, **options}
-    process = Process("benchmarks.echo.peers", json.dumps(arguments), says_on="stdout")
+    process = Process("benchmarks.echo.peers", json.dumps(arguments), ready_stream="stdout")
     try:
         yield process
     finally:
         process.kill()
 
 
-def key_files(place: Path) -> tuple[str, str]:
+def key_files(directory: Path) -> tuple[str, str]:
     (public, secret) = zmq.curve_keypair()
     (client, client_secret) = zmq.curve_keypair()
     keys = {"ROUTER_PUBLIC": public, "ROUTER_SECRET": secret}
     clients = {"CLIENT_PUBLIC": client, "CLIENT_SECRET": client_secret}
     for name in ("router", "client"):
         lines = [f"{key}={value.decode()}\n" for key, value in (keys | clients).items()]
-        (place / name).write_text("".join(lines))
-    return str(place / "router"), str(place / "client")
+        (directory / name).write_text("".join(lines))
+    return str(directory / "router"), str(directory / "client")
 
 
 if __name__ == "__main__":

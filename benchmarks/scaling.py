@@ -23,26 +23,26 @@ from funker.protocol.status import FunctionStatus
 from funker.spec import ScalePolicy
 
 SHAPES = ("ramp", "on-off")
-#: Seconds of each load, and of measuring the engine's pace.
+#: Seconds of each load, and of measuring the engine's start rate.
 SECONDS, FLOOR_S = 160.0, 30.0
 #: The highest rate of calls, as a share of the engine's starts per second.
-SHARE = 0.6
+PEAK_RATIO = 0.6
 REPLICAS = 8
 POLICY = ScalePolicy(min=1, max=20)
 #: Seconds between two queries of the function's status.
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 #: The number of calls that the router remembers for each function.
 REMEMBERED = 200
 
 
 @dataclass(frozen=True)
-class Course:
+class Run:
     """The measurements of one load on one function. Times are in seconds since the load began."""
 
     shape: str
     scaled: bool
     arrivals: list[float]
-    answered: int
+    succeeded: int
     #: Milliseconds that each call waited in the queue.
     queued_ms: list[float]
     times: list[float]
@@ -52,85 +52,85 @@ class Course:
 
 
 def measure(report: Report, *, seconds: float) -> None:
-    courses = []
+    runs = []
     with Rig(controlled=True) as rig:
         floors.create(rig, router=rig.controller)
-        pace = floors.starts_per_second(rig, SLEEP, replicas=REPLICAS, seconds=FLOOR_S)
+        start_rate = floors.starts_per_second(rig, SLEEP, replicas=REPLICAS, seconds=FLOOR_S)
         for shape in SHAPES:
-            scaled = course(rig, shape, SHARE * pace, seconds, POLICY, POLICY.min)
+            scaled = run_load(rig, shape, PEAK_RATIO * start_rate, seconds, POLICY, POLICY.min)
             size = max(1, round(mean(scaled.wanted)))
-            fixed = course(rig, shape, SHARE * pace, seconds, None, size)
-            courses += [scaled, fixed]
+            fixed = run_load(rig, shape, PEAK_RATIO * start_rate, seconds, None, size)
+            runs += [scaled, fixed]
             compare(report, scaled, fixed, size)
     if report.plot:
-        draw(courses, report.plot)
+        draw(runs, report.plot)
 
 
-def compare(report: Report, scaled: Course, fixed: Course, size: int) -> None:
+def compare(report: Report, scaled: Run, fixed: Run, size: int) -> None:
     where = f"{scaled.shape}, {len(scaled.arrivals)} calls"
     report.add(
-        f"{where}, answered",
-        scaled.answered,
+        f"{where}, successful",
+        scaled.succeeded,
         "calls",
         target=at_least(len(scaled.arrivals), "all of them"),
     )
-    for share in (50, 99):
-        floor = percentile(fixed.queued_ms, share)
+    for percent in (50, 99):
+        floor = percentile(fixed.queued_ms, percent)
         report.add(
-            f"{where}, time in the queue, p{share}",
-            percentile(scaled.queued_ms, share),
+            f"{where}, time in the queue, p{percent}",
+            percentile(scaled.queued_ms, percent),
             "ms",
             floor=floor,
             floor_is=f"a fixed pool of {size}, the autoscaler's average",
         )
 
 
-def course(
+def run_load(
     rig: Rig, shape: str, rate: float, seconds: float, policy: ScalePolicy | None, replicas: int
-) -> Course:
+) -> Run:
     name = f"{shape}-{'scaled' if policy else 'fixed'}"
     rig.function(name, replicas=replicas, router=rig.controller, scale=policy)
-    until(lambda: rig.known(name).free == replicas, f"the replicas of {name}")
+    until(lambda: rig.status(name).free == replicas, f"the replicas of {name}")
     arguments = (rig.full_name(name), shape, rate, seconds)
-    with looked_at(rig, name) as looks:
+    with polling_status(rig, name) as samples:
         result = rig.run("arrivals.py", *arguments, router=rig.controller)
-    records = rig.run("ask.py", "calls", rig.full_name(name), REMEMBERED, router=rig.controller)
+    records = rig.run("query.py", "calls", rig.full_name(name), REMEMBERED, router=rig.controller)
     rig.remove(name)
-    looks = [(at - result["began"], status) for at, status in looks if at >= result["began"]]
-    return Course(
+    samples = [(at - result["began"], status) for at, status in samples if at >= result["began"]]
+    return Run(
         shape=shape,
         scaled=policy is not None,
         arrivals=result["arrivals"],
-        answered=result["answered"],
+        succeeded=result["succeeded"],
         queued_ms=[record["queue_ms"] for record in records],
-        times=[at for at, _ in looks],
-        wanted=[status.wanted or 0 for _, status in looks],
-        warm=[status.free for _, status in looks],
-        queue=[status.queued for _, status in looks],
+        times=[at for at, _ in samples],
+        wanted=[status.wanted or 0 for _, status in samples],
+        warm=[status.free for _, status in samples],
+        queue=[status.queued for _, status in samples],
     )
 
 
 @contextmanager
-def looked_at(rig: Rig, name: str) -> Iterator[list[tuple[float, FunctionStatus]]]:
+def polling_status(rig: Rig, name: str) -> Iterator[list[tuple[float, FunctionStatus]]]:
     """Record the controller's status of the function during the block, with times."""
-    looks: list[tuple[float, FunctionStatus]] = []
+    samples: list[tuple[float, FunctionStatus]] = []
     over = threading.Event()
 
-    def look() -> None:
-        with rig.watching(name) as known:
-            while not over.wait(LOOK_S):
-                looks.append((time.time(), known()))
+    def poll() -> None:
+        with rig.watching(name) as status:
+            while not over.wait(POLL_INTERVAL_S):
+                samples.append((time.time(), status()))
 
-    thread = threading.Thread(target=look)
+    thread = threading.Thread(target=poll)
     thread.start()
     try:
-        yield looks
+        yield samples
     finally:
         over.set()
         thread.join()
 
 
-def draw(courses: list[Course], file: Path) -> None:
+def draw(runs: list[Run], file: Path) -> None:
     """Draw a column for each load: the autoscaled function in colour, the fixed pool in grey."""
     import matplotlib as mpl
 
@@ -142,7 +142,7 @@ def draw(courses: list[Course], file: Path) -> None:
     )
     for column, shape in enumerate(SHAPES):
         calls, replicas, queue = axes[:, column]
-        for one in (each for each in courses if each.shape == shape):
+        for one in (each for each in runs if each.shape == shape):
             colour = "tab:blue" if one.scaled else "0.6"
             label = "autoscaled" if one.scaled else "fixed"
             if one.scaled:

@@ -24,8 +24,8 @@ CALLERS = 16
 #: Turns of each function.
 TURNS = 5
 #: Functions: echo peers, a lasting process, a fresh process for each call, an HTTP server.
-ECHO, STAYS, FRESH, SERVED = "echo", "stays", "fresh", "served"
-WHAT = {STAYS: "the process stays", FRESH: "a fresh process for each"}
+ECHO, SHARED_PROCESS, FRESH_PROCESS, SERVED = "echo", "stays", "fresh", "served"
+DESCRIPTIONS = {SHARED_PROCESS: "the process stays", FRESH_PROCESS: "a fresh process for each"}
 
 
 class Turn(NamedTuple):
@@ -35,20 +35,20 @@ class Turn(NamedTuple):
     rate: float
 
 
-#: Calls a function for a while. Returns the answers, the seconds, and the caller's CPU time.
+#: Calls a function for a while. Returns the count of results, seconds, and the caller's CPU time.
 Load = Callable[[str], tuple[int, float, float]]
 
 
 def measure(report: Report, *, seconds: float) -> None:
     with LocalRig() as rig, echoes(rig) as echo:
-        rig.function(STAYS, replicas=1, isolation="none", slots=CALLERS)
-        rig.function(FRESH, replicas=1, isolation="process", slots=CALLERS)
+        rig.function(SHARED_PROCESS, replicas=1, isolation="none", slots=CALLERS)
+        rig.function(FRESH_PROCESS, replicas=1, isolation="process", slots=CALLERS)
 
         def over_zeromq(name: str) -> tuple[int, float, float]:
             done = rig.run("load.py", name, CALLERS, seconds, env=rig.environment)
             if done["failed"] or done["stuck"]:
                 raise RuntimeError(f"{name}: {done['failed']}, {done['stuck']} stuck")
-            return len(done["answers"]), seconds, done["cpu_seconds"]
+            return len(done["results"]), seconds, done["cpu_seconds"]
 
         compare(report, rig, echo, over_zeromq, "over ZeroMQ")
         with serving(GATEWAY, rig.environment) as gateway:
@@ -57,7 +57,7 @@ def measure(report: Report, *, seconds: float) -> None:
                 before = gateway.process.cpu_s()
                 done = requests(gateway, seconds, callers=CALLERS, function=name)
                 return (
-                    done.answers,
+                    done.results,
                     done.seconds,
                     done.cpu_seconds + gateway.process.cpu_s() - before,
                 )
@@ -69,43 +69,46 @@ def measure(report: Report, *, seconds: float) -> None:
 @contextlib.contextmanager
 def echoes(rig: LocalRig) -> Iterator[Process]:
     """Start an echo peer, which is the only replica of a function of its own."""
-    told = {
+    options = {
         "url": rig.environment["FUNKER_ROUTER"],
         "key_file": rig.environment["FUNKER_KEY_FILE"],
         "replicas": {ECHO: 1},
         "slots": CALLERS,
-        "answer": True,
+        "adds": True,
     }
-    process = Process("benchmarks.echo.peers", json.dumps(told), says_on="stdout")
+    process = Process("benchmarks.echo.peers", json.dumps(options), ready_stream="stdout")
     try:
-        process.ask(queue=0, serve_s=3600)
+        process.request(queue=0, serve_s=3600)
         yield process
     finally:
         process.kill()
 
 
-def compare(report: Report, rig: LocalRig, echo: Process, load: Load, way: str) -> None:
-    turns: dict[str, list[Turn]] = {ECHO: [], STAYS: [], FRESH: []}
+def compare(report: Report, rig: LocalRig, echo: Process, load: Load, transport: str) -> None:
+    turns: dict[str, list[Turn]] = {ECHO: [], SHARED_PROCESS: [], FRESH_PROCESS: []}
     for number in range(TURNS + 1):
         for name, measured in turns.items():
-            turn = one(rig, echo, load, name)
+            turn = measure_turn(rig, echo, load, name)
             if number:  # the first turn fills caches
                 measured.append(turn)
     cost = {name: percentile([turn.cost for turn in each], 50) for name, each in turns.items()}
     rate = {name: percentile([turn.rate for turn in each], 50) for name, each in turns.items()}
-    about = f"{CALLERS} callers {way}, {WHAT[STAYS]}"
+    label = f"{CALLERS} callers {transport}, {DESCRIPTIONS[SHARED_PROCESS]}"
     adding = "a replica that only adds, behind the same router"
-    for floor, floor_is in ((cost[ECHO], adding), (cost[FRESH], WHAT[FRESH])):
+    for floor, floor_is in (
+        (cost[ECHO], adding),
+        (cost[FRESH_PROCESS], DESCRIPTIONS[FRESH_PROCESS]),
+    ):
         report.add(
-            f"{about}: computing time of a call",
-            cost[STAYS],
+            f"{label}: CPU time of a call",
+            cost[SHARED_PROCESS],
             "µs",
             floor=floor,
             floor_is=floor_is,
         )
     report.add(
-        f"{about}: answers",
-        rate[STAYS],
+        f"{label}: results",
+        rate[SHARED_PROCESS],
         "per second",
         floor=rate[ECHO],
         floor_is="a replica that only adds",
@@ -126,32 +129,34 @@ def server(report: Report, rig: LocalRig, echo: Process, load: Load, seconds: fl
         isolation="none",
         slots=CALLERS,
     )
-    alone = Process("benchmarks.programs.adder", says_on="stderr", env={"FUNKER_SERVER_PORT": port})
+    alone = Process(
+        "benchmarks.programs.adder", ready_stream="stderr", env={"FUNKER_SERVER_PORT": port}
+    )
     try:
         turns: dict[str, list[Turn]] = {ECHO: [], SERVED: [], "alone": []}
         for number in range(TURNS + 1):
-            found = {name: one(rig, echo, load, name) for name in (ECHO, SERVED)}
+            turn_by_name = {name: measure_turn(rig, echo, load, name) for name in (ECHO, SERVED)}
             before = alone.cpu_s()
             done = requests(Serving(alone, f"127.0.0.1:{port}"), seconds, callers=CALLERS)
-            spent = (alone.cpu_s() - before + done.cpu_seconds) / done.answers * 1e6
-            found["alone"] = Turn(spent, done.rate)
+            spent = (alone.cpu_s() - before + done.cpu_seconds) / done.results * 1e6
+            turn_by_name["alone"] = Turn(spent, done.rate)
             if number:
-                for name, turn in found.items():
+                for name, turn in turn_by_name.items():
                     turns[name].append(turn)
     finally:
         alone.kill()
     cost = {name: percentile([turn.cost for turn in each], 50) for name, each in turns.items()}
     rate = {name: percentile([turn.rate for turn in each], 50) for name, each in turns.items()}
-    about = f"{CALLERS} callers of an HTTP server (Uvicorn)"
+    label = f"{CALLERS} callers of an HTTP server (Uvicorn)"
     report.add(
-        f"{about}: computing time of a call",
+        f"{label}: CPU time of a call",
         cost[SERVED],
         "µs",
         floor=cost[ECHO] + cost["alone"],
         floor_is="a replica that only adds, and the server by itself",
     )
     report.add(
-        f"{about}: answers",
+        f"{label}: results",
         rate[SERVED],
         "per second",
         floor=rate["alone"],
@@ -159,7 +164,7 @@ def server(report: Report, rig: LocalRig, echo: Process, load: Load, seconds: fl
     )
 
 
-def one(rig: LocalRig, echo: Process, load: Load, name: str) -> Turn:
+def measure_turn(rig: LocalRig, echo: Process, load: Load, name: str) -> Turn:
     """Measure one turn of a function."""
 
     def used() -> float:
@@ -170,8 +175,8 @@ def one(rig: LocalRig, echo: Process, load: Load, name: str) -> Turn:
         return own + (echo.cpu_s() if name == ECHO else 0.0)
 
     before = used()
-    answers, seconds, caller_s = load(name)
-    return Turn((used() - before + caller_s) / answers * 1e6, answers / seconds)
+    results, seconds, caller_s = load(name)
+    return Turn((used() - before + caller_s) / results * 1e6, results / seconds)
 
 
 if __name__ == "__main__":

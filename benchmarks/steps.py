@@ -37,20 +37,20 @@ def measure(report: Report, *, sleepers: int) -> None:
         rig.function("order", replicas=1, source=Path(source), isolation="process")
 
         def submit(jobs: int, **value: Any) -> float:
-            """Return the milliseconds of processor time for a job, until it ends or sleeps."""
+            """Return the milliseconds of CPU time for a job, until it ends or sleeps."""
             before = _busy_ms(rig)
             job = {"do": "submit", "function": "order", "value": value}
             with ThreadPoolExecutor(8) as threads:
-                list(threads.map(lambda _: rig.ask_jobs(**job), range(jobs)))
-            while rig.ask_jobs(do="ls", state="running", limit=1) or _is_due(rig):
+                list(threads.map(lambda _: rig.request_jobs(**job), range(jobs)))
+            while rig.request_jobs(do="ls", state="running", limit=1) or _is_due(rig):
                 time.sleep(0.05)
             return (_busy_ms(rig) - before) / jobs
 
         turns = [(submit(JOBS), submit(JOBS, steps=STEPS)) for _ in range(TURNS)]
         plain, with_steps = (percentile(each, 50) for each in zip(*turns, strict=True))
-        assert rig.ask_jobs(do="count")["done"] == 2 * TURNS * JOBS
+        assert rig.request_jobs(do="count")["done"] == 2 * TURNS * JOBS
         report.add(
-            "processor time for a step",
+            "CPU time for a step",
             (with_steps - plain) / STEPS,
             "ms",
             floor=plain,
@@ -59,7 +59,7 @@ def measure(report: Report, *, sleepers: int) -> None:
         floor = _idle_ms(rig)
         submit(sleepers, sleep="1d")
         report.add(
-            f"processor time in a second, while {sleepers} jobs sleep",
+            f"CPU time in a second, while {sleepers} jobs sleep",
             _idle_ms(rig),
             "ms",
             floor=floor,
@@ -68,7 +68,7 @@ def measure(report: Report, *, sleepers: int) -> None:
 
 
 def _is_due(rig: LocalRig) -> bool:
-    return any(not job["says"] for job in rig.ask_jobs(do="ls", state="waiting", limit=1))
+    return any(not job["says"] for job in rig.request_jobs(do="ls", state="waiting", limit=1))
 
 
 def _idle_ms(rig: LocalRig) -> float:
@@ -82,7 +82,7 @@ def _idle_ms(rig: LocalRig) -> float:
 
 
 def _busy_ms(rig: LocalRig) -> float:
-    """Return the processor time of the controller and the replicas, with their ended children."""
+    """Return the CPU time of the controller and the replicas, with their ended children."""
     return 1000 * cpu_seconds(rig.agent_pid)
 
 

@@ -28,10 +28,10 @@ TIMES = 100
 MAX_RATIO = 2.0
 #: This operation has no target: it runs in the background, and no caller waits for it.
 REMOVAL = "remove the 500 oldest"
-#: Bytes of a job's input, and of its answer.
-INPUT, ANSWER = 200, 200
+#: Bytes of a job's input, and of its result.
+INPUT_BYTES, RESULT_BYTES = 200, 200
 #: Jobs per transaction while filling a store.
-PORTION = 10_000
+BATCH_SIZE = 10_000
 #: KiB of SQLite's cache: while filling a store, which takes far longer with less, and by default.
 FILLING_KIB, USUAL_KIB = 1_000_000, 2_000
 
@@ -58,20 +58,20 @@ def measure(report: Report, *, store: str, jobs: int) -> None:
 
 
 @contextmanager
-def _place(store: str) -> Iterator[str]:
+def _location(store: str) -> Iterator[str]:
     if store == "sqlite":
         with tempfile.TemporaryDirectory(prefix="funker-stored-jobs-") as directory:
             yield str(Path(directory) / "jobs.db")
         return
-    found = programs()
-    assert found is not None, "PostgreSQL isn't installed: apt-get install postgresql"
-    with server(found) as postgres:
+    binaries = programs()
+    assert binaries is not None, "PostgreSQL isn't installed: apt-get install postgresql"
+    with server(binaries) as postgres:
         yield postgres.database()
 
 
 def _fill_and_measure(kind: str, number: int) -> Medians:
-    with _place(kind) as place:
-        store = Store(place)
+    with _location(kind) as location:
+        store = Store(location)
         try:
             return _measured(store, number, time.time())
         finally:
@@ -83,17 +83,17 @@ def _measured(store: Store, number: int, now: float) -> Medians:
     ids = [job.id for job in store.ls(state=State.DONE, limit=1000)]
 
     def submit() -> object:
-        return store.add([NewJob("add", bytes(INPUT))], now)
+        return store.add([NewJob("add", bytes(INPUT_BYTES))], now)
 
     def heads(limit: int) -> dict[str, list[DueJob]]:
-        # A function without room has one candidate.
+        # A function without capacity has one candidate.
         return store.heads(now, lambda function: 1 if function == "busy" else limit)
 
     def run() -> None:
-        """Find a due job, begin it and store its answer, in three transactions."""
+        """Find a due job, begin it and store its result, in three transactions."""
         (due,) = heads(1)["add"]
         (job,) = store.begin([due.id], now, {})
-        store.end(job, Transition(State.DONE, answer=bytes(ANSWER)), now)
+        store.end(job, Transition(State.DONE, answer=bytes(RESULT_BYTES)), now)
 
     work: dict[str, Callable[[], object]] = {
         "submit a job": submit,
@@ -127,8 +127,8 @@ def _ended_at(n: int, number: int, now: float) -> float:
 
 def _fill(store: Store, number: int, now: float) -> None:
     _cache(store, FILLING_KIB)
-    for first in range(0, number, PORTION):
-        rows = [_row(n, number, now) for n in range(first, min(first + PORTION, number))]
+    for first in range(0, number, BATCH_SIZE):
+        rows = [_row(n, number, now) for n in range(first, min(first + BATCH_SIZE, number))]
         with store.transaction() as connection:
             connection.execute(jobs.insert(), rows)
     _cache(store, USUAL_KIB)
@@ -151,12 +151,14 @@ def _row(n: int, number: int, now: float) -> dict[str, Any]:
     ended_at = _ended_at(n, number, now)
     return {
         "id": f"{random.getrandbits(128):032x}", "function": function,
-        "body": bytes(INPUT), "content_type": "application/json", "priority": 0, "source": "call",
+        "body": bytes(INPUT_BYTES), "content_type": "application/json", "priority": 0,
+        "source": "call",
         "due_at": now + 86400.0 + n if kind == 1 else ended_at, "caller": f"c{n % 10}",
         "callback": "", "idempotent": False, "state": state, "attempt": 1, "failures": 0,
-        "routers": "{}", "answer": None if state != State.DONE else bytes(ANSWER),
+        "routers": "{}", "answer": None if state != State.DONE else bytes(RESULT_BYTES),
         "answer_type": "", "error": "", "created_at": ended_at, "http": "", "is_due": kind == 0,
-        "ended_at": None if state == State.WAITING else ended_at, "size": INPUT + ANSWER,
+        "ended_at": None if state == State.WAITING else ended_at,
+        "size": INPUT_BYTES + RESULT_BYTES,
     }  # fmt: skip
 
 
@@ -168,8 +170,8 @@ def _draw(stores: dict[str, Medians], title: str, file: Path) -> None:
 
     figure, axes = pyplot.subplots(figsize=(9, 4.5), layout="constrained")
     for shift, (label, medians) in zip((-0.2, 0.2), stores.items(), strict=True):
-        places = [at + shift for at in range(len(medians))]
-        axes.barh(places, list(medians.values()), 0.4, label=label)
+        positions = [at + shift for at in range(len(medians))]
+        axes.barh(positions, list(medians.values()), 0.4, label=label)
     axes.set_yticks(range(len(medians)), list(medians))
     axes.invert_yaxis()
     axes.set_xscale("log")

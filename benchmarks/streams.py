@@ -23,11 +23,11 @@ from benchmarks.rig.swarm import PROGRAMS
 
 ALONE = "benchmarks.echo.streams"
 ALONE_IS = "the gateway makes them by itself"
-#: Turns, and parts per turn: with pauses, and without.
+#: Turns, and chunks per turn: with pauses, and without.
 TURNS, SELDOM, MANY = 5, 50, 50_000
-#: Seconds between parts with pauses.
+#: Seconds between chunks with pauses.
 PAUSE_S = 0.02
-#: Targets, as ratios to the floor: the 99th percentile of a part's age, and parts per second.
+#: Targets, as ratios to the floor: the 99th percentile of a chunk's age, and chunks per second.
 MAX_AGE_RATIO = 25
 MIN_RATE_RATIO = 0.5
 #: Target for each process.
@@ -38,7 +38,7 @@ MEGABYTE = 1_000_000
 def measure(report: Report, *, megabytes: float) -> None:
     with LocalRig() as rig, tempfile.NamedTemporaryFile() as file:
         file.truncate(int(megabytes * MEGABYTE))
-        functions = {"ticks": "parts:ticks", "down": "parts:file", "up": "parts:size"}
+        functions = {"ticks": "chunks:ticks", "down": "chunks:file", "up": "chunks:size"}
         for name, handler in functions.items():
             rig.function(name, replicas=1, isolation="none", handler=handler, public=True)
         with serving(GATEWAY, rig.environment) as gateway, serving(ALONE, rig.environment) as alone:
@@ -47,10 +47,10 @@ def measure(report: Report, *, megabytes: float) -> None:
                 large(report, gateway, alone, name, file.name)
             pids = {"gateway": [gateway.process.pid], "router": [rig.router_pid]}
             pids["replica"] = [pid for name in ("down", "up") for pid in tree(rig.idle(name).pid)]
-            for name, found in pids.items():
+            for name, process_ids in pids.items():
                 report.add(
                     f"memory of the {name} at most, after files of {megabytes:g} MB",
-                    max(map(peak, found)) / MEGABYTE,
+                    max(map(peak, process_ids)) / MEGABYTE,
                     "MB",
                     target=at_most(MEMORY_MB, "for files of any size"),
                 )
@@ -66,19 +66,19 @@ def ticks(report: Report, gateway: Serving, alone: Serving) -> None:
             if number:  # the first turn fills caches
                 late[name] += seldom["late_ms"]
                 rates[name].append(often["bytes"] / often["seconds"])
-    for share, name in ((50, "median"), (99, "99 %")):
-        floor = percentile(late["alone"], share)
+    for percent, name in ((50, "median"), (99, "99 %")):
+        floor = percentile(late["alone"], percent)
         report.add(
-            f"from a part's making to its client, {name}",
-            percentile(late["ours"], share),
+            f"from a chunk's creation to its client, {name}",
+            percentile(late["ours"], percent),
             "ms",
             floor=floor,
             floor_is=ALONE_IS,
-            target=at_most_times(MAX_AGE_RATIO, floor) if share == 99 else None,
+            target=at_most_times(MAX_AGE_RATIO, floor) if percent == 99 else None,
         )
     floor = percentile(rates["alone"], 50)
     report.add(
-        "small parts of one handler",
+        "small chunks of one handler",
         percentile(rates["ours"], 50),
         "per second",
         floor=floor,
@@ -87,10 +87,10 @@ def ticks(report: Report, gateway: Serving, alone: Serving) -> None:
     )
 
 
-def large(report: Report, gateway: Serving, alone: Serving, way: str, file: str) -> None:
-    ours, floor = (request(way, server, file) for server in (gateway, alone))
+def large(report: Report, gateway: Serving, alone: Serving, direction: str, file: str) -> None:
+    ours, floor = (request(direction, server, file) for server in (gateway, alone))
     report.add(
-        f"a file {way}",
+        f"a file {direction}",
         ours["bytes"] / ours["seconds"] / MEGABYTE,
         "MB per second",
         floor=floor["bytes"] / floor["seconds"] / MEGABYTE,
@@ -98,17 +98,23 @@ def large(report: Report, gateway: Serving, alone: Serving, way: str, file: str)
     )
 
 
-def request(what: str, server: Serving, *given: object) -> dict[str, Any]:
-    command = [sys.executable, str(PROGRAMS / "stream.py"), what, server.address, *map(str, given)]
+def request(what: str, server: Serving, *arguments: object) -> dict[str, Any]:
+    command = [
+        sys.executable,
+        str(PROGRAMS / "stream.py"),
+        what,
+        server.address,
+        *map(str, arguments),
+    ]
     done = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
-    found: dict[str, Any] = json.loads(done)
-    return found
+    summary: dict[str, Any] = json.loads(done)
+    return summary
 
 
 def tree(pid: int) -> list[int]:
     """Return the IDs of a process and all its descendants."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [pid, *(each for child in children for each in tree(int(child)))]
+    return [pid, *(descendant for child in children for descendant in tree(int(child)))]
 
 
 def peak(pid: int) -> int:

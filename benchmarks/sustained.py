@@ -1,6 +1,6 @@
 """Sustained load through the router: every call gets a result, at the engine's own start rate.
 
-answers     200 calls, 8 at a time, on 4 replicas
+short load  200 calls, 8 at a time, on 4 replicas
 sustained   16 callers on 8 replicas for 5 minutes: errors, and results per second, compared with
             the engine's starts per second of services that sleep, or import zmq and json, and exit,
             measured in the same run, before and after
@@ -14,13 +14,13 @@ from statistics import mean
 from benchmarks.report import Report, at_least, at_most, main
 from benchmarks.rig import Rig, floors
 from benchmarks.rig.controller import Router
-from benchmarks.rig.events import pace
+from benchmarks.rig.events import event_rate
 from benchmarks.rig.floors import IMPORTS, RAMP_S, SLEEP
 from benchmarks.rig.load import Load, offer, offer_to_original
 
 FUNCTION = "add"
 FEW = "few"
-#: For `answers`: calls, calls at a time, replicas, and seconds until the load gives up.
+#: For the short load: calls, calls at a time, replicas, and seconds until the load gives up.
 CALLS, AT_A_TIME, FEW_REPLICAS, CALLS_S = 200, 8, 4, 300.0
 CALLERS = 16
 REPLICAS = 8
@@ -35,20 +35,20 @@ DELAYS = (5, 0)
 def measure(report: Report, *, calls: int, seconds: float) -> None:
     with Rig() as rig:
         router = rig.router("router")
-        answers(report, rig, router, calls)
+        short_load(report, rig, router, calls)
         load = sustained(report, rig, router, seconds)
         original(report, rig, load, min(ORIGINAL_S, seconds))
 
 
-def answers(report: Report, rig: Rig, router: Router, calls: int) -> None:
+def short_load(report: Report, rig: Rig, router: Router, calls: int) -> None:
     where = f"{calls} calls, {AT_A_TIME} at a time on {FEW_REPLICAS} replicas"
     rig.function(FEW, replicas=FEW_REPLICAS, router=router)
     load = offer(rig, FEW, callers=AT_A_TIME, calls=calls, seconds=CALLS_S, router=router)
     rig.scale(FEW, 0)
-    right = len(load.answers)
-    report.add(f"{where}, right answers", right, "calls", target=at_least(calls, "all of them"))
+    correct = len(load.results)
+    report.add(f"{where}, correct results", correct, "calls", target=at_least(calls, "all of them"))
     errors(report, where, load)
-    went_through(report, rig, router, FEW, where, load)
+    report_routed_calls(report, rig, router, FEW, where, load)
 
 
 def sustained(report: Report, rig: Rig, router: Router, seconds: float) -> Load:
@@ -67,17 +67,17 @@ def sustained(report: Report, rig: Rig, router: Router, seconds: float) -> Load:
         rates[name].append(floors.starts_per_second(rig, name, replicas=REPLICAS, seconds=turn))
 
     errors(report, where, load)
-    went_through(report, rig, router, FUNCTION, where, load)
-    ours = pace(load.between(load.began + RAMP_S, load.ended))
-    for name, share in floors.SHARE.items():
+    report_routed_calls(report, rig, router, FUNCTION, where, load)
+    ours = event_rate(load.between(load.began + RAMP_S, load.ended))
+    for name, min_ratio in floors.MIN_RATIOS.items():
         floor = mean(rates[name])
         report.add(
-            f"{where}, answers beside {name}",
+            f"{where}, results beside {name}",
             ours,
             "per second",
             floor=floor,
-            floor_is=floors.WHAT[name],
-            target=at_least(share * floor, f"{share} of the floor"),
+            floor_is=floors.DESCRIPTIONS[name],
+            target=at_least(min_ratio * floor, f"{min_ratio} of the floor"),
         )
     steadiness(report, rates, load, seconds)
     return load
@@ -89,19 +89,19 @@ def errors(report: Report, where: str, load: Load) -> None:
     report.add(name, load.errors, "calls", target=at_most(0, "none"))
 
 
-def went_through(
+def report_routed_calls(
     report: Report, rig: Rig, router: Router, name: str, where: str, load: Load
 ) -> None:
     """Report the calls that the router knows.
 
     A caller that finds no router calls the replicas directly, which would be another measurement.
     """
-    known = rig.run("ask.py", "status", router=router)["functions"]
+    functions = rig.run("query.py", "status", router=router)["functions"]
     report.add(
         f"{where}, calls that the router knows of",
-        known.get(rig.full_name(name), {}).get("calls", 0),
+        functions.get(rig.full_name(name), {}).get("calls", 0),
         "calls",
-        target=at_least(len(load.answers), "every answer"),
+        target=at_least(len(load.results), "every result"),
     )
 
 
@@ -109,7 +109,7 @@ def steadiness(report: Report, rates: dict[str, list[float]], load: Load, second
     """Report how steady the machine was, because slow minutes and other work affect the ratios."""
     for name, (before, after) in rates.items():
         report.add(
-            floors.WHAT[name] + ", after the load",
+            floors.DESCRIPTIONS[name] + ", after the load",
             after,
             "per second",
             floor=before,
@@ -118,7 +118,7 @@ def steadiness(report: Report, rates: dict[str, list[float]], load: Load, second
     first = load.began + RAMP_S
     fifth = seconds / 5
     report.add(
-        "answers in the last fifth of the time",
+        "results in the last fifth of the time",
         len(load.between(load.ended - fifth, load.ended)) / fifth,
         "per second",
         floor=len(load.between(first, first + fifth)) / fifth,
@@ -132,14 +132,20 @@ def original(report: Report, rig: Rig, ours: Load, seconds: float) -> None:
         theirs = offer_to_original(
             rig, callers=CALLERS, replicas=REPLICAS, seconds=seconds, delay=delay
         )
-        who = f"original funker, restart delay {delay} s, for {seconds:g} s"
-        report.add(f"{where}, calls answered", ours.share, "%", floor=theirs.share, floor_is=who)
+        baseline = f"original funker, restart delay {delay} s, for {seconds:g} s"
         report.add(
-            f"{where}, answers",
-            ours.answers_per_second,
+            f"{where}, successful calls",
+            ours.success_percent,
+            "%",
+            floor=theirs.success_percent,
+            floor_is=baseline,
+        )
+        report.add(
+            f"{where}, results",
+            ours.results_per_second,
             "per second",
-            floor=theirs.answers_per_second,
-            floor_is=who,
+            floor=theirs.results_per_second,
+            floor_is=baseline,
         )
 
 

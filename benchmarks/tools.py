@@ -28,8 +28,8 @@ MAX_SANDBOX_RATIO = 40
 
 def measure(report: Report, *, calls: int) -> None:
     own = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
-    with tempfile.TemporaryDirectory(prefix="fk-", dir="/tmp") as place:
-        backend = Local({**own, "FUNKER_STATE_DIR": place})
+    with tempfile.TemporaryDirectory(prefix="fk-", dir="/tmp") as directory:
+        backend = Local({**own, "FUNKER_STATE_DIR": directory})
         port = free_port()
         backend.up({"FUNKER_HTTP": str(port)})
         try:
@@ -46,20 +46,20 @@ def measure(report: Report, *, calls: int) -> None:
 def compare(report: Report, gateway: http.client.HTTPConnection, token: str, calls: int) -> None:
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
 
-    def way(path: str, body: object, expected: bytes) -> Callable[[], float]:
-        def ask() -> float:
+    def timed_request(path: str, body: object, expected: bytes) -> Callable[[], float]:
+        def send() -> float:
             began = time.perf_counter()
             gateway.request("POST", path, json.dumps(body).encode(), headers)
-            answer = gateway.getresponse().read()
-            assert expected in answer, answer
+            result = gateway.getresponse().read()
+            assert expected in result, result
             return (time.perf_counter() - began) * 1000
 
-        return ask
+        return send
 
     numbers = {"x": 1, "y": 2}
     message = {"id": 1, "method": "tools/call", "params": {"name": "add", "arguments": numbers}}
-    plain = way("/function/add", numbers, b"3")
-    tool = way("/mcp", message, b'"text": "3"')
+    plain = timed_request("/function/add", numbers, b"3")
+    tool = timed_request("/mcp", message, b'"text": "3"')
     over_http, over_mcp = zip(*[(plain(), tool()) for _ in range(calls)], strict=True)
     floor = percentile(over_http, 50)
     report.add(
@@ -70,7 +70,7 @@ def compare(report: Report, gateway: http.client.HTTPConnection, token: str, cal
         floor_is="the same call over HTTP",
         target=at_most_times(MAX_TOOL_RATIO, floor),
     )
-    run = way("/function/sandbox", {"code": "print(1)"}, b"1\\n")
+    run = timed_request("/function/sandbox", {"code": "print(1)"}, b"1\\n")
     report.add(
         "`print(1)` in the sandbox, median",
         percentile([run() for _ in range(calls // 10)], 50),

@@ -47,7 +47,7 @@ def measure(report: Report, *, calls: int, turns: int) -> None:
         def cpu_us_per_call(name: str) -> float:
             before = _cpu_us(pids)
             for _ in range(calls):
-                assert rig.answer(name, BODY, JSON) == b"2"
+                assert rig.call(name, BODY, JSON) == b"2"
             return (_cpu_us(pids) - before) / calls
 
         samples = [(cpu_us_per_call("untyped"), cpu_us_per_call("typed")) for _ in range(turns)]

@@ -38,7 +38,7 @@ LOADS = {"web app": ("/function/web/", 10), "function": ("/function/add", 10)}
 LEAD_S, TRAIL_S = 2.0, 5.0
 #: Seconds between two successful responses that count as an interruption.
 MIN_GAP_S = 0.5
-CLOSED_TARGETS = {"1": at_most(5, "one gateway"), "2": at_most(0, "one gateway always answers")}
+CLOSED_TARGETS = {"1": at_most(5, "one gateway"), "2": at_most(0, "one gateway always responds")}
 
 
 def measure(report: Report, *, gateways: str) -> None:
@@ -76,7 +76,7 @@ def upgrade(
     closed_target: Target | None,
 ) -> None:
     hosts = node_addresses(manager)
-    before = {part: nodes_of(manager, part) for part in ("router", "gateway")}
+    before = {component: nodes_of(manager, component) for component in ("router", "gateway")}
     with contextlib.ExitStack() as stack:
         port_check, *loads = (
             stack.enter_context(under_load(hosts, PORT, path, rate=rate))
@@ -87,7 +87,7 @@ def upgrade(
         up()
         duration = time.monotonic() - started_at
         time.sleep(TRAIL_S)
-    moved = sum(nodes_of(manager, part) != nodes for part, nodes in before.items())
+    moved = sum(nodes_of(manager, component) != nodes for component, nodes in before.items())
     report.add(f"{name}: load average", os.getloadavg()[0], "in the last minute")
     report.add(f"{name}: duration of `up`", duration, "s")
     stay_target = closed_target and at_most(0, "addresses stay valid")

@@ -24,7 +24,7 @@ from benchmarks.rig.controller import Router
 from benchmarks.rig.local import LocalRig
 
 #: Seconds between calls. Long enough for the engine to replace the last call's replica, and shorter
-#: than the silence (1 s) after which the router waits for a sign of life from the caller.
+#: than the silence (1 s) after which the router waits for a heartbeat from the caller.
 GAP_S = 0.8
 #: Replicas of each kind. Each call uses up one, and its replacement may take a second.
 POOL = 4
@@ -46,7 +46,7 @@ Times = dict[str, list[list[float]]]
 
 
 @dataclass(frozen=True)
-class Way:
+class Route:
     """A service behind a router, and how to call the service."""
 
     service: str
@@ -63,14 +63,14 @@ def measure(report: Report, *, backend: str, turns: int, calls: int, gap: float)
 
 def on_swarm(report: Report, turns: int, calls: int, gap: float) -> None:
     with Rig() as rig:
-        ways = [*ours_and_floor(rig, "curve", secure=True)]
-        ways += ours_and_floor(rig, "open", secure=False)
-        compare(report, by_turns(rig, ways, turns, calls, gap))
-        for way in ways:
-            if way.calls_a_function:
-                function = rig.full_name(way.service)
-                known = rig.run("ask.py", "calls", function, REMEMBERED, router=way.router)
-                found_idle(report, way.service, known[: turns * calls], WAITED_MS["swarm"])
+        routes = [*ours_and_floor(rig, "curve", secure=True)]
+        routes += ours_and_floor(rig, "open", secure=False)
+        compare(report, by_turns(rig, routes, turns, calls, gap))
+        for route in routes:
+            if route.calls_a_function:
+                function = rig.full_name(route.service)
+                records = rig.run("query.py", "calls", function, REMEMBERED, router=route.router)
+                found_idle(report, route.service, records[: turns * calls], WAITED_MS["swarm"])
 
 
 def locally(report: Report, turns: int, calls: int, gap: float) -> None:
@@ -84,19 +84,22 @@ def locally(report: Report, turns: int, calls: int, gap: float) -> None:
             FLOOR_OPEN: {"arguments": ["bare"], "environment": bare_open},
         }
         compare(report, rig.run("turns.py", json.dumps(callers), turns, calls, gap))
-        known = rig.calls(OURS, REMEMBERED)
-        found_idle(report, OURS, known[: turns * calls], WAITED_MS["local"])
+        records = rig.calls(OURS, REMEMBERED)
+        found_idle(report, OURS, records[: turns * calls], WAITED_MS["local"])
 
 
 def compare(report: Report, times: Times) -> None:
     """Report the times of all turns."""
-    later = {name: [ms for turn in each for ms in turn[1:]] for name, each in times.items()}
-    first = {name: [turn[0] for turn in each] for name, each in times.items()}
-    for share, name in ((50, "median"), (90, "90 %")):
-        floor = percentile(later[FLOOR_OPEN], share)
+    later = {
+        name: [ms for turn in caller_turns for ms in turn[1:]]
+        for name, caller_turns in times.items()
+    }
+    first = {name: [turn[0] for turn in caller_turns] for name, caller_turns in times.items()}
+    for percent, name in ((50, "median"), (90, "90 %")):
+        floor = percentile(later[FLOOR_OPEN], percent)
         report.add(
             f"call of a warm replica through the router, {name}",
-            percentile(later[OURS], share),
+            percentile(later[OURS], percent),
             "ms",
             floor=floor,
             floor_is=FLOOR_IS,
@@ -104,14 +107,14 @@ def compare(report: Report, times: Times) -> None:
         if OURS_OPEN in later:
             report.add(
                 f"the same without CURVE, {name}",
-                percentile(later[OURS_OPEN], share),
+                percentile(later[OURS_OPEN], percent),
                 "ms",
                 floor=floor,
                 floor_is=FLOOR_IS,
             )
         report.add(
             f"the bare message with CURVE, {name}",
-            percentile(later[FLOOR], share),
+            percentile(later[FLOOR], percent),
             "ms",
             floor=floor,
             floor_is="without",
@@ -134,28 +137,30 @@ def compare(report: Report, times: Times) -> None:
     )
 
 
-def ours_and_floor(rig: Rig, kind: str, *, secure: bool) -> tuple[Way, Way]:
+def ours_and_floor(rig: Rig, kind: str, *, secure: bool) -> tuple[Route, Route]:
     """Start a function behind a router, and bare processes behind a forwarder."""
     router = rig.router(f"router-{kind}", secure=secure)
-    ours = Way(f"add-{kind}", router, calls_a_function=True)
+    ours = Route(f"add-{kind}", router, calls_a_function=True)
     rig.function(ours.service, replicas=POOL, router=router)
 
     forwarder = rig.forwarder(f"forwarder-{kind}", secure=secure)
-    floor = Way(f"peer-{kind}", forwarder, calls_a_function=False)
+    floor = Route(f"peer-{kind}", forwarder, calls_a_function=False)
     command = ["python3", "/app/peer.py"]
     rig.one_shot(floor.service, command, replicas=POOL, router=forwarder)
     return ours, floor
 
 
-def by_turns(rig: Rig, ways: list[Way], turns: int, calls: int, gap: float) -> Times:
+def by_turns(rig: Rig, routes: list[Route], turns: int, calls: int, gap: float) -> Times:
     callers = {
-        way.service: {
-            "arguments": ["call", rig.full_name(way.service)] if way.calls_a_function else ["bare"],
-            "environment": way.router.environment,
+        route.service: {
+            "arguments": ["call", rig.full_name(route.service)]
+            if route.calls_a_function
+            else ["bare"],
+            "environment": route.router.environment,
         }
-        for way in ways
+        for route in routes
     }
-    files = {path: key for way in ways for path, key in way.router.files.items()}
+    files = {path: key for route in routes for path, key in route.router.files.items()}
     times: Times = rig.run_with("turns.py", json.dumps(callers), turns, calls, gap, files=files)
     return times
 

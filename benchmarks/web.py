@@ -60,8 +60,8 @@ WATCHDOG = "OpenFaaS's watchdog"
 OURS = "Funker"
 CADDY = "Caddy"
 TRAEFIK = "Traefik"
-#: Targets with 16 connections: shares of other proxies' requests per second, by backend.
-SHARES = {"local": {TRAEFIK: 0.9, WATCHDOG: 1.3}, "swarm": {WATCHDOG: 1.0}}
+#: Targets with 16 connections: ratios to other proxies' requests per second, by backend.
+MIN_RATE_RATIOS = {"local": {TRAEFIK: 0.9, WATCHDOG: 1.3}, "swarm": {WATCHDOG: 1.0}}
 #: Target: a multiple of the previous release's CPU time for a request.
 OF_PREVIOUS_RELEASE = 1.05
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
@@ -100,8 +100,8 @@ PROXIES = (
 PORT = 3000
 
 
-class Way(NamedTuple):
-    """A way to the app."""
+class Route(NamedTuple):
+    """A route to the app: direct, or through a proxy."""
 
     url: str
     #: Processes between the client and the app, and their children.
@@ -130,34 +130,36 @@ def on_swarm(report: Report, turns: int) -> None:
         command = ["python3", f"{APP}/website.py", str(PORT)]
 
         def load(url: str, connections: int) -> dict[str, float]:
-            told: dict[str, float] = rig.run_with("wrk.py", url, connections, SECONDS, image=image)
-            return told
+            summary: dict[str, float] = rig.run_with(
+                "wrk.py", url, connections, SECONDS, image=image
+            )
+            return summary
 
-        rig.stand("alone", [*command, "0.0.0.0"], image=image)
+        rig.start_container("alone", [*command, "0.0.0.0"], image=image)
         settings = HAPROXY_SETTINGS.format(at=f":{PORT}", app=f"{rig.full_name('alone')}:{PORT}")
         file = f"{APP}/haproxy.cfg"
         files = {file: settings.encode()}
-        rig.stand("haproxy", ["haproxy", "-db", "-f", file], image=image, files=files)
-        ways = {ALONE: Way(f"http://{rig.full_name('alone')}:{PORT}/")}
-        ways[HAPROXY] = Way(f"http://{rig.full_name('haproxy')}:{PORT}/")
+        rig.start_container("haproxy", ["haproxy", "-db", "-f", file], image=image, files=files)
+        routes = {ALONE: Route(f"http://{rig.full_name('alone')}:{PORT}/")}
+        routes[HAPROXY] = Route(f"http://{rig.full_name('haproxy')}:{PORT}/")
         if program := watchdog_program():
             file = f"{APP}/of-watchdog"
             # Files in a container of the rig can't be executed.
             start = f"cp {file} /tmp/watchdog && chmod +x /tmp/watchdog && exec /tmp/watchdog"
-            rig.stand(
+            rig.start_container(
                 "watchdog",
                 ["sh", "-c", start],
                 image=image,
                 env=watchdog_settings(8080, " ".join(command), PORT),
                 files={file: Path(program).read_bytes()},
             )
-            ways[WATCHDOG] = Way(f"http://{rig.full_name('watchdog')}:8080/")
+            routes[WATCHDOG] = Route(f"http://{rig.full_name('watchdog')}:8080/")
         served = rig.image_with(PROXIES, f"ENV FUNKER_COMMAND='{json.dumps(command)}'")
         server = {"port": PORT, "isolation": "none", "public": True}
         rig.function("website", replicas=1, router=rig.controller, image=served, **server)
-        until(lambda: rig.known("website").free == 1, "the website")
-        ways[OURS] = Way(f"http://funker-gateway:8080/function/{rig.full_name('website')}/")
-        requests(report, load, ways, turns, SHARES["swarm"])
+        until(lambda: rig.status("website").free == 1, "the website")
+        routes[OURS] = Route(f"http://funker-gateway:8080/function/{rig.full_name('website')}/")
+        requests(report, load, routes, turns, MIN_RATE_RATIOS["swarm"])
 
 
 def locally(report: Report, turns: int, mebibytes: int) -> None:
@@ -165,45 +167,45 @@ def locally(report: Report, turns: int, mebibytes: int) -> None:
         rig = stack.enter_context(LocalRig())
         port = free_port()
         app = stack.enter_context(website(port))
-        ways = {ALONE: app}
+        routes = {ALONE: app}
         for name, (settings, command) in OTHERS.items():
             if shutil.which(command.split()[0]):
-                ways[name] = stack.enter_context(other_proxy(settings, command, port))
+                routes[name] = stack.enter_context(other_proxy(settings, command, port))
         if installed.has_traefik():
             address = f"127.0.0.1:{free_port()}"
             pid = stack.enter_context(traefik.proxy(address, f"127.0.0.1:{port}"))
-            ways[TRAEFIK] = Way(f"http://{address}/", [pid])
+            routes[TRAEFIK] = Route(f"http://{address}/", [pid])
         if program := watchdog_program():
-            ways[WATCHDOG] = stack.enter_context(watchdog(program))
+            routes[WATCHDOG] = stack.enter_context(watchdog(program))
         gateway = stack.enter_context(serving(GATEWAY, rig.environment))
-        ways[OURS] = function(rig, gateway.address, gateway.process.pid)
+        routes[OURS] = function(rig, gateway.address, gateway.process.pid)
 
         def load(url: str, connections: int) -> dict[str, float]:
-            told: dict[str, float] = rig.run("wrk.py", url, connections, SECONDS)
-            return told
+            summary: dict[str, float] = rig.run("wrk.py", url, connections, SECONDS)
+            return summary
 
-        requests(report, load, ways, turns, SHARES["local"])
-        files(report, ways, gateway.process.pid, turns, mebibytes)
-        messages(report, ways, turns)
+        requests(report, load, routes, turns, MIN_RATE_RATIOS["local"])
+        files(report, routes, gateway.process.pid, turns, mebibytes)
+        messages(report, routes, turns)
 
 
 def beside_previous_release(report: Report, turns: int) -> None:
     with contextlib.ExitStack() as stack:
-        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fk-")))
-        (place / "release").mkdir()
-        sources = {PREVIOUS: unpacked(PREVIOUS, place / "release"), OURS: ROOT}
-        ways = {
-            name: stack.enter_context(controller(source, place / name))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fk-")))
+        (directory / "release").mkdir()
+        sources = {PREVIOUS: unpacked(PREVIOUS, directory / "release"), OURS: ROOT}
+        routes = {
+            name: stack.enter_context(controller(source, directory / name))
             for name, source in sources.items()
         }
-        costs: dict[str, list[float]] = {name: [] for name in ways}
+        costs: dict[str, list[float]] = {name: [] for name in routes}
         for _ in range(turns + 1):
-            for name, way in ways.items():
-                before = cpu_us(way)
-                load = [sys.executable, f"{PROGRAMS}/wrk.py", way.url, "16", str(RELEASE_SECONDS)]
+            for name, route in routes.items():
+                before = cpu_us(route)
+                load = [sys.executable, f"{PROGRAMS}/wrk.py", route.url, "16", str(RELEASE_SECONDS)]
                 rate = json.loads(subprocess.check_output(load))["rate"]
                 time.sleep(SETTLE_S)
-                costs[name].append((cpu_us(way) - before) / (rate * RELEASE_SECONDS))
+                costs[name].append((cpu_us(route) - before) / (rate * RELEASE_SECONDS))
     floor = percentile(costs[PREVIOUS][1:], 50)  # the first turn fills caches
     report.add(
         "16 connections: CPU time of the whole controller for a request",
@@ -216,7 +218,7 @@ def beside_previous_release(report: Report, turns: int) -> None:
 
 
 @contextlib.contextmanager
-def controller(source: Path, state: Path) -> Iterator[Way]:
+def controller(source: Path, state: Path) -> Iterator[Route]:
     """Run the app with the local controller of the release in the directory `source`."""
     environ = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
     environ |= {"FUNKER_BACKEND": "local", "FUNKER_STATE_DIR": str(state)}
@@ -227,7 +229,7 @@ def controller(source: Path, state: Path) -> Iterator[Way]:
         options = ("--public", "--replicas", "1", "--port", str(free_port()), "--command", command)
         funker(source, environ, "deploy", str(PROGRAMS), "website", *options)
         agent = json.loads((state / "controller.json").read_text())["pid"]
-        yield Way(f"http://127.0.0.1:{port}/function/website/", [agent])
+        yield Route(f"http://127.0.0.1:{port}/function/website/", [agent])
     finally:
         funker(source, environ, "down", "-y")
 
@@ -240,32 +242,32 @@ def started(
 
 
 @contextlib.contextmanager
-def website(port: int) -> Iterator[Way]:
+def website(port: int) -> Iterator[Route]:
     url = f"http://127.0.0.1:{port}/"
     with started(url, sys.executable, str(PROGRAMS / "website.py"), str(port)):
-        yield Way(url)
+        yield Route(url)
 
 
 @contextlib.contextmanager
-def other_proxy(settings: str, command: str, app: int) -> Iterator[Way]:
+def other_proxy(settings: str, command: str, app: int) -> Iterator[Route]:
     with tempfile.TemporaryDirectory() as home:
         file = Path(home, "settings.yaml")
         at = f"127.0.0.1:{free_port()}"
         file.write_text(settings.format(at=at, app=f"127.0.0.1:{app}"))
         words = command.format(at=at, file=file).split()
         with started(f"http://{at}/", *words, env={"HOME": home}) as pid:
-            yield Way(f"http://{at}/", [pid])
+            yield Route(f"http://{at}/", [pid])
 
 
 @contextlib.contextmanager
-def watchdog(program: str) -> Iterator[Way]:
+def watchdog(program: str) -> Iterator[Route]:
     """Run the watchdog with an app of its own, as in an image for OpenFaaS."""
     port = free_port()
     app = free_port()
     settings = watchdog_settings(port, f"{sys.executable} {PROGRAMS / 'website.py'} {app}", app)
     url = f"http://127.0.0.1:{port}/"
     with started(url, program, env=settings) as pid:
-        yield Way(url, [pid])
+        yield Route(url, [pid])
 
 
 def watchdog_settings(port: int, command: str, app: int) -> dict[str, str]:
@@ -273,7 +275,7 @@ def watchdog_settings(port: int, command: str, app: int) -> dict[str, str]:
     return {"port": str(port), "mode": "http", "upstream_url": upstream, "fprocess": command}
 
 
-def function(rig: LocalRig, gateway: str, gateway_pid: int) -> Way:
+def function(rig: LocalRig, gateway: str, gateway_pid: int) -> Route:
     name = "website"
     rig.function(
         name,
@@ -284,45 +286,49 @@ def function(rig: LocalRig, gateway: str, gateway_pid: int) -> Way:
         public=True,
     )
     pids = [gateway_pid, rig.router_pid, rig.idle(name).pid]
-    return Way(f"http://{gateway}/function/{name}/", pids)
+    return Route(f"http://{gateway}/function/{name}/", pids)
 
 
 def requests(
     report: Report,
     load: Load,
-    ways: Mapping[str, Way],
+    routes: Mapping[str, Route],
     turns: int,
-    shares: Mapping[str, float],
+    min_ratios: Mapping[str, float],
 ) -> None:
     for connections in CONNECTIONS:
-        rates: dict[str, list[float]] = {name: [] for name in ways}
-        costs: dict[str, list[float]] = {name: [] for name in ways}
+        rates: dict[str, list[float]] = {name: [] for name in routes}
+        costs: dict[str, list[float]] = {name: [] for name in routes}
         busy = []
         for turn in range(turns + 1):
-            for name, way in ways.items():
-                before = cpu_us(way)
-                told = load(way.url, connections)
+            for name, route in routes.items():
+                before = cpu_us(route)
+                summary = load(route.url, connections)
                 if turn:  # the first turn fills caches
-                    rates[name].append(told["rate"])
-                    costs[name].append((cpu_us(way) - before) / (told["rate"] * SECONDS))
-                    busy.append(told["busy"])
-        about = f"{connections} connections"
+                    rates[name].append(summary["rate"])
+                    costs[name].append((cpu_us(route) - before) / (summary["rate"] * SECONDS))
+                    busy.append(summary["busy"])
+        label = f"{connections} connections"
         rate = {name: percentile(each, 50) for name, each in rates.items()}
-        for proxy in [*ways][:-1]:
-            share = shares.get(proxy) if connections == CONNECTIONS[0] else None
+        for proxy in [*routes][:-1]:
+            min_ratio = min_ratios.get(proxy) if connections == CONNECTIONS[0] else None
             report.add(
-                f"{about}: requests through Funker",
+                f"{label}: requests through Funker",
                 rate[OURS],
                 "per second",
                 floor=rate[proxy],
                 floor_is=proxy,
-                target=at_least(share * rate[proxy], f"{share:g} of it") if share else None,
+                target=at_least(min_ratio * rate[proxy], f"{min_ratio:g} of it")
+                if min_ratio
+                else None,
             )
-        cost = {name: percentile(costs[name], 50) for name, way in ways.items() if way.proxies}
+        cost = {
+            name: percentile(costs[name], 50) for name, route in routes.items() if route.proxies
+        }
         for name, us in cost.items():
-            report.add(f"{about}: computing time of {name} for a request", us, "µs")
+            report.add(f"{label}: CPU time of {name} for a request", us, "µs")
         report.add(
-            f"{about}: the share of a core that wrk used, at most",
+            f"{label}: the share of a core that wrk used, at most",
             max(busy),
             "",
             target=at_most(WRK_BUSY, "the servers are the limit, not wrk"),
@@ -330,7 +336,7 @@ def requests(
 
 
 def files(
-    report: Report, ways: Mapping[str, Way], gateway: int, turns: int, mebibytes: int
+    report: Report, routes: Mapping[str, Route], gateway: int, turns: int, mebibytes: int
 ) -> None:
     length = mebibytes * MEBIBYTE
     before = peak(gateway)
@@ -338,7 +344,7 @@ def files(
         speeds: dict[str, list[float]] = {ALONE: [], OURS: []}
         for _ in range(turns):
             for name, measured in speeds.items():
-                url = ways[name].url + (f"?bytes={length}" if what == "down" else "")
+                url = routes[name].url + (f"?bytes={length}" if what == "down" else "")
                 measured.append(mebibytes / send(url, length))
         floor = percentile(speeds[ALONE], 50)
         report.add(
@@ -357,11 +363,11 @@ def files(
     )
 
 
-def messages(report: Report, ways: Mapping[str, Way], turns: int) -> None:
+def messages(report: Report, routes: Mapping[str, Route], turns: int) -> None:
     times: dict[str, list[float]] = {ALONE: [], OURS: []}
     for turn in range(turns + 1):
         for name, measured in times.items():
-            took = bare_client.echoes(ways[name].url, MESSAGES)
+            took = bare_client.echoes(routes[name].url, MESSAGES)
             if turn:
                 measured += took
     floor = percentile(times[ALONE], 50)
@@ -375,18 +381,18 @@ def messages(report: Report, ways: Mapping[str, Way], turns: int) -> None:
     )
 
 
-def ask(url: str) -> bytes:
-    with urllib.request.urlopen(url) as answer:
-        body: bytes = answer.read()
+def fetch(url: str) -> bytes:
+    with urllib.request.urlopen(url) as response:
+        body: bytes = response.read()
     return body
 
 
-def cpu_us(way: Way) -> float:
+def cpu_us(route: Route) -> float:
     """Return the CPU time of the proxies so far, without the app's."""
-    if not way.proxies:
+    if not route.proxies:
         return 0.0
-    app = int(ask(way.url))
-    pids = [pid for proxy in way.proxies for pid in tree(proxy) if pid != app]
+    app = int(fetch(route.url))
+    pids = [pid for proxy in route.proxies for pid in tree(proxy) if pid != app]
     return sum(map(cpu_ticks, pids)) / os.sysconf("SC_CLK_TCK") * 1e6
 
 

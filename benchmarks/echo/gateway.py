@@ -11,12 +11,12 @@ from funker.gateway.http.cycle import RequestCycle
 HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"1")]
 
 
-async def answer(_app: App, _target: Any, conversation: RequestCycle) -> None:
-    while (await conversation.read())[1]:
+async def handle_call(_app: App, _target: Any, cycle: RequestCycle) -> None:
+    while (await cycle.read())[1]:
         pass
-    await conversation.respond(200, HEADERS, b"3")
+    await cycle.respond(200, HEADERS, b"3")
 
 
 if __name__ == "__main__":
-    App._handle_call = answer  # type: ignore[assignment,method-assign]
+    App._handle_call = handle_call  # type: ignore[assignment,method-assign]
     server.main()

@@ -29,15 +29,15 @@ from funker.protocol.messages import Error, Ping, Pong, Ready, decode, encode
 
 #: Seconds between a peer's PINGs.
 PING_S = 0.5
-#: Seconds for the router to answer the first PING of every caller.
-PATIENCE_S = 60.0
+#: Seconds for the router to reply to the first PING of every caller.
+JOIN_TIMEOUT_S = 60.0
 
 
 class Peers:
     """All callers and replicas.
 
-    `pings`: whether to go on sending PINGs. The bare forwarder only needs the first. `answer`:
-    replicas add the numbers in the body, for callers that check the answer. `slots`: calls that
+    `pings`: whether to go on sending PINGs. The bare forwarder only needs the first. `adds`:
+    replicas add the numbers in the body, for callers that check the result. `slots`: calls that
     each replica takes at a time.
     """
 
@@ -52,19 +52,19 @@ class Peers:
         delay_s: float = 0.0,
         body_bytes: int = 8,
         prefix: str = "",
-        answer: bool = False,
+        adds: bool = False,
         slots: int = 1,
     ) -> None:
         context = zmq.Context()
         context.set(zmq.MAX_SOCKETS, 8192)
         self._wire = Wire(context)
-        self._say = self._wire.send
+        self._send = self._wire.send
         self._keys = client_keys({"FUNKER_KEY_FILE": key_file}) if key_file else None
         self._url = url
         self._pings = pings
         self._delay_s = delay_s
         self._body = b"x" * body_bytes
-        self._adds = answer
+        self._adds = adds
         self._slots = slots
         self._functions = [function.encode() for function in replicas]
         # Part of the IDs of this process's calls.
@@ -78,9 +78,9 @@ class Peers:
         self._stamps = dict.fromkeys(self._callers, 0)
         self._ping_at = 0.0
         self._number = 0
-        # Start times of open calls, and delayed answers, the earliest first.
+        # Start times of open calls, and delayed results, the earliest first.
         self._open: dict[bytes, float] = {}
-        self._late: deque[tuple[float, bytes, bytes]] = deque()
+        self._delayed: deque[tuple[float, bytes, bytes]] = deque()
         self.latencies_ms: list[float] = []
 
     def join(self) -> None:
@@ -99,13 +99,13 @@ class Peers:
                     slots=self._slots,
                     free=self._slots,
                 )
-                self._say(name, *encode(ready))
+                self._send(name, *encode(ready))
         self._ping()
-        give_up = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + JOIN_TIMEOUT_S
         while not all(self._stamps.values()):
-            self._hear_all()
-            if time.monotonic() > give_up:
-                raise TimeoutError("the router doesn't answer")
+            self._poll()
+            if time.monotonic() > deadline:
+                raise TimeoutError("the router doesn't reply")
         if self._pings:
             self._ping()
 
@@ -120,7 +120,7 @@ class Peers:
                     self._idle(pause_s)
                 self._make_call()
                 sent += 1
-            self._hear_all()
+            self._poll()
         return {"seconds": time.monotonic() - started, "latencies_ms": self.latencies_ms}
 
     def queue(self, calls: int) -> dict[str, Any]:
@@ -128,7 +128,7 @@ class Peers:
         while len(self._open) < calls:
             self._make_call()
             if len(self._open) % 64 == 0:
-                self._hear_all(0)
+                self._poll(0)
         return {"queued": len(self._open)}
 
     def serve(self, seconds: float) -> None:
@@ -136,7 +136,7 @@ class Peers:
         until = time.monotonic() + seconds
         wanted = len(self._open)
         while time.monotonic() < until:
-            self._hear_all(5)
+            self._poll(5)
             while len(self._open) < wanted:
                 self._make_call()
 
@@ -147,62 +147,62 @@ class Peers:
         id = b"%s%026x" % (self._mark, self._number)
         self._open[id] = time.monotonic()
         header = b'{"id":"%s","function":"%s","deadline_ms":600000}' % (id, function)
-        self._say(caller, b"CALL", header, self._body)
+        self._send(caller, b"CALL", header, self._body)
 
     def _idle(self, seconds: float) -> None:
         until = time.monotonic() + seconds
         while (left := until - time.monotonic()) > 0:
-            self._hear_all(int(left * 1000) + 1)
+            self._poll(int(left * 1000) + 1)
 
-    def _hear_all(self, patience_ms: int = 100) -> None:
-        """Handle all messages that have arrived and all answers that are due, or wait for some."""
-        if self._late:
-            due = int((self._late[0][0] - time.monotonic()) * 1000) + 1
-            patience_ms = max(0, min(patience_ms, due))
-        if patience_ms == 0 or self._wire.socket.poll(patience_ms):
+    def _poll(self, timeout_ms: int = 100) -> None:
+        """Handle all messages that have arrived and all results that are due, or wait for some."""
+        if self._delayed:
+            due = int((self._delayed[0][0] - time.monotonic()) * 1000) + 1
+            timeout_ms = max(0, min(timeout_ms, due))
+        if timeout_ms == 0 or self._wire.socket.poll(timeout_ms):
             for _ in range(256):
                 try:
-                    self._hear(*self._wire.receive())
+                    self._on_message(*self._wire.receive())
                 except zmq.Again:
                     break
         now = time.monotonic()
-        while self._late and self._late[0][0] <= now:
-            _, replica, id = self._late.popleft()
-            self._answer(replica, id)
+        while self._delayed and self._delayed[0][0] <= now:
+            _, replica, id = self._delayed.popleft()
+            self._send_result(replica, id)
         if self._pings and now >= self._ping_at:
             self._ping()
 
-    def _hear(self, me: bytes, kind: bytes, header: bytes, body: bytes = b"") -> None:
+    def _on_message(self, me: bytes, kind: bytes, header: bytes, body: bytes = b"") -> None:
         if kind == b"CALL":
             id = header[7:39]
             if self._adds:
                 self._body = b"%d" % sum(json.loads(body).values())
             if self._delay_s:
-                self._say(me, b"ACCEPT", b'{"id":"%s","replica":"%s"}' % (id, me))
-                self._late.append((time.monotonic() + self._delay_s, me, id))
+                self._send(me, b"ACCEPT", b'{"id":"%s","replica":"%s"}' % (id, me))
+                self._delayed.append((time.monotonic() + self._delay_s, me, id))
             else:
-                self._answer(me, id)
+                self._send_result(me, id)
         elif kind == b"RESULT":
             id = header[7:39]
             self.latencies_ms.append((time.monotonic() - self._open.pop(id)) * 1000)
-            self._say(me, b"ACK", b'{"id":"%s"}' % id)
+            self._send(me, b"ACK", b'{"id":"%s"}' % id)
         elif kind in (b"PONG", b"ERROR"):
             message = decode([kind, header])
             if isinstance(message, Pong) and me in self._stamps:
                 self._stamps[me] = message.stamp
             elif isinstance(message, Error):
-                raise RuntimeError(f"{me!r} heard {message}")
+                raise RuntimeError(f"{me!r} received {message}")
 
-    def _answer(self, replica: bytes, id: bytes) -> None:
+    def _send_result(self, replica: bytes, id: bytes) -> None:
         header = b'{"id":"%s","replica":"%s","times":{"run":1}}' % (id, replica)
-        self._say(replica, b"RESULT", header, self._body)
+        self._send(replica, b"RESULT", header, self._body)
 
     def _ping(self) -> None:
         self._ping_at = time.monotonic() + PING_S
         for caller, stamp in self._stamps.items():
-            self._say(caller, *encode(Ping(number=1, echo=stamp)))
+            self._send(caller, *encode(Ping(number=1, echo=stamp)))
         for replica in self._replicas:
-            self._say(replica, b"PING", b'{"number":1}')
+            self._send(replica, b"PING", b'{"number":1}')
 
 
 def main() -> None:

@@ -21,11 +21,11 @@ async def add(scope: dict[str, Any], receive: Any, send: Any) -> None:
         message = await receive()
         body = body + message["body"]
         more = message.get("more_body", False)
-    given = json.loads(body or b'{"x":0,"y":0}')
-    answer = json.dumps(given["x"] + given["y"]).encode()
-    headers = [*HEADERS, (b"content-length", b"%d" % len(answer))]
+    arguments = json.loads(body or b'{"x":0,"y":0}')
+    result = json.dumps(arguments["x"] + arguments["y"]).encode()
+    headers = [*HEADERS, (b"content-length", b"%d" % len(result))]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
-    await send({"type": "http.response.body", "body": answer})
+    await send({"type": "http.response.body", "body": result})
 
 
 if __name__ == "__main__":

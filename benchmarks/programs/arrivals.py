@@ -6,7 +6,7 @@ SHAPE is how the rate changes over time. `ramp` rises from zero to RATE calls pe
 back. `on-off` makes RATE calls per second for a quarter of SECONDS, none for the next quarter, and
 repeats both. Arrivals are random (a Poisson process with this rate, thinned after Lewis and Shedler
 1979), but the same in each run. Prints {"began": Unix time, "arrivals": seconds after this time,
-"answered": calls with the correct result}.
+"succeeded": calls with the correct result}.
 """
 
 from __future__ import annotations
@@ -20,34 +20,34 @@ import time
 import funker
 
 SEED = 20161125
-PATIENCE_S = 120.0
+CALL_DEADLINE_S = 120.0
 
 
-def rate(shape: str, share: float) -> float:
-    """Return the share of the highest rate, at this share (0 to 1) of the time."""
+def rate(shape: str, fraction: float) -> float:
+    """Return the fraction of the highest rate, at this fraction (0 to 1) of the time."""
     if shape == "ramp":
-        return 1 - abs(2 * share - 1)
-    return 1.0 if int(share * 4) % 2 == 0 else 0.0
+        return 1 - abs(2 * fraction - 1)
+    return 1.0 if int(fraction * 4) % 2 == 0 else 0.0
 
 
 def arrivals(shape: str, highest: float, seconds: float) -> list[float]:
-    chance = random.Random(SEED)
+    rng = random.Random(SEED)
     at = 0.0
-    found = []
-    while (at := at + chance.expovariate(highest)) < seconds:
-        if chance.random() < rate(shape, at / seconds):
-            found.append(at)
-    return found
+    times = []
+    while (at := at + rng.expovariate(highest)) < seconds:
+        if rng.random() < rate(shape, at / seconds):
+            times.append(at)
+    return times
 
 
 def main(function: str, shape: str, highest: float, seconds: float) -> None:
-    call = funker.function(function, deadline=PATIENCE_S)
+    call = funker.function(function, deadline=CALL_DEADLINE_S)
     times = arrivals(shape, highest, seconds)
-    answered: list[int] = []
+    succeeded: list[int] = []
 
     def one(number: int) -> None:
         if call(x=number, y=number) == 2 * number:
-            answered.append(number)
+            succeeded.append(number)
 
     began = time.time()
     threads = []
@@ -57,7 +57,7 @@ def main(function: str, shape: str, highest: float, seconds: float) -> None:
         threads[-1].start()
     for thread in threads:
         thread.join()
-    print(json.dumps({"began": began, "arrivals": times, "answered": len(answered)}))
+    print(json.dumps({"began": began, "arrivals": times, "succeeded": len(succeeded)}))
 
 
 if __name__ == "__main__":

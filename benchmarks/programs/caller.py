@@ -22,16 +22,16 @@ from web import Connection  # type: ignore[import-not-found]  # beside this file
 import funker
 from funker.protocol.key_files import client_keys, enable_curve
 
-#: Milliseconds for an answer over the bare connection: longer than a process takes to restart.
-PATIENCE_MS = 30_000
+#: Milliseconds for a reply over the bare connection: longer than a process takes to restart.
+REPLY_TIMEOUT_MS = 30_000
 MESSAGE = [b"CALL", b"{}", b'{"x":1,"y":2}']
 
 
 def calls(function: str) -> Callable[[], None]:
     def call() -> None:
-        answer = funker.call(function, x=1, y=2)
-        if answer != 3:
-            raise ValueError(f"{function} says {answer!r}")
+        result = funker.call(function, x=1, y=2)
+        if result != 3:
+            raise ValueError(f"{function} returned {result!r}")
 
     return call
 
@@ -40,8 +40,8 @@ def requests(function: str, address: str) -> Callable[[], None]:
     connection = Connection(address, function)
 
     def request() -> None:
-        connection.ask()
-        while not connection.hear():
+        connection.send_request()
+        while not connection.receive_response():
             pass
 
     return request
@@ -50,7 +50,7 @@ def requests(function: str, address: str) -> Callable[[], None]:
 def bare() -> Callable[[], None]:
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
-    dealer.rcvtimeo = PATIENCE_MS
+    dealer.rcvtimeo = REPLY_TIMEOUT_MS
     enable_curve(dealer, client_keys(os.environ))
     address = os.environ["FUNKER_ROUTER"]
     dealer.connect(address if "://" in address else f"tcp://{address}")

@@ -22,17 +22,17 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 def processes() -> dict[int, list[int]]:
     """Return the fields of `stat`, from the parent's ID on, for all processes by ID."""
-    found = {}
+    stats = {}
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process has just ended
             # The name is in parentheses, and may contain any character.
             fields = (entry / "stat").read_text().rpartition(")")[2].split()
-            found[int(entry.name)] = [int(field) for field in fields[1:]]
-    return found
+            stats[int(entry.name)] = [int(field) for field in fields[1:]]
+    return stats
 
 
 def used(top: int) -> list[dict[str, Any]]:
-    known = processes()
+    stats = processes()
     generations = []
     pids = [top]
     while pids:
@@ -40,11 +40,11 @@ def used(top: int) -> list[dict[str, Any]]:
         ended: collections.Counter[str] = collections.Counter()
         for pid in pids:
             # proc_pid_stat(5): the 4th field is the parent's pid.
-            faults, of_ended, _, _, user, system, ended_user, ended_system = known[pid][6:14]
+            faults, of_ended, _, _, user, system, ended_user, ended_system = stats[pid][6:14]
             total.update(cpu=user + system, faults=faults)
             ended.update(cpu=ended_user + ended_system, faults=of_ended)
         generations.append({**in_seconds(total), "ended": in_seconds(ended)})
-        pids = [pid for pid, fields in known.items() if fields[0] in pids]
+        pids = [pid for pid, fields in stats.items() if fields[0] in pids]
     return generations
 
 

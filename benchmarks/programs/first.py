@@ -13,8 +13,8 @@ import time
 
 import funker
 
-#: Seconds for the answer. A node that starts nothing within this time never will.
-PATIENCE_S = 60.0
+#: Deadline of the call. A node that starts nothing within this time never will.
+CALL_DEADLINE_S = 60.0
 #: Seconds for the machine to calm down after the warm call.
 CALM_S = 1.0
 
@@ -24,12 +24,12 @@ def main(warm: str, function: str) -> None:
     time.sleep(CALM_S)
     began = time.perf_counter()
     try:
-        answer = funker.function(function, deadline=PATIENCE_S)(x=1, y=2)
+        result = funker.function(function, deadline=CALL_DEADLINE_S)(x=1, y=2)
     except funker.CallError as error:
         print(error, file=sys.stderr)
-        answer = None
+        result = None
     took = (time.perf_counter() - began) * 1000
-    print(json.dumps(took if answer == 3 else None))
+    print(json.dumps(took if result == 3 else None))
 
 
 if __name__ == "__main__":

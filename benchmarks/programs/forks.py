@@ -28,16 +28,16 @@ def loop(seconds: float) -> int:
         call, caller = os.pipe()
         reader, writer = os.pipe()
         if (pid := os.fork()) == 0:
-            answer = handle(**json.loads(os.read(call, 65536)))
-            os.write(writer, json.dumps(answer).encode())
+            result = handle(**json.loads(os.read(call, 65536)))
+            os.write(writer, json.dumps(result).encode())
             os._exit(0)
         os.write(caller, json.dumps({"x": calls, "y": calls}).encode())
-        answer = json.loads(os.read(reader, 65536))
+        result = json.loads(os.read(reader, 65536))
         for fd in (call, caller, reader, writer):
             os.close(fd)
         os.waitpid(pid, 0)
-        if answer != 2 * calls:
-            raise ValueError(answer)
+        if result != 2 * calls:
+            raise ValueError(result)
         calls += 1
     return calls
 

@@ -3,9 +3,9 @@
     load.py FUNCTION CALLERS SECONDS [CALLS]
 
 PYTHONPATH decides whether the program imports our funker or the original. No call starts after
-SECONDS, or after CALLS calls. Callers that are still waiting GRACE seconds later count as stuck.
+SECONDS, or after CALLS calls. Callers that are still waiting GRACE_S seconds later count as stuck.
 Every call adds different numbers, so that the result of another call is detected as wrong. Prints
-{"began", "ended": Unix times of the first call and of SECONDS later, "answers": Unix times of
+{"began", "ended": Unix times of the first call and of SECONDS later, "results": Unix times of
 correct results, "failed": {reason: calls}, "stuck": callers, "cpu_seconds": CPU time excluding
 startup}.
 """
@@ -23,10 +23,10 @@ from array import array
 
 import funker
 
-GRACE = 20.0
+GRACE_S = 20.0
 #: Seconds that a caller waits after a failure. Without the pause, calls that fail at once would
 #: keep the machine from starting replicas.
-PAUSE = 0.05
+FAILURE_PAUSE_S = 0.05
 
 
 class Load:
@@ -36,42 +36,42 @@ class Load:
         self._numbers = itertools.count(1)
         self.began = time.time()
         self.ended = self.began + seconds
-        #: Eight bytes per answer, so that hours of answers don't look like a leak in the client.
-        self.answers = array("d")
+        #: Eight bytes per result, so that hours of results don't look like a leak in the client.
+        self.results = array("d")
         self.failed: collections.Counter[str] = collections.Counter()
         self._counting = threading.Lock()
 
-    def call_on(self) -> None:
+    def run_caller(self) -> None:
         """Make one caller's calls."""
         while time.time() < self.ended and (number := next(self._numbers)) <= self._calls:
             try:
-                answer = funker.call(self._function, x=number, y=number)
-            except Exception as error:  # noqa: BLE001 - any error means no answer
+                result = funker.call(self._function, x=number, y=number)
+            except Exception as error:  # noqa: BLE001 - any error is a failed call
                 self._count(type(error).__name__)
-                time.sleep(PAUSE)
+                time.sleep(FAILURE_PAUSE_S)
             else:
-                self._count("" if answer == 2 * number else "wrong answer")
+                self._count("" if result == 2 * number else "wrong result")
 
     def _count(self, failure: str) -> None:
         with self._counting:
             if failure:
                 self.failed[failure] += 1
             else:
-                self.answers.append(time.time())
+                self.results.append(time.time())
 
 
 def main(function: str, callers: int, seconds: float, calls: float = float("inf")) -> None:
     load = Load(function, seconds, calls)
     started = time.process_time()
-    threads = [threading.Thread(target=load.call_on, daemon=True) for _ in range(callers)]
+    threads = [threading.Thread(target=load.run_caller, daemon=True) for _ in range(callers)]
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(max(0.0, load.ended + GRACE - time.time()))
+        thread.join(max(0.0, load.ended + GRACE_S - time.time()))
     result = {
         "began": load.began,
         "ended": load.ended,
-        "answers": sorted(load.answers),
+        "results": sorted(load.results),
         "failed": dict(load.failed),
         "stuck": sum(thread.is_alive() for thread in threads),
         "cpu_seconds": time.process_time() - started,

@@ -17,25 +17,25 @@ import time
 from pathlib import Path
 
 
-def main(what: str, address: str, *given: str) -> None:
+def main(what: str, address: str, *arguments: str) -> None:
     connection = http.client.HTTPConnection(address, timeout=600, blocksize=1 << 16)
     began = time.monotonic()
-    told: dict[str, object]
+    summary: dict[str, object]
     if what == "up":
-        length = str(Path(given[0]).stat().st_size)
-        with Path(given[0]).open("rb") as file:
+        length = str(Path(arguments[0]).stat().st_size)
+        with Path(arguments[0]).open("rb") as file:
             headers = {"content-length": length, "content-type": "application/octet-stream"}
             connection.request("PUT", "/function/up", file, headers)
-        answer = connection.getresponse().read()
-        assert answer == length.encode(), answer
-        told = {"bytes": int(length)}
+        result = connection.getresponse().read()
+        assert result == length.encode(), result
+        summary = {"bytes": int(length)}
     else:
         query = "path={}" if what == "down" else "count={}&pause={}"
-        connection.request("GET", f"/function/{what}?{query.format(*given)}")
+        connection.request("GET", f"/function/{what}?{query.format(*arguments)}")
         response = connection.getresponse()
         assert response.status == 200, response.read()
-        told = ticks(response) if what == "ticks" else {"bytes": length_of(response)}
-    print(json.dumps({"seconds": time.monotonic() - began, **told}))
+        summary = ticks(response) if what == "ticks" else {"bytes": length_of(response)}
+    print(json.dumps({"seconds": time.monotonic() - began, **summary}))
 
 
 def ticks(response: http.client.HTTPResponse) -> dict[str, object]:

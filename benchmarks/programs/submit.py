@@ -1,6 +1,6 @@
 """Submits jobs of `add`, many at once, over one connection to the router in FUNKER_ROUTER.
 
-    submit.py SECONDS AT_ONCE
+    submit.py SECONDS CONCURRENCY
 
 The jobs are due in an hour. Prints {"jobs", "seconds"}.
 """
@@ -21,31 +21,31 @@ from funker.client.transport import event_loop
 from funker.protocol.messages import JSON
 
 
-async def ask(request: BuiltinRequest[Any]) -> Any:
+async def send_request(request: BuiltinRequest[Any]) -> Any:
     return call_encoding.decode_result(await event_loop.run(build_jobs_call(request)))
 
 
-async def submit(at_once: int, seconds: float) -> int:
+async def submit(concurrency: int, seconds: float) -> int:
     """Submit jobs until the time runs out. Returns the number of stored jobs."""
     numbers = itertools.count(1)
     until = time.monotonic() + seconds
     stored = 0
 
-    async def go_on() -> None:
+    async def submit_in_loop() -> None:
         nonlocal stored
         while time.monotonic() < until:
             number = next(numbers)
             body = json.dumps({"x": number, "y": number}).encode()
-            await ask(jobs_api.submit("add", body, JSON, delay=3600))
+            await send_request(jobs_api.submit("add", body, JSON, delay=3600))
             stored += 1
 
-    await asyncio.gather(*(go_on() for _ in range(at_once)))
+    await asyncio.gather(*(submit_in_loop() for _ in range(concurrency)))
     return stored
 
 
-async def main(seconds: float, at_once: int) -> None:
+async def main(seconds: float, concurrency: int) -> None:
     began = time.monotonic()
-    jobs = await submit(at_once, seconds)
+    jobs = await submit(concurrency, seconds)
     print(json.dumps({"jobs": jobs, "seconds": time.monotonic() - began}))
 
 

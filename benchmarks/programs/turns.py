@@ -41,9 +41,9 @@ class Caller:
             began = time.monotonic()
             self._stdin.write("\n")
             self._stdin.flush()
-            if not (answer := self._stdout.readline()):
+            if not (result := self._stdout.readline()):
                 sys.exit(f"a caller ended with status {self._process.wait()}")
-            times.append(float(answer))
+            times.append(float(result))
             time.sleep(max(0.0, began + gap - time.monotonic()))
         return times
 
@@ -54,16 +54,16 @@ class Caller:
 
 
 def main(callers: dict[str, Any], turns: int, calls: int, gap: float) -> None:
-    made = {name: Caller(**about) for name, about in callers.items()}
-    times: dict[str, list[list[float]]] = {name: [] for name in made}
+    processes = {name: Caller(**options) for name, options in callers.items()}
+    times: dict[str, list[list[float]]] = {name: [] for name in processes}
     for turn in range(turns + 1):
         # Change the order each turn, because every caller burdens the next.
-        first = turn % len(made)
-        for name in [*made][first:] + [*made][:first]:
-            times[name].append(made[name].calls(calls, gap))
-    for caller in made.values():
+        first = turn % len(processes)
+        for name in [*processes][first:] + [*processes][:first]:
+            times[name].append(processes[name].calls(calls, gap))
+    for caller in processes.values():
         caller.end()
-    print(json.dumps({name: each[1:] for name, each in times.items()}))
+    print(json.dumps({name: turn_times[1:] for name, turn_times in times.items()}))
 
 
 if __name__ == "__main__":

@@ -25,10 +25,10 @@ def tree(top: int) -> list[int]:
         with contextlib.suppress(OSError):  # the process has just ended
             stat = (entry / "stat").read_text().rpartition(")")[2].split()
             parents[int(entry.name)] = int(stat[1])
-    found = [top]
-    for pid in found:
-        found += [child for child, parent in parents.items() if parent == pid]
-    return found
+    pids = [top]
+    for pid in pids:
+        pids += [child for child, parent in parents.items() if parent == pid]
+    return pids
 
 
 def usage(pids: Iterable[int]) -> dict[str, float]:
@@ -38,8 +38,8 @@ def usage(pids: Iterable[int]) -> dict[str, float]:
         with contextlib.suppress(OSError):
             text = (PROC / str(pid) / "smaps_rollup").read_text()
             for name in sizes:
-                found = re.search(rf"^{name.title()}: +(\d+) kB", text, re.MULTILINE)
-                sizes[name] += int(found[1]) / 1024 if found else 0
+                match = re.search(rf"^{name.title()}: +(\d+) kB", text, re.MULTILINE)
+                sizes[name] += int(match[1]) / 1024 if match else 0
             descriptors += len(list((PROC / str(pid) / "fd").iterdir()))
             processes += 1
     directories = len(list(Path(tempfile.gettempdir()).glob("funker-call-*")))

@@ -22,18 +22,18 @@ from funker.protocol.messages import Ping, Pong, decode, encode
 PORT = 5570
 #: Seconds between DNS look-ups of the function. A replica gets its address some 50 ms before it is
 #: idle. The engine answers the look-ups, so more of them would slow down the replica's start.
-LOOK = 0.015
+LOOKUP_INTERVAL_S = 0.015
 #: Seconds between PINGs to a replica that isn't idle yet.
-PROBE = 0.003
+PING_INTERVAL_S = 0.003
 #: Milliseconds for a PONG. A new replica may not listen yet, and the last replica may have ended.
-PROBE_PATIENCE_MS = 150
+PONG_TIMEOUT_MS = 150
 #: Seconds for a replica to become idle.
-PATIENCE = 30.0
+IDLE_TIMEOUT_S = 30.0
 
 
 def main(function: str, seconds: float, pause: float) -> None:
     context = zmq.Context()
-    add = funker.function(function, deadline=PATIENCE)
+    add = funker.function(function, deadline=IDLE_TIMEOUT_S)
     end = time.time() + seconds
     seen: list[float] = []
     last = ""
@@ -52,8 +52,8 @@ def wait_until_idle(context: zmq.Context[zmq.Socket[bytes]], function: str, last
 
     `last` is the session of the previous replica.
     """
-    give_up = time.monotonic() + PATIENCE
-    while time.monotonic() < give_up:
+    deadline = time.monotonic() + IDLE_TIMEOUT_S
+    while time.monotonic() < deadline:
         if address := look_up(function):
             with context.socket(zmq.DEALER) as dealer:
                 dealer.linger = 0
@@ -62,15 +62,15 @@ def wait_until_idle(context: zmq.Context[zmq.Socket[bytes]], function: str, last
                 while (pong := ping(dealer, function)) is not None:
                     if pong.state == "idle" and pong.session != last:
                         return pong.session
-                    time.sleep(PROBE)
-        time.sleep(LOOK)
+                    time.sleep(PING_INTERVAL_S)
+        time.sleep(LOOKUP_INTERVAL_S)
     sys.exit(f"no replica of {function} is idle")
 
 
 def ping(dealer: zmq.Socket[bytes], function: str) -> Pong | None:
-    """Return the replica's PONG, or None without an answer."""
+    """Return the replica's PONG, or None without a reply."""
     dealer.send_multipart(encode(Ping(number=1, function=function)))
-    if not dealer.poll(PROBE_PATIENCE_MS):
+    if not dealer.poll(PONG_TIMEOUT_MS):
         return None
     pong = decode(dealer.recv_multipart())
     return pong if isinstance(pong, Pong) else None

@@ -2,7 +2,7 @@
 
     web.py ADDRESS FUNCTION CONNECTIONS SECONDS
 
-Calls the function with x=1 and y=2 through the gateway at HOST:PORT. Prints {"answers": responses,
+Calls the function with x=1 and y=2 through the gateway at HOST:PORT. Prints {"results": responses,
 "seconds", "cpu_seconds": the program's own CPU time}. Exits on any status except 200.
 """
 
@@ -27,20 +27,20 @@ class Connection:
         self.socket = socket.create_connection((host, int(port)))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._request = REQUEST % (function.encode(), address.encode(), len(BODY), BODY)
-        self._heard = b""
+        self._received = b""
 
-    def ask(self) -> None:
+    def send_request(self) -> None:
         self.socket.sendall(self._request)
 
-    def hear(self) -> bool:
-        """Receive data, and return whether the answer is complete. Expects short answers."""
-        self._heard += self.socket.recv(65536)
-        head, end, body = self._heard.partition(b"\r\n\r\n")
+    def receive_response(self) -> bool:
+        """Receive data, and return whether the response is complete. Expects short responses."""
+        self._received += self.socket.recv(65536)
+        head, end, body = self._received.partition(b"\r\n\r\n")
         if end and not head.startswith(b"HTTP/1.1 200 "):
-            sys.exit(f"not an answer: {self._heard!r}")
+            sys.exit(f"unexpected response: {self._received!r}")
         if not body:
             return False
-        self._heard = b""
+        self._received = b""
         return True
 
 
@@ -49,17 +49,17 @@ def main(address: str, function: str, connections: int, seconds: float) -> None:
     for _ in range(connections):
         connection = Connection(address, function)
         selector.register(connection.socket, selectors.EVENT_READ, connection)
-        connection.ask()
+        connection.send_request()
     began = time.monotonic()
-    answers = 0
+    results = 0
     used = time.process_time()
     while (now := time.monotonic()) < began + seconds:
         for key, _ in selector.select(1.0):
-            if key.data.hear():
-                answers += 1
-                key.data.ask()
+            if key.data.receive_response():
+                results += 1
+                key.data.send_request()
     used = time.process_time() - used
-    print(json.dumps({"answers": answers, "seconds": now - began, "cpu_seconds": used}))
+    print(json.dumps({"results": results, "seconds": now - began, "cpu_seconds": used}))
 
 
 if __name__ == "__main__":

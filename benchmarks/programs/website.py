@@ -17,7 +17,7 @@ from urllib.parse import parse_qs
 import uvicorn
 
 PID = str(os.getpid()).encode()
-PART = bytes(1 << 20)
+CHUNK = bytes(1 << 20)
 
 
 async def app(scope: dict[str, Any], receive: Any, send: Any) -> None:
@@ -30,16 +30,16 @@ async def app(scope: dict[str, Any], receive: Any, send: Any) -> None:
             message = await receive()
             length = length + len(message["body"])
             more = message["more_body"]
-        await answer(send, str(length).encode())
+        await respond(send, str(length).encode())
     elif scope["path"] == "/hello":
-        await answer(send, b"Hello, World!")
+        await respond(send, b"Hello, World!")
     elif query := scope["query_string"]:
-        await answer(send, PART, times=int(parse_qs(query)[b"bytes"][0]) // len(PART))
+        await respond(send, CHUNK, times=int(parse_qs(query)[b"bytes"][0]) // len(CHUNK))
     else:
-        await answer(send, PID)
+        await respond(send, PID)
 
 
-async def answer(send: Any, body: bytes, *, times: int = 1) -> None:
+async def respond(send: Any, body: bytes, *, times: int = 1) -> None:
     length = str(len(body) * times).encode()
     headers = [(b"content-type", b"text/plain"), (b"content-length", length)]
     await send({"type": "http.response.start", "status": 200, "headers": headers})

@@ -16,7 +16,7 @@ import tempfile
 import time
 import urllib.request
 
-PATIENCE_S = 30.0
+REQUEST_TIMEOUT_S = 30.0
 MS_BY_UNIT = {"us": 0.001, "ms": 1, "s": 1000}
 #: A script for wrk that counts the responses with status 200, the expected body and header.
 CHECK = """
@@ -32,9 +32,9 @@ function done() print("Correct: " .. threads[1]:get("correct")) end
 """
 
 
-def until_answered(url: str) -> None:
+def wait_until_ready(url: str) -> None:
     """Wait for a server that has just been started."""
-    until = time.monotonic() + PATIENCE_S
+    until = time.monotonic() + REQUEST_TIMEOUT_S
     while True:
         try:
             urllib.request.urlopen(url).close()
@@ -46,21 +46,21 @@ def until_answered(url: str) -> None:
 
 
 def main(url: str, connections: str, seconds: str, *expected: str) -> None:
-    until_answered(url)
+    wait_until_ready(url)
     command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds]
-    command += ["--latency", "--timeout", f"{PATIENCE_S:.0f}"]
+    command += ["--latency", "--timeout", f"{REQUEST_TIMEOUT_S:.0f}"]
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(CHECK)
         script.flush()
         command += ["--script", script.name, url, "--", *expected] if expected else [url]
-        told = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
-    rate = re.search(r"Requests/sec: +([\d.]+)", told)
-    requests = re.search(r"([1-9]\d*) requests in", told)
-    p99 = re.search(r"^ +99% +([\d.]+)(us|ms|s)", told, re.MULTILINE)
-    if not (rate and requests and p99) or "Non-2xx" in told or "Socket errors" in told:
-        sys.exit(told)
-    if expected and f"Correct: {requests[1]}\n" not in told:
-        sys.exit(f"{told}not every response had {expected}")
+        output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    rate = re.search(r"Requests/sec: +([\d.]+)", output)
+    requests = re.search(r"([1-9]\d*) requests in", output)
+    p99 = re.search(r"^ +99% +([\d.]+)(us|ms|s)", output, re.MULTILINE)
+    if not (rate and requests and p99) or "Non-2xx" in output or "Socket errors" in output:
+        sys.exit(output)
+    if expected and f"Correct: {requests[1]}\n" not in output:
+        sys.exit(f"{output}not every response had {expected}")
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     busy = (used.ru_utime + used.ru_stime) / int(seconds)
     p99_ms = float(p99[1]) * MS_BY_UNIT[p99[2]]

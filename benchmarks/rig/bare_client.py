@@ -8,30 +8,32 @@ import time
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-PART = bytearray(1 << 20)
-#: Seconds without a sign of the server.
-PATIENCE = 30.0
+BUFFER = bytearray(1 << 20)
+#: Timeout of each socket operation.
+SOCKET_TIMEOUT_S = 30.0
 
 
 @contextlib.contextmanager
-def requested(method: str, url: str, *headers: str) -> Iterator[socket.socket]:
+def open_request(method: str, url: str, *headers: str) -> Iterator[socket.socket]:
     """Send the head of a request, and yield the connection."""
-    there = urlsplit(url)
-    target = f"{there.path or '/'}?{there.query}"
-    lines = [f"{method} {target} HTTP/1.1", f"Host: {there.netloc}", *headers]
-    with socket.create_connection((there.hostname, there.port or 80), PATIENCE) as connection:
+    address = urlsplit(url)
+    target = f"{address.path or '/'}?{address.query}"
+    lines = [f"{method} {target} HTTP/1.1", f"Host: {address.netloc}", *headers]
+    with socket.create_connection(
+        (address.hostname, address.port or 80), SOCKET_TIMEOUT_S
+    ) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.sendall("\r\n".join([*lines, "", ""]).encode())
         yield connection
 
 
 def download(url: str, length: int) -> float:
-    """Receive an answer with a body of this length. Returns the seconds."""
+    """Receive a response with a body of this length. Returns the seconds."""
     began = time.perf_counter()
-    with requested("GET", url) as connection:
+    with open_request("GET", url) as connection:
         left = length - len(_head(connection, b"200"))
         while left:
-            received = connection.recv_into(PART, min(left, len(PART)))
+            received = connection.recv_into(BUFFER, min(left, len(BUFFER)))
             if not received:
                 raise ConnectionError(f"{url} ends {left} bytes too early")
             left -= received
@@ -41,15 +43,15 @@ def download(url: str, length: int) -> float:
 def upload(url: str, length: int) -> float:
     """Send a body of this length, a multiple of 1 MiB. Returns the seconds."""
     began = time.perf_counter()
-    with requested("PUT", url, f"Content-Length: {length}") as connection:
-        for _ in range(length // len(PART)):
-            connection.sendall(PART)
-        answer = _head(connection, b"200")
+    with open_request("PUT", url, f"Content-Length: {length}") as connection:
+        for _ in range(length // len(BUFFER)):
+            connection.sendall(BUFFER)
+        response = _head(connection, b"200")
         expected = str(length).encode()
-        while len(answer) < len(expected) and (data := connection.recv(len(PART))):
-            answer += data
-        if answer != expected:
-            raise ConnectionError(f"{url} received {answer!r} bytes of {length}")
+        while len(response) < len(expected) and (data := connection.recv(len(BUFFER))):
+            response += data
+        if response != expected:
+            raise ConnectionError(f"{url} received {response!r} bytes of {length}")
     return time.perf_counter() - began
 
 
@@ -58,27 +60,27 @@ def echoes(url: str, number: int) -> list[float]:
     key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="
     upgrade = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", key)
     times = []
-    with requested("GET", url, *upgrade) as connection:
+    with open_request("GET", url, *upgrade) as connection:
         _head(connection, b"101")
         # A short text: masked by zeros on the way there, unmasked on the way back.
         sent, expected = b"\x81\x85\0\0\0\0hello", b"\x81\x05hello"
         for _ in range(number):
             began = time.perf_counter()
             connection.sendall(sent)
-            if (answer := connection.recv(len(PART))) != expected:
-                raise ConnectionError(f"{url} answered {answer!r}")
+            if (response := connection.recv(len(BUFFER))) != expected:
+                raise ConnectionError(f"{url} sent {response!r}")
             times.append((time.perf_counter() - began) * 1000)
     return times
 
 
 def _head(connection: socket.socket, status: bytes) -> bytes:
-    """Receive an answer's head, and return the beginning of its body."""
+    """Receive a response's head, and return the beginning of its body."""
     received = b""
     while b"\r\n\r\n" not in received:
         data = connection.recv(1 << 16)
         received += data
         if not data or not b"HTTP/1.1 ".startswith(received[:9]):
-            raise ConnectionError(f"no answer: {received!r}")
+            raise ConnectionError(f"no response: {received!r}")
     if not received.startswith(b"HTTP/1.1 " + status):
         raise ConnectionError(f"not {status.decode()}: {received[:1000]!r}")
     return received.partition(b"\r\n\r\n")[2]

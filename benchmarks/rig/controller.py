@@ -45,15 +45,15 @@ class Router:
         return f"{self.host}:{PORT}"
 
     @property
-    def known_as(self) -> str:
+    def effective_secret_name(self) -> str:
         """The secret's name."""
         return self.secret_name or self.host
 
     @property
     def environment(self) -> dict[str, str]:
         """Variables for a caller."""
-        told = {"FUNKER_ROUTER": self.address}
-        return {**told, "FUNKER_KEY_FILE": self._file} if self.key else told
+        variables = {"FUNKER_ROUTER": self.address}
+        return {**variables, "FUNKER_KEY_FILE": self._file} if self.key else variables
 
     @property
     def files(self) -> dict[str, bytes]:
@@ -74,7 +74,7 @@ class Keys:
 
 
 @contextlib.contextmanager
-def brought_up(
+def running_controller(
     engine: Engine, *, compiled: bool = False, proxy_network: str = ""
 ) -> Iterator[Router]:
     """Bring up the engine's own controller. Take it down at the end.

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import docker
 
 #: Seconds for containers to start or end.
-PATIENCE = 60.0
+WAIT_TIMEOUT_S = 60.0
 
 
 class Events:
@@ -41,7 +41,7 @@ class Events:
 
     def _times(self, kind: str, name: str) -> list[float]:
         wanted = (kind, self._prefix + name)
-        return sorted(at for what, whose, at in list(self._seen) if (what, whose) == wanted)
+        return sorted(at for action, service, at in list(self._seen) if (action, service) == wanted)
 
     def _listen(self) -> None:
         for event in self._stream:
@@ -50,21 +50,21 @@ class Events:
                 self._seen.append((event["Action"], service, event["timeNano"] / 1e9))
 
 
-def until(condition: Callable[[], bool], what: str) -> None:
-    """Wait until the condition holds. Raises `TimeoutError`, whose message names `what`."""
-    give_up = time.monotonic() + PATIENCE
+def until(condition: Callable[[], bool], description: str) -> None:
+    """Wait until the condition holds. Raises `TimeoutError`, with `description` in it."""
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while not condition():
-        if time.monotonic() > give_up:
-            raise TimeoutError(f"waited {PATIENCE:g} s in vain for {what}")
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {WAIT_TIMEOUT_S:g} s in vain for {description}")
         time.sleep(0.1)
 
 
-def pace(times: list[float]) -> float:
+def event_rate(times: list[float]) -> float:
     """Return the events per second, from the first to the last of these times.
 
     Dividing by a window's length instead would be wrong by up to one event in some thirty. Raises
     `ValueError` for fewer than two times.
     """
     if len(times) < 2:
-        raise ValueError(f"{len(times)} events are no pace")
+        raise ValueError(f"{len(times)} events are too few for a rate")
     return (len(times) - 1) / (max(times) - min(times))

@@ -9,23 +9,23 @@ from __future__ import annotations
 import time
 
 from benchmarks.rig.controller import Router
-from benchmarks.rig.events import pace
+from benchmarks.rig.events import event_rate
 from benchmarks.rig.swarm import Rig
 
 SLEEP = "sleep"
 IMPORTS = "imports"
 #: Seconds that the sleeping service lives.
-LIFE = 0.2
+LIFETIME_S = 0.2
 ONE_SHOTS = {
-    SLEEP: ["sleep", f"{LIFE}"],
+    SLEEP: ["sleep", f"{LIFETIME_S}"],
     IMPORTS: ["python3", "/app/imports.py"],
 }
-WHAT = {
+DESCRIPTIONS = {
     SLEEP: "starts of a one-shot that sleeps",
     IMPORTS: "starts of a one-shot that imports zmq and json",
 }
-#: Targets: shares of the floor's pace.
-SHARE = {SLEEP: 0.85, IMPORTS: 0.95}
+#: Targets: ratios to the floor's rate.
+MIN_RATIOS = {SLEEP: 0.85, IMPORTS: 0.95}
 #: Seconds at the start of a turn that don't count, because the first replicas all start at once.
 RAMP_S = 3.0
 
@@ -46,4 +46,4 @@ def starts_per_second(rig: Rig, name: str, *, replicas: int, seconds: float) -> 
     time.sleep(RAMP_S + seconds)
     ended = time.time()
     rig.scale(name, 0)
-    return pace([at for at in rig.events.starts(name) if ended - seconds <= at < ended])
+    return event_rate([at for at in rig.events.starts(name) if ended - seconds <= at < ended])

@@ -15,9 +15,9 @@ class Load:
 
     began: float
     ended: float
-    #: The arrival of each right answer.
-    answers: list[float]
-    #: Calls without the right answer, by reason.
+    #: The arrival of each correct result.
+    results: list[float]
+    #: Calls without the correct result, by reason.
     failed: dict[str, int]
     #: Callers whose last call never returned.
     stuck: int
@@ -29,18 +29,18 @@ class Load:
         return sum(self.failed.values()) + self.stuck
 
     @property
-    def share(self) -> float:
-        """The percentage of calls that were answered."""
-        return 100 * len(self.answers) / (len(self.answers) + self.errors)
+    def success_percent(self) -> float:
+        """The percentage of calls that succeeded."""
+        return 100 * len(self.results) / (len(self.results) + self.errors)
 
     @property
-    def answers_per_second(self) -> float:
-        """Answers before `ended`, divided by the whole time."""
+    def results_per_second(self) -> float:
+        """Results before `ended`, divided by the whole time."""
         return len(self.between(self.began, self.ended)) / (self.ended - self.began)
 
     def between(self, begin: float, end: float) -> list[float]:
-        """Return the answers in this period."""
-        return [at for at in self.answers if begin <= at < end]
+        """Return the results in this period."""
+        return [at for at in self.results if begin <= at < end]
 
 
 def offer(

@@ -46,7 +46,7 @@ from funker.spec import FunctionSpec
 from funker.spec.policies.scale_policy import ScalePolicy
 
 #: Seconds for a replica to start or end.
-PATIENCE = 30.0
+REPLICA_TIMEOUT_S = 30.0
 #: The least that every replica needs, as a program.
 IMPORT_ZMQ = "import zmq"
 #: The installed command.
@@ -104,11 +104,11 @@ class LocalRig:
         self._command("deploy", *options, source, name)
 
     def _command(self, *words: str) -> None:
-        done = subprocess.run(
+        process = subprocess.run(
             [FUNKER, *words], env=self.user_environment, capture_output=True, text=True, check=False
         )
-        if done.returncode:
-            raise RuntimeError(f"funker {' '.join(words)} failed:\n{done.stderr}")
+        if process.returncode:
+            raise RuntimeError(f"funker {' '.join(words)} failed:\n{process.stderr}")
 
     # Functions
 
@@ -125,8 +125,8 @@ class LocalRig:
 
         `isolation` has fields of the function's spec, such as `isolation` and `slots`.
         """
-        made = self._backend.prepare(read_source(source, name=name, command=command))
-        image: dict[str, Any] = {"image": made.image, "image_name": made.image_name}
+        prepared = self._backend.prepare(read_source(source, name=name, command=command))
+        image: dict[str, Any] = {"image": prepared.image, "image_name": prepared.image_name}
         self._backend.deploy(FunctionSpec(name=name, replicas=replicas, **image, **isolation))
 
     def sleeping_functions(self, count: int) -> None:
@@ -155,27 +155,32 @@ class LocalRig:
     def scale(self, name: str, replicas: int) -> None:
         """Change the number of replicas. With 0, wait until all replicas have ended."""
         self._backend.scale(name, replicas)
-        for function in self._news(name):
+        for function in self._status_changes(name):
             if replicas or not function["replicas"]:
                 return
 
-    def answer(self, name: str, body: bytes, content_type: str = BYTES) -> bytes:
-        """Call the function with these bytes, and return its answer."""
-        return invoke(self._transport, name, body, content_type, deadline=PATIENCE).body or b""
+    def call(self, name: str, body: bytes, content_type: str = BYTES) -> bytes:
+        """Call the function with these bytes, and return its result."""
+        return (
+            invoke(self._transport, name, body, content_type, deadline=REPLICA_TIMEOUT_S).body
+            or b""
+        )
 
-    def ask_jobs(self, **fields: Any) -> Any:
+    def request_jobs(self, **fields: Any) -> Any:
         content_type, body = encode_value(fields)
-        return decode_result(invoke(self._transport, JOBS, body, content_type, deadline=PATIENCE))
+        return decode_result(
+            invoke(self._transport, JOBS, body, content_type, deadline=REPLICA_TIMEOUT_S)
+        )
 
-    def use_up(self, name: str, replica: Replica) -> float:
+    def consume(self, name: str, replica: Replica) -> float:
         """Call the function's only replica, and return the time of the replica's end
         (`perf_counter`).
         """
         content_type, body = encode_value({"x": 1, "y": 2})
         descriptor = os.pidfd_open(replica.pid)
         try:
-            invoke(self._transport, name, body, content_type, deadline=PATIENCE)
-            if not select.select([descriptor], [], [], PATIENCE)[0]:
+            invoke(self._transport, name, body, content_type, deadline=REPLICA_TIMEOUT_S)
+            if not select.select([descriptor], [], [], REPLICA_TIMEOUT_S)[0]:
                 raise TimeoutError(f"{replica.name} doesn't end")
             return time.perf_counter()
         finally:
@@ -183,10 +188,10 @@ class LocalRig:
 
     def idle(self, name: str, *, after: Replica | None = None) -> Replica:
         """Wait for an idle replica other than `after`, and return it."""
-        for function in self._news(name):
-            for about in function["replicas"]:
-                replica = Replica(about["replica"], about["pid"])
-                if about["state"] == "ready" and replica != after:
+        for function in self._status_changes(name):
+            for status in function["replicas"]:
+                replica = Replica(status["replica"], status["pid"])
+                if status["state"] == "ready" and replica != after:
                     return replica
         raise AssertionError
 
@@ -201,15 +206,15 @@ class LocalRig:
     def calls(self, name: str, limit: int) -> list[dict[str, Any]]:
         """Return the last calls that the router remembers."""
         with self._backend.controller() as controller:
-            known: list[dict[str, Any]] = controller.query("calls", function=name, limit=limit)
-        return known
+            records: list[dict[str, Any]] = controller.query("calls", function=name, limit=limit)
+        return records
 
-    def _news(self, name: str) -> Any:
+    def _status_changes(self, name: str) -> Any:
         """Yield the agent's status of the function after each change."""
         generation = -1
         while True:
             status = agent_api.send_request(
-                self._state, "wait", of="generation", since=generation, seconds=PATIENCE
+                self._state, "wait", of="generation", since=generation, seconds=REPLICA_TIMEOUT_S
             )
             if status["generation"] == generation:
                 raise TimeoutError(f"nothing happens to {name}")
@@ -247,19 +252,19 @@ class LocalRig:
     def run(self, program: str, *arguments: object, env: Mapping[str, str] | None = None) -> Any:
         """Run one of `programs` to its end, and return its output, parsed as JSON."""
         command = [self._python, str(PROGRAMS / program), *map(str, arguments)]
-        done = subprocess.run(
+        process = subprocess.run(
             command, env={**self._bare, **(env or {})}, stdout=subprocess.PIPE, check=True
         )
-        return json.loads(done.stdout)
+        return json.loads(process.stdout)
 
     def keep(
         self, number: int, *arguments: str | Path, env: Mapping[str, str] | None = None
-    ) -> Kept:
+    ) -> ProcessPool:
         """Keep so many Python processes with these arguments running: see `keep.py`."""
         command = [self._python, str(PROGRAMS / "keep.py"), str(number), *map(str, arguments)]
-        kept = Kept(command, {**self._bare, **(env or {})})
-        self._cleanup.callback(kept.end)
-        return kept
+        pool = ProcessPool(command, {**self._bare, **(env or {})})
+        self._cleanup.callback(pool.end)
+        return pool
 
     def start_python(self) -> float:
         """Return the milliseconds from the start of a process until it has imported zmq."""
@@ -274,7 +279,7 @@ class LocalRig:
             return (time.perf_counter() - began) * 1000
 
 
-class Kept:
+class ProcessPool:
     """Processes that restart whenever they end."""
 
     def __init__(self, command: list[str], environment: Mapping[str, str]) -> None:
@@ -290,8 +295,8 @@ class Kept:
     def end(self) -> list[float]:
         """End all processes, and return the Unix times of their starts. Can be called again."""
         if self._starts is None:
-            said, _ = self._process.communicate()
+            output, _ = self._process.communicate()
             if self._process.returncode:
                 raise RuntimeError(f"keep.py ended with status {self._process.returncode}")
-            self._starts = json.loads(said)
+            self._starts = json.loads(output)
         return self._starts

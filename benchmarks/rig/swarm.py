@@ -41,7 +41,7 @@ from docker.models.containers import Container
 from benchmarks.rig import controller
 from benchmarks.rig.controller import Router
 from benchmarks.rig.events import Events, until
-from funker.backends.base import Controller as Asking
+from funker.backends.base import Controller as ControllerConnection
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
 from funker.backends.swarm.engine.objects import ServiceSpec
@@ -102,7 +102,7 @@ class Rig:
             ).id
             if self._controlled:
                 self.controller = stack.enter_context(
-                    controller.brought_up(
+                    controller.running_controller(
                         self._engine, compiled=self._compiled, proxy_network=self._proxy_network
                     )
                 )
@@ -113,7 +113,7 @@ class Rig:
                 )
                 stack.callback(self.network.remove)
             self._cleanup = stack
-            self.stand("anchor", ["sleep", "infinity"])
+            self.start_container("anchor", ["sleep", "infinity"])
             self._cleanup = stack.pop_all()
         return self
 
@@ -133,7 +133,7 @@ class Rig:
             Path(source, "handler.py").write_text(handler)
             self.command("deploy", *options, source, self.full_name(name))
 
-    def command(self, *words: str) -> str:
+    def command(self, *arguments: str) -> str:
         """Run a `funker` command on this swarm, and return its output."""
         # Leave out the user's own routers and keys.
         environ = {
@@ -141,7 +141,7 @@ class Rig:
             for name, value in os.environ.items()
             if name == "FUNKER_BASE" or not name.startswith("FUNKER_")
         }
-        return funker(ROOT, {**environ, "FUNKER_BACKEND": "swarm"}, *words)
+        return funker(ROOT, {**environ, "FUNKER_BACKEND": "swarm"}, *arguments)
 
     # Routers
 
@@ -158,12 +158,12 @@ class Rig:
     def _router(self, name: str, command: Sequence[str], *, image: str, secure: bool) -> Router:
         host = self.full_name(name)
         if not secure:
-            self.stand(name, command, image=image, env={"FUNKER_INSECURE": "1"})
+            self.start_container(name, command, image=image, env={"FUNKER_INSECURE": "1"})
             return Router(host)
         keys = controller.new_keys()
         file = f"{APP}/router.key"
         env = {"FUNKER_ROUTER_KEY_FILE": file}
-        self.stand(name, command, image=image, env=env, files={file: keys.router})
+        self.start_container(name, command, image=image, env=env, files={file: keys.router})
         secret = self._api.create_secret(host, keys.client)["ID"]
         self._cleanup.callback(self._api.remove_secret, secret)
         return Router(host, keys.client, secret)
@@ -221,30 +221,30 @@ class Rig:
         """Remove a service before the end of the block, and wait until its containers are gone."""
         self._remove(self.full_name(name), self.full_name(name))
 
-    def known(self, name: str) -> FunctionStatus:
+    def status(self, name: str) -> FunctionStatus:
         """Return the controller's status of a function."""
-        with self._backend.controller() as asking:
-            return self._known(asking, name)
+        with self._backend.controller() as connection:
+            return self._status(connection, name)
 
     @contextlib.contextmanager
     def watching(self, name: str) -> Iterator[Callable[[], FunctionStatus]]:
         """Yield a function that returns this status, over one lasting connection."""
-        with self._backend.controller() as asking:
-            yield lambda: self._known(asking, name)
+        with self._backend.controller() as connection:
+            yield lambda: self._status(connection, name)
 
-    def _known(self, asking: Asking, name: str) -> FunctionStatus:
-        functions = RouterStatus.from_json(asking.query("status")).functions
+    def _status(self, connection: ControllerConnection, name: str) -> FunctionStatus:
+        functions = RouterStatus.from_json(connection.query("status")).functions
         return functions.get(self.full_name(name), FunctionStatus())
 
     def containers(self, name: str) -> list[Container]:
         """Return the running containers of a service."""
         label = f"com.docker.swarm.service.name={self.full_name(name)}"
-        found: list[Container] = self._docker.containers.list(
+        containers: list[Container] = self._docker.containers.list(
             filters={"label": label}, ignore_removed=True
         )
-        return found
+        return containers
 
-    def look(self, name: str, program: str) -> Any:
+    def exec_program(self, name: str, program: str) -> Any:
         """Run one of `programs` inside a router's container, or inside a service's only container.
 
         The program's argument is the container's first process. Returns the output, parsed as JSON.
@@ -297,14 +297,14 @@ class Rig:
             container.start()
             status = container.wait()["StatusCode"]
             if status != 0:
-                words = container.logs().decode(errors="replace")
-                raise RuntimeError(f"{program} ended with status {status}: {words}")
+                logs = container.logs().decode(errors="replace")
+                raise RuntimeError(f"{program} ended with status {status}: {logs}")
             return json.loads(container.logs(stdout=True, stderr=False))
         finally:
             container.remove(force=True)
 
     def run_in(self, name: str, program: str, *arguments: object) -> Any:
-        """Like `run`, but in a container from `stand`, which saves the start of a container."""
+        """Like `run`, but in a container from `start_container`, so that none has to start."""
         container = self._docker.containers.get(self.full_name(name))
         result: Any = container.exec_run(["python3", f"{APP}/{program}", *map(str, arguments)])
         if result.exit_code != 0:
@@ -312,7 +312,7 @@ class Rig:
             raise RuntimeError(f"{program} ended with status {result.exit_code}: {output}")
         return json.loads(result.output)
 
-    def stand(
+    def start_container(
         self,
         name: str,
         command: Sequence[str],
@@ -362,12 +362,14 @@ class Rig:
             image=image or self._image,
             replicas=replicas,
             env={"FUNKER_ROUTER": router.address} if router else {},
-            secrets=(Secret(source=router.known_as, target=KEY),) if router and router.key else (),
+            secrets=(Secret(source=router.effective_secret_name, target=KEY),)
+            if router and router.key
+            else (),
             **settings,
         )
         swarm = SwarmContext(
             networks={str(self.network.name): str(self.network.id)},
-            secrets={router.known_as: router.secret} if router else {},
+            secrets={router.effective_secret_name: router.secret} if router else {},
             node=self._node,
         )
         return service_spec(spec, swarm)

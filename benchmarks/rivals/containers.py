@@ -17,7 +17,7 @@ class Client:
 
     def __init__(self, rig: Rig) -> None:
         self._rig = rig
-        rig.stand("client", ["sleep", "infinity"], image=rig.image_with(INSTALL_WRK))
+        rig.start_container("client", ["sleep", "infinity"], image=rig.image_with(INSTALL_WRK))
 
     def load(self, url: str, connections: int, expected: str) -> Load:
         def turn(seconds: int) -> Turn:
@@ -41,5 +41,5 @@ def start_traefik(rig: Rig, name: str, port: int) -> str:
     }
     # The rig's files aren't executable.
     start = f"chmod +x {program} && exec {program} {shlex.join(traefik.options(':80', routes))}"
-    rig.stand("traefik", ["sh", "-c", start], files=files)
+    rig.start_container("traefik", ["sh", "-c", start], files=files)
     return f"http://{rig.full_name('traefik')}"

@@ -53,7 +53,7 @@ def _fastapi(rig: Rig) -> str:
         f"RUN printf '%s\\n' {pins} > /tmp/pins",
         f"RUN python3 -m pip install --constraint /tmp/pins --target {RIVAL} {_PACKAGES}",
     )
-    rig.stand(
+    rig.start_container(
         "fastapi",
         ["python3", *function.uvicorn_arguments(PORT), "--host=0.0.0.0"],
         image=image,

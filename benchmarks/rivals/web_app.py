@@ -72,10 +72,10 @@ def _funker(rig: Rig) -> str:
         public=True,
         scale=ScalePolicy(),
     )
-    until(lambda: rig.known("website").free > 0, "the web app")
+    until(lambda: rig.status("website").free > 0, "the web app")
     return containers.function_url(rig, "website")
 
 
 def _traefik(rig: Rig) -> str:
-    rig.stand("app", command(PORT), image=rig.image_with(INSTALL))
+    rig.start_container("app", command(PORT), image=rig.image_with(INSTALL))
     return containers.start_traefik(rig, "app", PORT)

@@ -35,7 +35,7 @@ def request(
     body: dict[str, Any] | IO[bytes] | http.client.HTTPResponse | None = None,
     **query: str,
 ) -> bytes:
-    """Return the answer's body.
+    """Return the response's body.
 
     Raises LabError if the engine refuses the request, and OSError if no engine listens.
     """
@@ -51,19 +51,19 @@ def request(
         streamed = data is not None and not isinstance(data, bytes)
         connection.request(method, with_query, data, headers, encode_chunked=streamed)
         response = connection.getresponse()
-        answer = response.read()
+        content = response.read()
     finally:
         connection.close()
     if response.status >= 400:
-        raise LabError(f"the engine at {engine} refused {method} {path}: {answer.decode()}")
-    return answer
+        raise LabError(f"the engine at {engine} refused {method} {path}: {content.decode()}")
+    return content
 
 
 def get(engine: Path, path: str) -> Any:
     return json.loads(request(engine, "GET", path))
 
 
-def answers(engine: Path) -> bool:
+def responds(engine: Path) -> bool:
     """Whether an engine listens on this socket."""
     connection = _Connection(engine, timeout=5)
     try:

@@ -23,7 +23,7 @@ def provide(node: Node) -> None:
         return
     repository, tag = BASE_IMAGE.split(":")
     with node.lab.release.image.open("rb") as tar:
-        answer = api.request(
+        response = api.request(
             node.socket,
             "POST",
             "/images/create",
@@ -33,8 +33,8 @@ def provide(node: Node) -> None:
             tag=tag,
             changes='CMD ["python3"]',
         )
-    # The engine reports a failed import in its answer's last line, with status 200.
-    outcome = json.loads(answer.splitlines()[-1])
+    # The engine reports a failed import in its response's last line, with status 200.
+    outcome = json.loads(response.splitlines()[-1])
     if "error" in outcome:
         raise LabError(f"importing the base image failed: {outcome['error']}")
 

@@ -34,13 +34,13 @@ def run(*command: str, env: dict[str, str] | None = None) -> str:
     except FileNotFoundError as error:
         raise LabError(f"there is no {command[0]} on the PATH") from error
     if done.returncode != 0:
-        said = (done.stderr + done.stdout).strip()
-        raise LabError(f"`{shlex.join(command)}` ended with {done.returncode}:\n{said[-3000:]}")
+        output = (done.stderr + done.stdout).strip()
+        raise LabError(f"`{shlex.join(command)}` ended with {done.returncode}:\n{output[-3000:]}")
     return done.stdout
 
 
 def works(*command: str) -> bool:
-    """Whether the command succeeds, for checks where a failure is an answer and not an error."""
+    """Whether the command succeeds, for checks where a failure is a result and not an error."""
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     except FileNotFoundError:

@@ -17,7 +17,7 @@ from private_engine.commands import run, say
 #: Shared by all labs on this machine.
 CACHE = Path("/var/lib/funker-lab/cache")
 #: The default release. FUNKER_LAB_DEBIAN names another.
-USUAL = "trixie"
+DEFAULT_RELEASE = "trixie"
 #: The packages of `python:3-slim`, and tini.
 IMAGE_PACKAGES = "python3,python3-pip,ca-certificates,tini"
 #: Left out as in `python:3-slim`. Each new lab imports the image, so the image stays small.
@@ -42,7 +42,7 @@ SCRIPT = "sid"
 #: Releases whose engines use Docker's own image store. Newer engines store images in containerd.
 CLASSIC_STORE = ("bookworm", "trixie")
 #: Runs a command with separate mounts and processes. The kernel kills them when we die.
-APART = (
+ISOLATED = (
     *("setpriv", "--pdeathsig", "KILL"),
     *("unshare", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child"),
 )
@@ -68,7 +68,7 @@ class Release:
     name: str
 
     @classmethod
-    def wanted(cls, otherwise: str = USUAL) -> Release:
+    def wanted(cls, otherwise: str = DEFAULT_RELEASE) -> Release:
         """Return the release that FUNKER_LAB_DEBIAN names, else `otherwise`."""
         return cls(os.environ.get("FUNKER_LAB_DEBIAN") or otherwise)
 
@@ -101,24 +101,24 @@ class Release:
         if self.directory.exists():
             return
         say(f"unpacking Debian {self.name} with its engine (once, about two minutes)")
-        aside = self.directory.with_suffix(".new")
-        shutil.rmtree(aside, ignore_errors=True)
-        root = aside / "root"
+        staging = self.directory.with_suffix(".new")
+        shutil.rmtree(staging, ignore_errors=True)
+        root = staging / "root"
         root.mkdir(parents=True)
         packages = f"--include={IMAGE_PACKAGES}"
         usual_mirror = ""
         run(
-            *(*APART, "debootstrap", "--variant=minbase", packages),
+            *(*ISOLATED, "debootstrap", "--variant=minbase", packages),
             *(self.name, str(root), usual_mirror, SCRIPT),
         )
-        _make_image(root, aside / self.image.name)
+        _make_image(root, staging / self.image.name)
         quiet = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
         buildx = "" if self.name in WITHOUT_BUILDX else " docker-buildx"
-        run(*APART, "sh", "-c", INSTALL, "sh", str(root), ENGINE_PACKAGES + buildx, env=quiet)
-        (root / "usr").rename(aside / self.programs.name)
+        run(*ISOLATED, "sh", "-c", INSTALL, "sh", str(root), ENGINE_PACKAGES + buildx, env=quiet)
+        (root / "usr").rename(staging / self.programs.name)
         shutil.rmtree(root)
         # Rename in one step, so that a crash never leaves half a release in the cache.
-        aside.rename(self.directory)
+        staging.rename(self.directory)
 
 
 def _make_image(root: Path, tar: Path) -> None:

@@ -18,7 +18,7 @@ from private_engine.state import BASE_IMAGE, REGISTRY_PORT, Lab, Node, locked
 from private_engine.surroundings import LABEL
 
 #: Seconds for an engine or the registry to start. Two are usual.
-PATIENCE = 60
+START_TIMEOUT_S = 60
 SWARM_PORT = 2377
 #: Log lines to print after an engine has crashed.
 LAST_LINES = 60
@@ -169,9 +169,9 @@ def _start_registry(lab: Lab) -> None:
         )
     lab.registry = processes.identify(started.pid)
     lab.save()
-    until = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + START_TIMEOUT_S
     while not _listens(gateway, REGISTRY_PORT):
-        if started.poll() is not None or time.monotonic() > until:
+        if started.poll() is not None or time.monotonic() > deadline:
             raise LabError(f"the registry doesn't start:\n{(data / 'log').read_text()}")
         time.sleep(0.05)
 
@@ -182,10 +182,10 @@ def is_up(lab: Lab, nodes: int = 1) -> bool:
 
 
 def healthy(node: Node) -> bool:
-    """Whether the node's engine answers and is active in the swarm."""
+    """Whether the node's engine responds and is active in the swarm."""
     return (
         processes.alive(node.engine)
-        and api.answers(node.socket)
+        and api.responds(node.socket)
         and bool(swarm_state(node) == "active")
     )
 
@@ -220,7 +220,7 @@ def _start(node: Node) -> None:
 def _launch(node: Node) -> None:
     """Start the engine's process in the node's namespace, with the node's directories."""
     enter = ("nsenter", f"--net={network.NAMESPACES / node.namespace}")
-    apart = ("unshare", "--mount", "--uts", "--propagation", "private")
+    unshare = ("unshare", "--mount", "--uts", "--propagation", "private")
     environment = {
         **os.environ,
         processes.MARK: str(node.directory),
@@ -230,7 +230,7 @@ def _launch(node: Node) -> None:
     }
     with node.log.open("wb") as log:
         engine = subprocess.Popen(
-            [*enter, *apart, "sh", "-c", START, "sh", *_options(node)],
+            [*enter, *unshare, "sh", "-c", START, "sh", *_options(node)],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -287,13 +287,13 @@ def _write_resolvers(run_directory: Path) -> None:
 
 
 def _wait_until_up(node: Node, engine: subprocess.Popen[bytes]) -> None:
-    until = time.monotonic() + PATIENCE
-    while not api.answers(node.socket):
+    deadline = time.monotonic() + START_TIMEOUT_S
+    while not api.responds(node.socket):
         ended = engine.poll() is not None
-        if ended or time.monotonic() > until:
+        if ended or time.monotonic() > deadline:
             log = node.log.read_text(errors="replace")[-3000:]
             raise LabError(
-                f"the engine of {node.name} {'ended' if ended else 'does not answer'}; "
+                f"the engine of {node.name} {'ended' if ended else 'does not respond'}; "
                 f"the end of {node.log}:\n{log}"
             )
         time.sleep(0.05)
@@ -326,7 +326,7 @@ def _forget(node: Node) -> None:
 
 def _end(node: Node) -> None:
     if node.engine is not None and not processes.alive(node.engine) and node.log.exists():
-        say(f"the engine of {node.name} had ended by itself:\n{_last_words(node.log)}")
+        say(f"the engine of {node.name} had ended by itself:\n{_crash_log(node.log)}")
     processes.kill_node(node)
     network.remove_namespace(node)
     if node.directory.exists():
@@ -334,7 +334,7 @@ def _end(node: Node) -> None:
     node.lab.engines.pop(node.number, None)
 
 
-def _last_words(log: Path) -> str:
+def _crash_log(log: Path) -> str:
     """Return the log lines around the crash, or the last lines. Go prints pages of stack traces."""
     lines = log.read_text(errors="replace").splitlines()
     crashes = (

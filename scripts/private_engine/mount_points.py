@@ -11,19 +11,19 @@ from pathlib import Path
 from private_engine.state import DEFAULT_DIRECTORY
 
 #: The engine's settings and key, containerd's plugins, the engine's data.
-PLACES = (Path("/etc/docker"), Path("/opt/containerd"), Path("/var/lib/docker"))
+DIRECTORIES = (Path("/etc/docker"), Path("/opt/containerd"), Path("/var/lib/docker"))
 #: Lists the directories that labs created on this machine.
 RECORD = DEFAULT_DIRECTORY / "mount-points"
 
 
 def make() -> None:
-    missing = [str(place) for place in PLACES if not place.exists()]
+    missing = [str(directory) for directory in DIRECTORIES if not directory.exists()]
     if missing:
         RECORD.parent.mkdir(parents=True, exist_ok=True)
         with RECORD.open("a") as record:
-            record.writelines(f"{place}\n" for place in missing)
-        for place in missing:
-            Path(place).mkdir()
+            record.writelines(f"{directory}\n" for directory in missing)
+        for directory in missing:
+            Path(directory).mkdir()
 
 
 def remove() -> None:
@@ -33,7 +33,7 @@ def remove() -> None:
     """
     if not RECORD.exists():
         return
-    for place in map(Path, RECORD.read_text().split()):
-        if place.exists() and not any(place.iterdir()):
-            place.rmdir()
+    for directory in map(Path, RECORD.read_text().split()):
+        if directory.exists() and not any(directory.iterdir()):
+            directory.rmdir()
     RECORD.unlink()

@@ -21,7 +21,7 @@ from private_engine.state import Node, Process
 MARK = "FUNKER_LAB_NODE"
 CGROUPS = Path("/sys/fs/cgroup")
 #: Seconds for killed processes to end. Writing data back to disk takes time.
-PATIENCE = 30
+EXIT_TIMEOUT_S = 30
 
 
 def identify(pid: int) -> Process | None:
@@ -43,7 +43,7 @@ def alive(process: Process | None) -> bool:
 def of_node(node: Node) -> list[Process]:
     """Return all processes of the node's engine and containers."""
     mark = f"{MARK}={node.directory}".encode()
-    found = []
+    matching = []
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
@@ -56,12 +56,12 @@ def of_node(node: Node) -> list[Process]:
             continue  # some systems hide their first process even from root
         process = identify(int(entry.name)) if marked or contained else None
         if process:
-            found.append(process)
-    return found
+            matching.append(process)
+    return matching
 
 
 def prefer(node: Node, engine: int) -> None:
-    """Give the engine and its containers more processor time than other programs, if possible.
+    """Give the engine and its containers more CPU time than other programs, if possible.
 
     Linux otherwise gives all containers of a node together the share of a single session.
     """
@@ -82,9 +82,9 @@ def kill_node(node: Node) -> None:
     """Kill the node's engine, then its containers. A living engine would restart them."""
     if node.engine is not None:
         kill([node.engine])
-    until = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + EXIT_TIMEOUT_S
     while left := of_node(node):
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             raise LabError(f"processes of {node.name} don't die: {[p.pid for p in left]}")
         kill(left)
     _remove_cgroups(node)
@@ -103,7 +103,7 @@ def kill(processes: Iterable[Process]) -> None:
             # The handle always means the same process, so the ID can't be reused after this check.
             if alive(process):
                 signal.pidfd_send_signal(handle, signal.SIGKILL)
-                select.select([handle], [], [], PATIENCE)
+                select.select([handle], [], [], EXIT_TIMEOUT_S)
         except ProcessLookupError:
             pass  # ended between the check and the signal
         finally:

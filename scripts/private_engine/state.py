@@ -82,9 +82,9 @@ class Lab:
             "temporary": self.temporary,
         }
         # Write to another file and rename it, so that a crash never leaves half a record.
-        aside = self.file.with_suffix(".new")
-        aside.write_text(json.dumps(state, indent=2) + "\n")
-        aside.rename(self.file)
+        temporary_file = self.file.with_suffix(".new")
+        temporary_file.write_text(json.dumps(state, indent=2) + "\n")
+        temporary_file.rename(self.file)
 
     @property
     def file(self) -> Path:

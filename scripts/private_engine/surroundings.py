@@ -13,9 +13,9 @@ from private_engine.errors import LabError
 #: The label of every lab's engine. The value is the lab's directory.
 LABEL = "funker.lab"
 DEFAULT_ENGINE = "unix:///var/run/docker.sock"
-#: Seconds for an answer from docker's client. An engine over ssh takes a few.
-PATIENCE = 20
-ASK_SWARM = "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"
+#: Timeout of docker's client. An engine over ssh takes a few.
+CLIENT_TIMEOUT_S = 20
+SWARM_STATE_FORMAT = "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"
 
 
 def foreign_engine() -> str | None:
@@ -33,16 +33,16 @@ def swarm() -> str | None:
     """Return the address of an engine that manages a swarm, or None.
 
     Looks where docker's client would look. Raises LabError if DOCKER_HOST names an engine that
-    doesn't answer or doesn't manage a swarm, because the user didn't ask for another engine.
+    doesn't respond or doesn't manage a swarm, because the user didn't ask for another engine.
     """
     for address in _addresses():
         state = _swarm(address)
         if state == ("active", True):
             return address
         if _named() and not _in_a_lab(address):
-            trouble = "doesn't answer" if state is None else "doesn't manage a swarm"
+            problem = "doesn't respond" if state is None else "doesn't manage a swarm"
             raise LabError(
-                f"DOCKER_HOST is {address}, and the engine there {trouble}",
+                f"DOCKER_HOST is {address}, and the engine there {problem}",
                 hint="unset DOCKER_HOST, or run `docker swarm init` there",
             )
     return None
@@ -50,7 +50,7 @@ def swarm() -> str | None:
 
 def is_lab(address: str) -> bool:
     """Whether a lab's engine is running at this address."""
-    if not address.startswith("unix://") or not api.answers(_path(address)):
+    if not address.startswith("unix://") or not api.responds(_path(address)):
         return False
     labels = api.get(_path(address), "/info").get("Labels") or []
     return any(label.startswith(f"{LABEL}=") for label in labels)
@@ -68,14 +68,16 @@ def _addresses() -> list[str]:
 
 
 def _swarm(address: str) -> tuple[str, bool] | None:
-    """Return the engine's swarm state and whether it is a manager, or None without an answer."""
+    """Return the engine's swarm state and whether it is a manager, or None without a response."""
     if address.startswith("unix://"):
         socket = _path(address)
-        if not api.answers(socket):
+        if not api.responds(socket):
             return None
         swarm = api.get(socket, "/info")["Swarm"]
         return str(swarm["LocalNodeState"]), bool(swarm["ControlAvailable"])
-    state, _, manages = _client("--host", address, "info", "--format", ASK_SWARM).partition(" ")
+    state, _, manages = _client(
+        "--host", address, "info", "--format", SWARM_STATE_FORMAT
+    ).partition(" ")
     return (state, manages == "true") if state else None
 
 
@@ -101,7 +103,7 @@ def _client(*arguments: str) -> str:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=PATIENCE,
+            timeout=CLIENT_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:

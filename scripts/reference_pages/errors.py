@@ -46,10 +46,10 @@ def _row(kind: type[sources.call_errors.CallError]) -> tuple[str, ...]:
 
 def _statuses() -> list[tuple[str, str]]:
     module = sources.exit_codes
-    told = comments(module)
+    descriptions = comments(module)
     statuses = {value: name for name, value in vars(module).items() if _is_status(name, value)}
     return [
-        (f"`{status}`", markdown.prose(markdown.sentence(told[name])))
+        (f"`{status}`", markdown.prose(markdown.sentence(descriptions[name])))
         for status, name in sorted(statuses.items())
     ]
 

@@ -31,12 +31,12 @@ def page() -> str:
     module = sources.labels
     text = inspect.cleandoc(module.__doc__ or "")
     words = comments(module)
-    told = {
+    descriptions = {
         value: words[name]
         for name, value in vars(module).items()
         if name in words and isinstance(value, str) and value.startswith(_PREFIX)
     }
-    told |= {name: row.meaning for row in rows(text, _PREFIX) for name in row.names}
+    descriptions |= {name: row.meaning for row in rows(text, _PREFIX) for name in row.names}
     options = {
         option.name: option for command in command_line.read() for option in command.of_functions
     }
@@ -46,7 +46,7 @@ def page() -> str:
         for name, each in SETTINGS.items()
         if each.label and not each.variable
     }
-    if missing := _named(module) - told.keys() - settings.keys():
+    if missing := _named(module) - descriptions.keys() - settings.keys():
         raise ValueError(f"{module.__name__}: the docstring lacks {', '.join(sorted(missing))}")
     return markdown.page(
         "Labels",
@@ -71,7 +71,7 @@ def page() -> str:
             ("Label", "Meaning"),
             (
                 (f"`{label}`", markdown.prose(markdown.sentence(meaning)))
-                for label, meaning in sorted(told.items())
+                for label, meaning in sorted(descriptions.items())
             ),
         ),
         "## Adopted services",

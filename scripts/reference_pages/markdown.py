@@ -13,8 +13,8 @@ _named = re.compile(r"(?<![\w`.-])(--[a-z][a-z-]+|FUNKER_[A-Z_]+)\b")
 
 
 def page(title: str, *parts: str) -> str:
-    made = "<!-- Made by scripts/reference from the code: change it there. -->"
-    return "\n\n".join([f"# {title}", made, *map(_wrapped, filter(None, parts))]) + "\n"
+    notice = "<!-- Made by scripts/reference from the code: change it there. -->"
+    return "\n\n".join([f"# {title}", notice, *map(_wrapped, filter(None, parts))]) + "\n"
 
 
 def _wrapped(part: str) -> str:

@@ -79,12 +79,12 @@ def _described(name: str, value: Any) -> Iterator[str]:
 
 def _entry(name: str, value: Any) -> Iterator[str]:
     short = name.removeprefix("funker.")
-    if short not in sources.HANDED_OUT:
+    if short not in sources.NO_CONSTRUCTOR:
         yield markdown.code(_signature(name, value))
     yield _documented(value)
     if not inspect.isclass(value):
         return
-    if short in sources.HANDED_OUT:
+    if short in sources.NO_CONSTRUCTOR:
         yield _attributes(value)
     for method, function in vars(value).items():
         if method.startswith("_") or f"{short}.{method}" in sources.INTERNAL:

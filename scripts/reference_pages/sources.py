@@ -60,5 +60,5 @@ SWARM_COMMANDS = {"funker push"}
 #: The public names of `funker.testing`.
 TESTING = ("functions", "job")
 #: Classes without public constructors, and public methods for internal use.
-HANDED_OUT = {"Request"}
+NO_CONSTRUCTOR = {"Request"}
 INTERNAL = {"Function.request", "Function.upload", "Response.encoded"}

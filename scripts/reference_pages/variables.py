@@ -102,7 +102,7 @@ def _of_modules(modules: tuple[str, ...]) -> Iterator[Line]:
             yield from lines(row, known, name)
 
 
-def lines(row: Row, known: dict[str, str], place: str) -> Iterator[Line]:
+def lines(row: Row, known: dict[str, str], module_name: str) -> Iterator[Line]:
     """Yield the lines for a docstring's row. `known` has the defaults in the module's code.
 
     Raises `ValueError` if the row states another default.
@@ -117,7 +117,7 @@ def lines(row: Row, known: dict[str, str], place: str) -> Iterator[Line]:
             default = stated
         elif re.fullmatch(r"\S*\d\S*", stated):
             raise ValueError(
-                f"{place}: {name} is {stated} in the docstring, and {default!r} in the code"
+                f"{module_name}: {name} is {stated} in the docstring, and {default!r} in the code"
             )
         shown = markdown.prose(stated) if stated not in ("", default) else _shown(default)
         yield name, markdown.prose(markdown.sentence(meaning)), shown
@@ -138,14 +138,14 @@ def _of_compose(known: dict[str, str]) -> Iterator[Line]:
     """Yield the variables that only the stack's files use."""
     texts = [packaged.text(file) for file in _COMPOSE_FILES]
     comments = "\n".join(re.findall(r"^#(.*)", "\n".join(texts), re.MULTILINE))
-    told = {name: row.meaning for row in rows(comments, _PREFIXES) for name in row.names}
+    descriptions = {name: row.meaning for row in rows(comments, _PREFIXES) for name in row.names}
     found: dict[str, str] = {}
     for line in "\n".join(texts).splitlines():
         if not line.lstrip().startswith("#"):
             for name, default in _in_compose.findall(line):
                 found.setdefault(name, default)
     for name in sorted(found.keys() - set(_passed_on())):
-        meaning = markdown.prose(markdown.sentence(told.get(name, "")))
+        meaning = markdown.prose(markdown.sentence(descriptions.get(name, "")))
         yield name, meaning or known.get(name, ""), _shown(found[name])
 
 

@@ -29,8 +29,8 @@ def test_a_benchmark_calls_its_function_through_a_router_of_its_own(
         router = rig.router("router")
         rig.function("add", replicas=1, router=router, isolation="process")
         load = offer(rig, "add", callers=1, seconds=60, calls=CALLS, router=router)
-        assert len(load.answers) == CALLS
-        assert rig.look("router", "computing.py")
+        assert len(load.results) == CALLS
+        assert rig.exec_program("router", "computing.py")
         mine = {"name": rig.full_name("")}
         assert engine.services.list(filters=mine)
     assert not engine.services.list(filters=mine)

@@ -52,7 +52,11 @@ def run_jobs(submit: Submit, seconds: float, threads: ThreadPoolExecutor) -> tup
         return latencies
 
     started = time.perf_counter()
-    latencies = [ms for share in threads.map(run_batches, range(THREADS)) for ms in share]
+    latencies = [
+        ms
+        for thread_latencies in threads.map(run_batches, range(THREADS))
+        for ms in thread_latencies
+    ]
     return len(latencies) / (time.perf_counter() - started), percentile(latencies, 99)
 
 

@@ -1,7 +1,7 @@
 """Queries the router in FUNKER_ROUTER for its status or the latest calls, and prints the reply.
 
-ask.py status
-ask.py calls FUNCTION LIMIT
+query.py status
+query.py calls FUNCTION LIMIT
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ import zmq
 from funker.protocol.key_files import client_keys, enable_curve
 from funker.protocol.messages import Query, Reply, decode, encode
 
-PATIENCE_MS = 10_000
+REPLY_TIMEOUT_MS = 10_000
 
 
 def main(what: str, function: str = "", limit: str = "0") -> None:
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
-    dealer.rcvtimeo = PATIENCE_MS
+    dealer.rcvtimeo = REPLY_TIMEOUT_MS
     enable_curve(dealer, client_keys(os.environ))
     dealer.connect(f"tcp://{os.environ['FUNKER_ROUTER']}")
     query = Query(number=1, what=what, function=function, limit=int(limit))

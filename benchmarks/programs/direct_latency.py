@@ -1,6 +1,6 @@
 """Times calls to a warm function, alternating with bare round trips to a fresh ZeroMQ process.
 
-    pace.py FUNCTION ECHO SAMPLES SETTLE
+    direct_latency.py FUNCTION ECHO SAMPLES SETTLE
 
 The replica and the process each handle one message and exit. Before each measurement, the program
 waits until both are up again, and then SETTLE seconds for the machine's load to settle. Prints
@@ -24,13 +24,13 @@ PORT = 5570
 #: Rounds that don't count, while this process imports modules and fills caches.
 WARM = 3
 #: Seconds for a replica or process to restart.
-PATIENCE = 30.0
+RESTART_TIMEOUT_S = 30.0
 
 
 def main(function: str, echo: str, samples: int, settle: float) -> None:
     context = zmq.Context()
     direct = Direct()
-    add = funker.function(function, deadline=PATIENCE)
+    add = funker.function(function, deadline=RESTART_TIMEOUT_S)
 
     def wait_until_warm() -> None:
         until(lambda: direct.probe(function, timeout_s=1.0).state == "idle")
@@ -46,14 +46,14 @@ def main(function: str, echo: str, samples: int, settle: float) -> None:
         round_trips.append((time.perf_counter() - began) * 1000)
         wait_until_warm()
         began = time.perf_counter()
-        answer = add(x=1, y=2)
+        result = add(x=1, y=2)
         calls.append((time.perf_counter() - began) * 1000)
-        assert answer == 3
+        assert result == 3
     print(json.dumps({"call_ms": calls[WARM:], "round_trip_ms": round_trips[WARM:]}))
 
 
 def round_trip(context: zmq.Context[zmq.Socket[bytes]], host: str) -> None:
-    """Connect, send a message and receive the answer: the least that any call costs."""
+    """Connect, send a message and receive the reply: the least that any call costs."""
     dealer = context.socket(zmq.DEALER)
     dealer.connect(f"tcp://{host}:{PORT}")
     dealer.send_multipart([b"CALL", b"{}", b'{"x":1,"y":2}'])
@@ -70,9 +70,9 @@ def listens(host: str) -> bool:
 
 
 def until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + RESTART_TIMEOUT_S
     while not condition():
-        if time.monotonic() > give_up:
+        if time.monotonic() > deadline:
             sys.exit("a peer doesn't come back")
         time.sleep(0.05)
 
