@@ -23,9 +23,9 @@ class ReplicaPrestarter:
         self._next: Replica | None = None
 
     def take(self) -> Replica:
-        taken = self._next or Replica(self._runtime, {})
+        replica = self._next or Replica(self._runtime, {})
         self._next = Replica(self._runtime, {})
-        return taken
+        return replica
 
     def close(self) -> None:
         if self._next is not None:
@@ -39,13 +39,24 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     runs the tests once for each implementation of the replica's main process.
     """
     if "runtime" in metafunc.fixturenames:
-        wanted = getattr(metafunc.module, "ISOLATION", None)
+        isolation = getattr(metafunc.module, "ISOLATION", None)
         tests_main_process = getattr(metafunc.module, "TESTS_MAIN_PROCESS", False)
-        runtimes = [one for one in RUNTIMES if wanted in (None, one.isolation)]
-        runtimes = [one for one in runtimes if not (tests_main_process and one.shares_main_process)]
+        runtimes = [candidate for candidate in RUNTIMES if isolation in (None, candidate.isolation)]
+        runtimes = [
+            candidate
+            for candidate in runtimes
+            if not (tests_main_process and candidate.shares_main_process)
+        ]
         test = metafunc.function.__name__
-        runtimes = [one for one in runtimes if not one.required_tests or test in one.required_tests]
-        params = [pytest.param(one, id=one.id, marks=one.marks) for one in runtimes]
+        runtimes = [
+            candidate
+            for candidate in runtimes
+            if not candidate.required_tests or test in candidate.required_tests
+        ]
+        params = [
+            pytest.param(candidate, id=candidate.id, marks=candidate.marks)
+            for candidate in runtimes
+        ]
         metafunc.parametrize("runtime", params, indirect=True, scope="session")
 
 
@@ -113,13 +124,13 @@ def start_with_router(peers: Peers, start_replica: StartReplica, tmp_path: Path)
         if not secure:
             router = peers.router()
             return start_replica(FUNKER_ROUTER=router.address, **variables), router
-        own, given = make_keys()
-        fields = parse(own)
+        router_key, client_key = make_keys()
+        fields = parse(router_key)
         keys = fields["ROUTER_PUBLIC"].encode(), fields["ROUTER_SECRET"].encode()
         router = peers.router(keys=keys)
         file = tmp_path / "client-key"
-        file.write_text(given)
-        told = {"FUNKER_ROUTER": router.address, "FUNKER_KEY_FILE": str(file), **variables}
-        return start_replica(**told), router
+        file.write_text(client_key)
+        environment = {"FUNKER_ROUTER": router.address, "FUNKER_KEY_FILE": str(file), **variables}
+        return start_replica(**environment), router
 
     return start

@@ -35,6 +35,6 @@ class Peers:
         return router
 
     def close(self) -> None:
-        for one in self._peers:
-            one.close()
+        for peer in self._peers:
+            peer.close()
         self._context.term()

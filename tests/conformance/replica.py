@@ -39,9 +39,9 @@ class Replica:
         self._report_socket.bind(("127.0.0.1", 0))
         self._reports: list[str] = []
         self._token = secrets.token_hex(8)
-        kept = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
         env = {
-            **kept,
+            **inherited,
             **runtime.environment,
             "FUNKER_FUNCTION": self.function,
             "FUNKER_REPLICA": "act.1",
@@ -98,12 +98,12 @@ class Replica:
 
     def wait_for_report(self, word: str) -> str:
         """The texts after a word in the handler's reports."""
-        give_up = time.monotonic() + STEP_TIMEOUT_S
-        while not (found := [text for text in self._reports if text.split()[0] == word]):
-            left = give_up - time.monotonic()
-            assert left > 0, f"the handler never told {word!r}"
-            self._receive_reports(left)
-        return found[0].removeprefix(word).strip()
+        deadline = time.monotonic() + STEP_TIMEOUT_S
+        while not (matches := [text for text in self._reports if text.split()[0] == word]):
+            remaining_s = deadline - time.monotonic()
+            assert remaining_s > 0, f"the handler never told {word!r}"
+            self._receive_reports(remaining_s)
+        return matches[0].removeprefix(word).strip()
 
     def _receive_reports(self, seconds: float) -> None:
         while select.select([self._report_socket], [], [], seconds)[0]:
@@ -121,10 +121,10 @@ class Replica:
         if self.is_running():
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait(STEP_TIMEOUT_S)
-        left = [pid for pid in processes_with_token(self._token) if not is_gone(pid)]
-        for pid in left:
+        survivors = [pid for pid in processes_with_token(self._token) if not is_gone(pid)]
+        for pid in survivors:
             os.kill(pid, signal.SIGKILL)
         print(f"--- {self.runtime.id} wrote\n{self.output()[-4000:]}")
         shutil.rmtree(self.directory, ignore_errors=True)
         self._report_socket.close()
-        assert not left, "the replica has left processes running"
+        assert not survivors, "the replica has left processes running"

@@ -34,13 +34,13 @@ def test_a_call_is_accepted_answered_and_acknowledged(
     before = caller.wait_for_state("idle")
     call = caller.call("echo", n=[1, 2.5, None, "ü"])
     assert caller.receive(Accept, Result) == Accept(id=call.id, replica="act.1")
-    answer = caller.outcome(call)
-    assert isinstance(answer, Result)
-    assert json.loads(answer.body or b"") == {"n": [1, 2.5, None, "ü"]}
-    assert answer.replica == "act.1"
-    assert set(answer.times) >= {"run"}
+    outcome = caller.outcome(call)
+    assert isinstance(outcome, Result)
+    assert json.loads(outcome.body or b"") == {"n": [1, 2.5, None, "ü"]}
+    assert outcome.replica == "act.1"
+    assert set(outcome.times) >= {"run"}
     if runtime.has_typed_results:
-        assert media_type(answer.content_type) == JSON
+        assert media_type(outcome.content_type) == JSON
     if runtime.is_single_use:
         assert replica.wait_for_exit() == 0
     else:
@@ -48,7 +48,7 @@ def test_a_call_is_accepted_answered_and_acknowledged(
 
 
 @pytest.mark.parametrize(
-    ("do", "given", "content_type", "body"),
+    ("do", "arguments", "content_type", "body"),
     [
         ("text", {"text": "grüße"}, TEXT, "grüße".encode()),
         ("text", {"text": ""}, TEXT, b""),
@@ -60,16 +60,16 @@ def test_answers_are_json_text_or_bytes(
     caller: Caller,
     runtime: Runtime,
     do: str,
-    given: dict[str, object],
+    arguments: dict[str, object],
     content_type: str,
     body: bytes,
 ) -> None:
-    answer = caller.outcome(caller.call(do, **given))
-    assert isinstance(answer, Result)
+    outcome = caller.outcome(caller.call(do, **arguments))
+    assert isinstance(outcome, Result)
     if runtime.has_typed_results:
-        assert (answer.content_type, answer.body) == (content_type, body)
+        assert (outcome.content_type, outcome.body) == (content_type, body)
     else:
-        assert (answer.body or b"") == body
+        assert (outcome.body or b"") == body
 
 
 @pytest.mark.parametrize(
@@ -84,15 +84,17 @@ def test_answers_are_json_text_or_bytes(
 def test_other_bodies_than_json_reach_the_handler_unchanged(
     caller: Caller, content_type: str, body: bytes
 ) -> None:
-    answer = caller.outcome(caller.call(_content_type=content_type, _body=body))
-    assert isinstance(answer, Result), answer
-    assert (answer.body or b"") == body
+    outcome = caller.outcome(caller.call(_content_type=content_type, _body=body))
+    assert isinstance(outcome, Result), outcome
+    assert (outcome.body or b"") == body
 
 
 def test_json_that_is_empty_is_an_empty_object(caller: Caller) -> None:
-    answer = caller.outcome(caller.call(_body=b"", _content_type="Application/JSON; charset=utf-8"))
-    assert isinstance(answer, Result)
-    assert json.loads(answer.body or b"") == {}
+    outcome = caller.outcome(
+        caller.call(_body=b"", _content_type="Application/JSON; charset=utf-8")
+    )
+    assert isinstance(outcome, Result)
+    assert json.loads(outcome.body or b"") == {}
 
 
 def test_invalid_json_is_an_error_of_the_function(caller: Caller) -> None:
@@ -105,9 +107,9 @@ def test_a_large_body_and_a_large_answer(start_replica: StartReplica, connect: C
     listen = f"tcp://127.0.0.1:{free_port()}"
     caller = connect(start_replica(FUNKER_LISTEN=listen, FUNKER_MAX_BODY=str(64 * MIB)))
     body = secrets.token_bytes(MIB) * 64
-    answer = caller.outcome(caller.call(_content_type=BYTES, _body=body))
-    assert isinstance(answer, Result), answer
-    assert (answer.body == body) is True  # without 64 MiB in the report
+    outcome = caller.outcome(caller.call(_content_type=BYTES, _body=body))
+    assert isinstance(outcome, Result), outcome
+    assert (outcome.body == body) is True  # without 64 MiB in the report
 
 
 def test_bodies_above_the_limit_are_refused(start_replica: StartReplica, connect: Connect) -> None:
@@ -143,9 +145,9 @@ def test_a_replica_names_itself_and_refuses_calls_for_others(
     caller.send(late)
     refused = caller.receive(Busy, Error)
     assert (refused.id, refused.code, refused.retry_safe) == (late.id, "deadline_exceeded", True)
-    question = new_call("act", pong.session, resend=True)
-    caller.send(question)
-    assert caller.receive(Busy, Error) == Busy(id=question.id, session=pong.session)
+    resent = new_call("act", pong.session, resend=True)
+    caller.send(resent)
+    assert caller.receive(Busy, Error) == Busy(id=resent.id, session=pong.session)
     assert caller.wait_for_state("idle").session == pong.session
     assert replica.actions_run() == []
     call = new_call("deed", pong.session, body=b'{"do": "null"}')
@@ -156,20 +158,20 @@ def test_a_replica_names_itself_and_refuses_calls_for_others(
 def test_a_repeated_call_repeats_what_was_said_and_runs_nothing(
     replica: Replica, caller: Caller, connect: Connect, runtime: Runtime
 ) -> None:
-    go = replica.directory / "go"
-    call = caller.call("wait", file=str(go))
+    gate = replica.directory / "go"
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
     caller.send(call.replace(resend=True))
     assert caller.receive(Accept).id == call.id
     caller.send(call.replace(resend=True, body=None))
     assert caller.receive(Accept).id == call.id
-    go.touch()
-    answer = caller.outcome(call, ack=False)
+    gate.touch()
+    outcome = caller.outcome(call, ack=False)
     caller.send(call.replace(resend=True, body=None))
-    assert caller.receive(Result) == answer
+    assert caller.receive(Result) == outcome
     other = connect(replica)
     other.send(call.replace(resend=True))
-    assert other.receive(Result) == answer
+    assert other.receive(Result) == outcome
     assert replica.actions_run() == ["wait"]
     other.send(Ack(id=call.id))
     if runtime.is_single_use:
@@ -186,13 +188,13 @@ def test_an_outcome_is_held_until_it_is_acknowledged(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
     call = caller.call("text", text="kept")
-    answer = caller.outcome(call, ack=False)
+    outcome = caller.outcome(call, ack=False)
     if not runtime.is_single_use:  # another call may run meanwhile
         assert isinstance(caller.outcome(caller.call("null")), Result)
     assert not list(caller.receive_all(Result, within=0.4))
     assert replica.is_running()
     caller.send(call.replace(resend=True))
-    assert caller.receive(Result) == answer
+    assert caller.receive(Result) == outcome
     caller.send(Ack(id=call.id))
     assert replica.wait_for_exit() == 0 if runtime.is_single_use else caller.wait_for_state("idle")
 
@@ -203,14 +205,14 @@ def test_a_busy_replica_answers_other_callers_with_busy(
     replica = start_replica(FUNKER_SLOTS="1")
     caller, other = connect(replica), connect(replica)
     session = other.wait_for_state("idle").session
-    go = replica.directory / "go"
-    call = caller.call("wait", file=str(go))
+    gate = replica.directory / "go"
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
     second = new_call(replica.function, session, body=b'{"do": "null"}')
     other.send(second)
     assert other.receive(Busy, Accept) == Busy(id=second.id, session=session)
     assert other.ping().state == "busy"
-    go.touch()
+    gate.touch()
     assert isinstance(caller.outcome(call), Result)
     if runtime.is_single_use:
         assert replica.wait_for_exit() == 0
@@ -220,9 +222,9 @@ def test_a_busy_replica_answers_other_callers_with_busy(
 
 
 def test_the_caller_hears_signs_of_life(replica: Replica, caller: Caller) -> None:
-    go = replica.directory / "go"
-    call = caller.call("wait", file=str(go))
+    gate = replica.directory / "go"
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
     assert caller.receive(Pong).number == 0  # not the answer to a PING
-    go.touch()
+    gate.touch()
     assert isinstance(caller.outcome(call), Result)

@@ -129,22 +129,22 @@ def test_a_caller_that_goes_cancels_its_call(replica: Replica, connect: Connect)
 def test_a_caller_that_comes_back_in_time_gets_its_answer(
     replica: Replica, connect: Connect
 ) -> None:
-    go = replica.directory / "go"
+    gate = replica.directory / "go"
     caller = connect(replica)
-    call = caller.call("wait", file=str(go))
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
     caller.close()
     again = connect(replica)
     again.send(call.replace(resend=True, body=None))
     assert again.receive(Accept).id == call.id
-    go.touch()
+    gate.touch()
     assert isinstance(again.outcome(call), Result)
 
 
 def test_processes_left_by_a_call_end_with_the_call(replica: Replica, caller: Caller) -> None:
-    answer = caller.outcome(caller.call("child"))
-    assert isinstance(answer, Result), answer
-    assert not replica.runtime.kills_child_processes or is_gone(int(answer.body or b""))
+    outcome = caller.outcome(caller.call("child"))
+    assert isinstance(outcome, Result), outcome
+    assert not replica.runtime.kills_child_processes or is_gone(int(outcome.body or b""))
     assert_exits_or_serves_next_call(replica, caller)
 
 

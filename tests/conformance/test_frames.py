@@ -23,11 +23,11 @@ def replies_to(caller: Caller, frames: list[bytes]) -> list[Any]:
     """Return all messages before the answer to a final PING."""
     caller.socket.send_multipart(frames)
     caller.socket.send_multipart([b"PING", b'{"number": 4711}'])
-    said = []
+    messages = []
     while (message := caller.next(STEP_TIMEOUT_S)) is not None:
         if isinstance(message, Pong) and message.number == 4711:
-            return said
-        said.append(message)
+            return messages
+        messages.append(message)
     raise TimeoutError("it says nothing any more")
 
 
@@ -41,12 +41,12 @@ def test_every_vector_is_understood_or_refused(
     # ZeroMQ can't send a message without frames.
     for vector in (v for v in VECTORS if ("message" in v) is valid and v["frames"]):
         frames = [frame(written) for written in vector["frames"]]
-        said = replies_to(caller, frames)
-        refused = [m for m in said if isinstance(m, Error) and m.code == "protocol_error"]
+        messages = replies_to(caller, frames)
+        refused = [m for m in messages if isinstance(m, Error) and m.code == "protocol_error"]
         # The replica never answers an ERROR with an ERROR.
         expected = 0 if valid or frames[:1] == [b"ERROR"] else 1
         if len(refused) != expected or any(error.id is not None for error in refused):
-            wrong.append((vector["name"], said))
+            wrong.append((vector["name"], messages))
     assert not wrong
     assert connect(replica).wait_for_state("idle").session == session
 
@@ -66,11 +66,11 @@ def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, connect: Connect) -> N
     """The flood only ends after the answer."""
     flooder, caller = connect(replica), connect(replica)
     flooder.wait_for_state("idle")
-    answered = threading.Event()
+    has_result = threading.Event()
     ping = [b"PING", b'{"number": 0}']
 
     def flood() -> None:
-        while not answered.is_set():
+        while not has_result.is_set():
             if flooder.socket.poll(10, zmq.POLLOUT):
                 flooder.socket.send_multipart(ping)
 
@@ -79,9 +79,9 @@ def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, connect: Connect) -> N
     with ThreadPoolExecutor(1) as thread:
         flooding = thread.submit(flood)
         try:
-            answer = caller.outcome(caller.call("echo", n=1))
+            outcome = caller.outcome(caller.call("echo", n=1))
         finally:
-            answered.set()
+            has_result.set()
         flooding.result()
-    assert isinstance(answer, Result), answer
-    assert json.loads(answer.body or b"") == {"n": 1}
+    assert isinstance(outcome, Result), outcome
+    assert json.loads(outcome.body or b"") == {"n": 1}

@@ -47,10 +47,10 @@ def test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits(
 def test_sigterm_lets_a_call_end_and_its_answer_arrive(
     replica: Replica, caller: Caller, state: str
 ) -> None:
-    go = replica.directory / "go"
+    gate = replica.directory / "go"
     if state == "holding":
-        go.touch()
-    call = caller.call("wait", file=str(go))
+        gate.touch()
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept if state == "running" else Result)
     replica.signal()
     # The replica still knows the call.
@@ -61,7 +61,7 @@ def test_sigterm_lets_a_call_end_and_its_answer_arrive(
         second = new_call(replica.function, session, body=b"{}")
         caller.send(second)
         assert caller.receive(Busy, Accept).id == second.id
-        go.touch()
+        gate.touch()
         assert caller.receive(Result).id == call.id
     assert replica.is_running()
     caller.send(Ack(id=call.id))
@@ -81,11 +81,11 @@ def test_the_lifeline_reports_the_replica_and_ends_it(
         replica = start_replica(FUNKER_LIFELINE=str(theirs.fileno()), pass_fds=(theirs.fileno(),))
         theirs.close()
         connect(replica).wait_for_state("idle")
-        words = b""
+        received = b""
         ours.settimeout(STEP_TIMEOUT_S)
-        while b'"idle"' not in words.replace(b" ", b""):
-            words += ours.recv(4096)
-        assert b'"worker"' in words
+        while b'"idle"' not in received.replace(b" ", b""):
+            received += ours.recv(4096)
+        assert b'"worker"' in received
         ours.close()
         assert replica.wait_for_exit() == 0
 

@@ -16,15 +16,15 @@ ISOLATION = "process"
 
 
 def test_each_call_has_a_process_of_its_own(caller: Caller) -> None:
-    answers = [caller.outcome(caller.call("pid")) for _ in range(4)]
-    pids = {int(answer.body or b"") for answer in answers if isinstance(answer, Result)}
+    outcomes = [caller.outcome(caller.call("pid")) for _ in range(4)]
+    pids = {int(outcome.body or b"") for outcome in outcomes if isinstance(outcome, Result)}
     assert len(pids) == 4
     assert all(is_gone(pid) for pid in pids)
 
 
 def test_nothing_is_remembered_from_call_to_call(caller: Caller) -> None:
-    answers = [caller.outcome(caller.call("count")) for _ in range(3)]
-    assert [answer.body for answer in answers if isinstance(answer, Result)] == [b"1"] * 3
+    outcomes = [caller.outcome(caller.call("count")) for _ in range(3)]
+    assert [outcome.body for outcome in outcomes if isinstance(outcome, Result)] == [b"1"] * 3
 
 
 def test_concurrent_calls_are_limited_by_the_slots(
@@ -32,9 +32,9 @@ def test_concurrent_calls_are_limited_by_the_slots(
 ) -> None:
     replica = start_replica(FUNKER_SLOTS="2")
     caller = connect(replica)
-    go = replica.directory / "go"
+    gate = replica.directory / "go"
     session = caller.wait_for_state("idle").session
-    waits = body_of({"do": "wait", "file": str(go)})
+    waits = body_of({"do": "wait", "file": str(gate)})
     calls = [new_call(replica.function, session, body=waits) for _ in range(2)]
     for call in calls:
         caller.send(call)
@@ -42,7 +42,7 @@ def test_concurrent_calls_are_limited_by_the_slots(
     third = new_call(replica.function, session, body=body_of({"do": "null"}))
     caller.send(third)
     assert caller.receive(Busy, Accept) == Busy(id=third.id, session=session)
-    go.touch()
+    gate.touch()
     assert {caller.receive(Result).id for _ in range(2)} == {call.id for call in calls}
     assert replica.actions_run() == ["wait", "wait"]
 
@@ -52,31 +52,31 @@ def test_ready_reports_free_slots_and_the_residue(start_with_router: StartWithRo
     ready = router.ready()
     assert (ready.free, ready.slots, ready.once) == (3, 3, False)
     assert ready.residue.partition(":")[0] in ("enforced", "partial", "off")
-    go = replica.directory / "go"
-    calls = [router.call(ready, "wait", file=str(go)) for _ in range(3)]
+    gate = replica.directory / "go"
+    calls = [router.call(ready, "wait", file=str(gate)) for _ in range(3)]
     for _ in calls:
         router.receive(Accept)
     router.known = False
     again = router.ready()
     assert (again.free, set(again.held)) == (0, {call.id for call in calls})
-    go.touch()
+    gate.touch()
     for _ in calls:
         router.send(Ack(id=router.receive(Result).id))
     assert isinstance(router.outcome(router.call(ready, "null")), Result)
 
 
 def test_a_call_s_files_are_gone_with_it(replica: Replica, caller: Caller) -> None:
-    answer = caller.outcome(caller.call("scratch"))
-    assert isinstance(answer, Result)
-    scratch, there = (answer.body or b"").decode().split("\n")
-    assert there == scratch  # its working directory and TMPDIR
+    outcome = caller.outcome(caller.call("scratch"))
+    assert isinstance(outcome, Result)
+    scratch, working_dir = (outcome.body or b"").decode().split("\n")
+    assert working_dir == scratch  # its working directory and TMPDIR
     until(lambda: not Path(scratch).exists(), "the removal of the scratch directory")
 
 
 def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
-    answer = caller.outcome(caller.call("daemon"))
-    assert isinstance(answer, Result), answer
-    daemon = int(answer.body or b"")
+    outcome = caller.outcome(caller.call("daemon"))
+    assert isinstance(outcome, Result), outcome
+    daemon = int(outcome.body or b"")
     assert daemon != os.getpid()
     assert is_gone(daemon)
 
@@ -87,6 +87,6 @@ def test_a_burst_is_served_one_after_the_other(
     replica = start_replica(FUNKER_SLOTS="1")
     caller = connect(replica)
     for number in range(10):
-        answer = caller.outcome(caller.call("echo", n=number))
-        assert isinstance(answer, Result), answer
+        outcome = caller.outcome(caller.call("echo", n=number))
+        assert isinstance(outcome, Result), outcome
     assert replica.actions_run() == ["echo"] * 10

@@ -51,9 +51,9 @@ def test_a_replica_joins_and_takes_a_call(
     assert (ready.protocol, tuple(ready.held), ready.once) == (1, (), runtime.is_single_use)
     assert ready.free == (1 if runtime.is_single_use else 2)
     call = router.call(ready, "echo", n=1)
-    answer = router.outcome(call, ack=False)
-    assert isinstance(answer, Result)
-    assert json.loads(answer.body or b"") == {"n": 1}
+    outcome = router.outcome(call, ack=False)
+    assert isinstance(outcome, Result)
+    assert json.loads(outcome.body or b"") == {"n": 1}
     router.send(Ack(id=call.id))
     if runtime.is_single_use:
         assert not list(router.receive_all(Bye, within=0.2))  # READY announced a single call
@@ -68,12 +68,12 @@ def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(
 ) -> None:
     replica, router = start_with_router()
     ready = router.ready()
-    go = replica.directory / "go"
-    call = router.call(ready, "wait", file=str(go))
+    gate = replica.directory / "go"
+    call = router.call(ready, "wait", file=str(gate))
     assert router.receive(Accept, Result) == Accept(id=call.id, replica="act.1")
     router.send(call.replace(resend=True, body=None))
     assert router.receive(Accept).id == call.id
-    go.touch()
+    gate.touch()
     assert isinstance(router.outcome(call), Result)
 
 
@@ -127,14 +127,14 @@ def test_a_forgetful_router_learns_which_calls_the_replica_holds(
     replica, router = start_with_router(FUNKER_SLOTS="2")
     ready = router.ready()
     assert ready.slots == (1 if replica.runtime.is_single_use else 2)
-    go = replica.directory / "go"
-    call = router.call(ready, "wait", file=str(go))
+    gate = replica.directory / "go"
+    call = router.call(ready, "wait", file=str(gate))
     router.receive(Accept)
     router.known = False
     again = router.ready()
     assert (again.session, tuple(again.held)) == (ready.session, (call.id,))
     assert again.free == (0 if replica.runtime.is_single_use else 1)
-    go.touch()
+    gate.touch()
     assert isinstance(router.outcome(call, ack=False), Result)
     router.epoch = "another"
     assert tuple(router.ready().held) == (call.id,)  # the outcome is unacknowledged
@@ -150,11 +150,11 @@ def test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage(
 ) -> None:
     replica, router = start_with_router(secure=False)
     ready = router.ready()
-    go = replica.directory / "go"
-    call = router.call(ready, "wait", file=str(go))
+    gate = replica.directory / "go"
+    call = router.call(ready, "wait", file=str(gate))
     router.receive(Accept)
     router.close()
-    go.touch()
+    gate.touch()
     replica.wait_for_report("waited")
     time.sleep(0.1)  # the answer may come before the router or after it
     another = peers.router(port=router.port)
@@ -167,16 +167,16 @@ def test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage(
 def test_a_router_that_falls_silent_is_dialled_anew(start_with_router: StartWithRouter) -> None:
     replica, router = start_with_router(secure=False)
     ready = router.ready()
-    go = replica.directory / "go"
+    gate = replica.directory / "go"
     began = time.monotonic()
-    call = router.call(ready, "wait", file=str(go))
+    call = router.call(ready, "wait", file=str(gate))
     router.receive(Accept)
     router.is_muted = True
     again = router.ready()
     assert time.monotonic() - began > 1.5
     assert (again.session, tuple(again.held)) == (ready.session, (call.id,))
     router.is_muted = False
-    go.touch()
+    gate.touch()
     assert isinstance(router.outcome(call), Result)
 
 
@@ -184,22 +184,22 @@ def test_a_router_that_refuses_the_key_is_dialled_anew(
     start_replica: StartReplica, peers: Peers, tmp_path: Path
 ) -> None:
     """A router learns the keys of new functions a moment after they start."""
-    own, given = make_keys()
-    fields = parse(own)
+    router_key, client_key = make_keys()
+    fields = parse(router_key)
     router = peers.router(keys=(fields["ROUTER_PUBLIC"].encode(), fields["ROUTER_SECRET"].encode()))
     file = tmp_path / "client-key"
-    file.write_text(given)
+    file.write_text(client_key)
     refusals = router.socket.get_monitor_socket(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
-    doorman = ThreadAuthenticator(router.socket.context)
-    doorman.start()
+    authenticator = ThreadAuthenticator(router.socket.context)
+    authenticator.start()
     try:
-        doorman.configure_curve(location=tmp_path)  # a directory without certificates
+        authenticator.configure_curve(location=tmp_path)  # a directory without certificates
         start_replica(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
         assert refusals.poll(int(STEP_TIMEOUT_S * 1000))
-        doorman.configure_curve(location=CURVE_ALLOW_ANY)
+        authenticator.configure_curve(location=CURVE_ALLOW_ANY)
         router.ready()
     finally:
-        doorman.stop()
+        authenticator.stop()
         router.socket.disable_monitor()
         refusals.close()
 
@@ -231,15 +231,15 @@ def test_direct_callers_are_served_beside_a_router(
     replica, router = start_with_router(FUNKER_SLOTS="1")
     ready = router.ready()
     caller = connect(replica)
-    go = replica.directory / "go"
-    call = caller.call("wait", file=str(go))
+    gate = replica.directory / "go"
+    call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
     crossing = router.call(ready, "null")
     if replica.runtime.is_single_use:
         bye = router.receive(Bye, Busy)
         assert (bye.session, tuple(bye.held)) == (ready.session, (call.id,))
     assert router.receive(Busy) == Busy(id=crossing.id, session=ready.session)
-    go.touch()
+    gate.touch()
     assert isinstance(caller.outcome(call), Result)
     if not replica.runtime.is_single_use:
         assert isinstance(router.outcome(router.call(ready, "null")), Result)

@@ -19,24 +19,24 @@ def receive_stream(
     caller: Caller, *, final_type: type[Message] = Result
 ) -> tuple[list[bytes], Message]:
     """Take all parts, with room for each, and return them with the final message."""
-    reader, parts, seen = ChunkReader(), [], 0
+    reader, chunks, seen = ChunkReader(), [], 0
     while isinstance(message := caller.receive(Part, final_type), Part):
         assert message.at == seen
         seen += len(message.body or b"")
-        parts += reader.chunks(message.body or b"")
+        chunks += reader.chunks(message.body or b"")
         caller.send(More(id=message.id, seen=seen, room=seen + WINDOW_BYTES))
     if isinstance(message, Result):
         assert message.end == seen
-    return parts, message
+    return chunks, message
 
 
 def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller) -> None:
-    go = replica.directory / "go"
-    call = caller.call("parts", count=3, file=str(go), _stream=WINDOW_BYTES)
+    gate = replica.directory / "go"
+    call = caller.call("parts", count=3, file=str(gate), _stream=WINDOW_BYTES)
     first = caller.receive(Part)
     assert ChunkReader().chunks(first.body) == [b"part 0\n"]
     assert first.replica == "act.1"
-    go.touch()
+    gate.touch()
     reader = ChunkReader()
     reader.chunks(first.body)
     rest = []
@@ -47,17 +47,17 @@ def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller)
 
 
 def test_a_caller_without_streams_gets_the_parts_joined(caller: Caller) -> None:
-    answer = caller.outcome(caller.call("parts", count=3))
-    assert isinstance(answer, Result)
-    assert (answer.body, answer.end) == (b"part 0\npart 1\npart 2\n", 0)
+    outcome = caller.outcome(caller.call("parts", count=3))
+    assert isinstance(outcome, Result)
+    assert (outcome.body, outcome.end) == (b"part 0\npart 1\npart 2\n", 0)
 
 
 def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) -> None:
     caller.call("parts", count=1000, _stream=100)
-    got = b""
-    while len(got) < 100:
-        got += caller.receive(Part).body
-    assert len(got) == 100
+    received = b""
+    while len(received) < 100:
+        received += caller.receive(Part).body
+    assert len(received) == 100
     assert not list(caller.receive_all(Part, within=0.2))
 
 
@@ -65,23 +65,23 @@ def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
     if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
     caller.call("items", count=3, _stream=WINDOW_BYTES)
-    parts, _ = receive_stream(caller)
-    assert [json.loads(part) for part in parts] == [{"n": 0}, {"n": 1}, {"n": 2}]
+    chunks, _ = receive_stream(caller)
+    assert [json.loads(part) for part in chunks] == [{"n": 0}, {"n": 1}, {"n": 2}]
 
 
 def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> None:
     if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
-    answer = caller.outcome(caller.call("items", count=2))
-    assert isinstance(answer, Result)
-    assert json.loads(answer.body or b"") == [{"n": 0}, {"n": 1}]
-    assert answer.items
+    outcome = caller.outcome(caller.call("items", count=2))
+    assert isinstance(outcome, Result)
+    assert json.loads(outcome.body or b"") == [{"n": 0}, {"n": 1}]
+    assert outcome.items
 
 
 def test_an_error_follows_the_parts_so_far(caller: Caller) -> None:
     caller.call("parts", count=2, fail=True, _stream=WINDOW_BYTES)
-    parts, error = receive_stream(caller, final_type=Error)
-    assert b"".join(parts) == b"part 0\npart 1\n"
+    chunks, error = receive_stream(caller, final_type=Error)
+    assert b"".join(chunks) == b"part 0\npart 1\n"
     assert isinstance(error, Error)
     assert (error.code, error.retry_safe) == ("function_error", False)
 
@@ -109,9 +109,9 @@ def test_a_body_comes_in_parts(start_replica: StartReplica, connect: Connect) ->
             data = body[sent : sent + 50_000]
             caller.send(Part(id=call.id, at=sent, last=sent + len(data) == len(body), body=data))
             sent += len(data)
-    answer = caller.outcome(call)
-    assert isinstance(answer, Result), answer
-    assert (answer.body == body) is True
+    outcome = caller.outcome(call)
+    assert isinstance(outcome, Result), outcome
+    assert (outcome.body == body) is True
 
 
 def test_a_handler_without_streams_refuses_a_body_above_the_limit(

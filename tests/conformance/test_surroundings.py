@@ -14,11 +14,11 @@ from tests.conformance.wire import STEP_TIMEOUT_S, Caller
 
 def wait_for_log_lines(replica: Replica, count: int) -> list[dict[str, Any]]:
     """Return the first lines of the log."""
-    give_up = time.monotonic() + STEP_TIMEOUT_S
-    while len(found := [line for line in replica.output().split("\n") if line]) < count:
-        assert time.monotonic() < give_up, f"the log has {found}"
+    deadline = time.monotonic() + STEP_TIMEOUT_S
+    while len(lines := [line for line in replica.output().split("\n") if line]) < count:
+        assert time.monotonic() < deadline, f"the log has {lines}"
         time.sleep(0.01)
-    return [json.loads(line) for line in found]
+    return [json.loads(line) for line in lines]
 
 
 def test_each_line_of_the_log_names_its_call(replica: Replica, caller: Caller) -> None:
@@ -36,14 +36,14 @@ def test_the_log_of_a_call_is_bounded(start_replica: StartReplica, connect: Conn
     caller = connect(replica)
     call = caller.call("print", text="x" * 50_000)
     assert isinstance(caller.outcome(call), Result)
-    cut, told = wait_for_log_lines(replica, 2)
+    cut, notice = wait_for_log_lines(replica, 2)
     assert cut["text"] == "x" * 100
-    assert "49901 bytes" in told["text"]
-    assert told["call"] == call.id
+    assert "49901 bytes" in notice["text"]
+    assert notice["call"] == call.id
 
 
 def test_limits_are_the_worker_s(start_replica: StartReplica, connect: Connect) -> None:
     caller = connect(start_replica(FUNKER_ULIMITS="nofile=200, cpu=60"))
-    answer = caller.outcome(caller.call("descriptors"))
-    assert isinstance(answer, Result), answer
-    assert answer.body == b"200"
+    outcome = caller.outcome(caller.call("descriptors"))
+    assert isinstance(outcome, Result), outcome
+    assert outcome.body == b"200"

@@ -35,8 +35,8 @@ STEP_TIMEOUT_S = 20.0
 MAX_BODY_BYTES = 80 * 1024 * 1024
 
 
-def body_of(given: dict[str, Any]) -> bytes:
-    return json.dumps(given).encode()
+def body_of(arguments: dict[str, Any]) -> bytes:
+    return json.dumps(arguments).encode()
 
 
 class Peer:
@@ -53,8 +53,8 @@ class Peer:
 
     def receive(self, *kinds: type[Message], within: float = STEP_TIMEOUT_S):
         """Return the next message, of one of `kinds` if given."""
-        give_up = time.monotonic() + within
-        while (message := self.next(max(0.0, give_up - time.monotonic()))) is not None:
+        deadline = time.monotonic() + within
+        while (message := self.next(max(0.0, deadline - time.monotonic()))) is not None:
             if not kinds or isinstance(message, kinds):
                 return message
         raise TimeoutError(f"no {' or '.join(kind.kind for kind in kinds) or 'message'}")
@@ -63,9 +63,9 @@ class Peer:
         self, call: Call, *, ack: bool = True, within: float = STEP_TIMEOUT_S
     ) -> Result | Error:
         """Return the outcome of a call, and acknowledge it unless told otherwise."""
-        give_up = time.monotonic() + within
+        deadline = time.monotonic() + within
         while True:
-            outcome = self.receive(Result, Error, within=max(0.0, give_up - time.monotonic()))
+            outcome = self.receive(Result, Error, within=max(0.0, deadline - time.monotonic()))
             if outcome.id == call.id:
                 break
         if ack:
@@ -75,8 +75,8 @@ class Peer:
 
     def receive_all(self, *kinds: type[Message], within: float) -> Iterator[Message]:
         """Return the messages of some kinds within a time."""
-        give_up = time.monotonic() + within
-        while (message := self.next(max(0.0, give_up - time.monotonic()))) is not None:
+        deadline = time.monotonic() + within
+        while (message := self.next(max(0.0, deadline - time.monotonic()))) is not None:
             if isinstance(message, kinds):
                 yield message
 
@@ -112,18 +112,18 @@ class Caller(Peer):
 
     def wait_for_state(self, *states: str) -> Pong:
         """Return the PONG of a replica in one of these states."""
-        give_up = time.monotonic() + STEP_TIMEOUT_S
+        deadline = time.monotonic() + STEP_TIMEOUT_S
         while (pong := self.ping()).state not in states:
-            if time.monotonic() > give_up:
+            if time.monotonic() > deadline:
                 raise TimeoutError(f"the replica is {pong.state}, not {' or '.join(states)}")
             time.sleep(0.005)
         return pong
 
-    def call(self, do: str | None = None, /, **given) -> Call:
+    def call(self, do: str | None = None, /, **arguments) -> Call:
         """Wait for an idle replica, and send a call. Keywords with `_` set header fields."""
-        fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
+        fields = {name[1:]: arguments.pop(name) for name in list(arguments) if name.startswith("_")}
         session = self.wait_for_state("idle").session
-        body = body_of(given if do is None else {"do": do, **given})
+        body = body_of(arguments if do is None else {"do": do, **arguments})
         call = new_call(self._replica.function, session, **{"body": body, **fields})
         self.send(call)
         return call
@@ -172,8 +172,8 @@ class Router(Peer):
         self.socket.send_multipart([self.name, *self._channel, *encode(message)])
 
     def next(self, seconds: float) -> Message | None:
-        give_up = time.monotonic() + seconds
-        while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
+        deadline = time.monotonic() + seconds
+        while self.socket.poll(max(0, int((deadline - time.monotonic()) * 1000))):
             self.name, *frames = self.socket.recv_multipart()
             self._channel = [frames.pop(0)] if has_channel(frames) else []
             message = decode(frames)
@@ -198,10 +198,10 @@ class Router(Peer):
         assert isinstance(ready, Ready)
         return ready
 
-    def call(self, ready: Ready, do: str, /, **given) -> Call:
+    def call(self, ready: Ready, do: str, /, **arguments) -> Call:
         """Send a call to the replica after its READY. Keywords with `_` set header fields."""
-        fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
-        body = body_of({"do": do, **given})
+        fields = {name[1:]: arguments.pop(name) for name in list(arguments) if name.startswith("_")}
+        body = body_of({"do": do, **arguments})
         call = new_call(ready.function, ready.session, **{"body": body, **fields})
         self.send(call)
         return call

@@ -146,20 +146,20 @@ def name_of(page: Path) -> str:
 
 def sections(text: str) -> list[Section]:
     """Split a page into parts for this machine and parts for a swarm, in order."""
-    found = [Section("", swarm=False)]
+    result = [Section("", swarm=False)]
     if QUICKSTART_LINK in text:
-        found[0].steps.append(_quickstart_function())
+        result[0].steps.append(_quickstart_function())
     depth = 0  # level of the heading above `> Needs a swarm`
     for start, end, level, title in _headings(text):
         if depth and level <= depth:
             depth = 0
-            found.append(Section(title, swarm=False))
+            result.append(Section(title, swarm=False))
         if not depth and text[start:end].lstrip().startswith("> Needs a swarm"):
             depth = level
-            found.append(Section(title, swarm=True))
+            result.append(Section(title, swarm=True))
         for block in _BLOCK.finditer(text, start, end):
-            found[-1].steps.extend(_steps(block, text.count("\n", 0, block.start()) + 2))
-    return [section for section in found if section.steps]
+            result[-1].steps.extend(_steps(block, text.count("\n", 0, block.start()) + 2))
+    return [section for section in result if section.steps]
 
 
 def _quickstart_function() -> Write:
@@ -232,13 +232,13 @@ def _console_commands(text: str, line: int) -> Iterator[Type]:
 
 def output_matches(shown: str, printed: str) -> bool:
     """Return whether the printed output matches the page, except for the variable parts."""
-    there = "\n".join(line.rstrip() for line in printed.strip("\n").splitlines())
+    actual = "\n".join(line.rstrip() for line in printed.strip("\n").splitlines())
     # re.split() returns fixed parts and variable parts in turn.
     parts = _VARIABLE.split(shown.strip("\n"))
     pattern = "".join(
         _pattern_for(part) if n % 2 else re.escape(part) for n, part in enumerate(parts)
     )
-    return re.fullmatch(pattern, there, re.DOTALL) is not None
+    return re.fullmatch(pattern, actual, re.DOTALL) is not None
 
 
 def _pattern_for(part: str) -> str:

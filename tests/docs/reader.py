@@ -50,26 +50,26 @@ class _Terminal:
 
     def wait_for(self, where: str, output: str) -> None:
         """Wait until what the command has printed since the last wait matches `output`."""
-        give_up = time.monotonic() + STEP_TIMEOUT_S
+        deadline = time.monotonic() + STEP_TIMEOUT_S
         while True:
             is_running = _is_running(self._process)
-            said = _read(self._step_files)
-            stdout = said.stdout.removeprefix(self._seen.stdout)
-            stderr = said.stderr.removeprefix(self._seen.stderr)
+            printed = _read(self._step_files)
+            stdout = printed.stdout.removeprefix(self._seen.stdout)
+            stderr = printed.stderr.removeprefix(self._seen.stderr)
             if output_matches(output, stdout) or output_matches(output, stderr):
-                self._seen = said
+                self._seen = printed
                 return
-            assert is_running, f"{where}: {self._command} has ended\n{said}"
-            assert time.monotonic() < give_up, f"{where}: {self._command}\n{said}"
+            assert is_running, f"{where}: {self._command} has ended\n{printed}"
+            assert time.monotonic() < deadline, f"{where}: {self._command}\n{printed}"
             time.sleep(0.02)
 
     def interrupt(self, where: str) -> None:
-        give_up = time.monotonic() + STEP_TIMEOUT_S
+        deadline = time.monotonic() + STEP_TIMEOUT_S
         while _is_running(self._process):  # like a reader, press Ctrl-C again if nothing happens
-            assert time.monotonic() < give_up, f"{where}: {self._command}: Ctrl-C doesn't end it"
+            assert time.monotonic() < deadline, f"{where}: {self._command}: Ctrl-C doesn't end it"
             os.kill(self._process, signal.SIGINT)
-            again = time.monotonic() + 3.0
-            while _is_running(self._process) and time.monotonic() < again:
+            retry_at = time.monotonic() + 3.0
+            while _is_running(self._process) and time.monotonic() < retry_at:
                 time.sleep(0.02)
 
 
@@ -77,12 +77,12 @@ class Reader:
     """Follows the steps of a page. `known` replaces a page's values, such as the port 8080."""
 
     def __init__(
-        self, place: Path, environ: Mapping[str, str], substitute: Callable[[str], str] = str
+        self, root: Path, environ: Mapping[str, str], substitute: Callable[[str], str] = str
     ) -> None:
-        self.directory = place / "here"
-        self._step_files = place / "notes"
+        self.directory = root / "here"
+        self._step_files = root / "notes"
         self._substitute = substitute
-        programs = place / "programs"
+        programs = root / "programs"
         for directory in (self.directory, self._step_files, programs):
             directory.mkdir()
         warm, orders = {}, []
@@ -153,19 +153,26 @@ class Reader:
             terminal.wait_for(where, f"...{output.removesuffix('^C')}")
             terminal.interrupt(where)
             return
-        said = self._run(command)
-        assert (said.status != 0) == fails, f"{where}: {command}\n{said}{self._background_output()}"
+        printed = self._run(command)
+        assert (printed.status != 0) == fails, (
+            f"{where}: {command}\n{printed}{self._background_output()}"
+        )
         if output:
-            whole = (said.stdout, said.stderr, said.stderr + said.stdout, said.stdout + said.stderr)
-            assert any(output_matches(output, each) for each in whole), (
-                f"{where}: {command}\n--- the page has\n{output}\n{said}"
+            candidates = (
+                printed.stdout,
+                printed.stderr,
+                printed.stderr + printed.stdout,
+                printed.stdout + printed.stderr,
+            )
+            assert any(output_matches(output, candidate) for candidate in candidates), (
+                f"{where}: {command}\n--- the page has\n{output}\n{printed}"
             )
 
     def _background_output(self) -> str:
         """Return the output of the page's background commands."""
         steps = [self._step_files / f"{number + 1}" for number in range(self._command_count)]
-        beside = [step for step in steps if step.read_text().endswith("&\n")]
-        return "".join(f"\n--- {step.read_text()}{_read(step)}" for step in beside)
+        background = [step for step in steps if step.read_text().endswith("&\n")]
+        return "".join(f"\n--- {step.read_text()}{_read(step)}" for step in background)
 
     def _run(self, command: str) -> CommandOutput:
         step = self._send_command(command)

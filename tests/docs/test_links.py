@@ -18,21 +18,21 @@ def anchors(document: Path) -> set[str]:
     words = [re.sub(r"\]\(.+?\)", "", heading) for heading in re.findall(r"^#+ (.+)$", text, re.M)]
     names = [re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in words]
     # GitHub numbers repeated headings: the anchor of the second heading ends in `-1`.
-    again = {f"{name}-{names[:at].count(name)}" for at, name in enumerate(names)}
-    return {*names, *again}
+    numbered = {f"{name}-{names[:at].count(name)}" for at, name in enumerate(names)}
+    return {*names, *numbered}
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
 def test_links_lead_to_headings_that_are_there(document: Path) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)", document.read_text("utf-8"))
     targets = [(document.parent / to if to else document, anchor) for to, anchor in links]
-    there = [(to, anchor) for to, anchor in targets if to.exists()]
-    lost = [f"{to.name}#{anchor}" for to, anchor in there if anchor not in anchors(to)]
-    assert lost == []
+    existing = [(to, anchor) for to, anchor in targets if to.exists()]
+    broken = [f"{to.name}#{anchor}" for to, anchor in existing if anchor not in anchors(to)]
+    assert broken == []
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
 def test_a_link_that_names_a_file_leads_to_that_file(document: Path) -> None:
     link = r"\[`([\w./-]+\.(?:md|mjs|py|toml|yaml))`\]\(([^)#\s]+)\)"
     links = re.findall(link, document.read_text("utf-8"))
-    assert [said for said, to in links if Path(said).name != Path(to).name] == []
+    assert [label for label, to in links if Path(label).name != Path(to).name] == []

@@ -64,9 +64,12 @@ def page_dir(machine: Machine) -> Iterator[Path]:
 def test_a_page_works_as_it_is_written(page: Path, machine: Machine, page_dir: Path) -> None:
     if "$ curl" in page.read_text("utf-8") and not shutil.which("curl"):
         pytest.skip("needs curl")
-    parts = sections(page.read_text("utf-8"))
+    page_sections = sections(page.read_text("utf-8"))
     steps = [
-        step for part in parts for step in part.steps if not part.swarm or isinstance(step, Write)
+        step
+        for section in page_sections
+        for step in section.steps
+        if not section.swarm or isinstance(step, Write)
     ]
     if any("started the local controller" in getattr(step, "output", "") for step in steps):
         machine.down()
@@ -88,7 +91,7 @@ def test_the_page_for_events_shows_them_in_a_browser(
     machine: Machine, page_dir: Path, page: Page
 ) -> None:
     machine.funker.ok("up", "--backend", "local")
-    steps = [step for part in sections(STREAMS.read_text("utf-8")) for step in part.steps]
+    steps = [step for section in sections(STREAMS.read_text("utf-8")) for step in section.steps]
     files = {step.path: step.text for step in steps if isinstance(step, Write)}
     for name in ("countdown", "page"):
         (page_dir / name).mkdir()
@@ -106,8 +109,8 @@ def test_troubleshooting_has_the_programs_own_messages() -> None:
     tables = re.findall(r"^\| message \|.*?\n\n", TROUBLESHOOTING.read_text("utf-8"), re.M | re.S)
     messages = re.findall(r"^\| `(?:\w+: )?([^`]+)` \|", "".join(tables), re.M)
     assert len(messages) > 30
-    told = {part.strip(' "') for message in messages for part in message.split("…")}
-    assert sorted(part for part in told if part not in program) == []
+    fragments = {part.strip(' "') for message in messages for part in message.split("…")}
+    assert sorted(part for part in fragments if part not in program) == []
 
 
 def test_each_reason_not_to_run_a_block_is_needed() -> None:

@@ -28,12 +28,12 @@ def _swarm_sections() -> Iterator[object]:
     """Yield each swarm section with the files of all earlier sections."""
     for page in PAGES:
         files: list[Step] = []
-        for part in sections(page.read_text("utf-8")):
-            if part.swarm and any(isinstance(step, Type) for step in part.steps):
+        for section in sections(page.read_text("utf-8")):
+            if section.swarm and any(isinstance(step, Type) for step in section.steps):
                 marks = [] if page.stem == "quickstart" else [pytest.mark.release]
-                name = f"{name_of(page)}: {part.title}"
-                yield pytest.param(page, part, files.copy(), id=name, marks=marks)
-            files += [step for step in part.steps if isinstance(step, Write)]
+                name = f"{name_of(page)}: {section.title}"
+                yield pytest.param(page, section, files.copy(), id=name, marks=marks)
+            files += [step for step in section.steps if isinstance(step, Write)]
 
 
 @pytest.fixture(scope="module")
@@ -59,10 +59,10 @@ def _stack(service: docker.models.services.Service) -> str:
 
 
 @pytest.mark.usefixtures("_remove_stacks_and_functions")
-@pytest.mark.parametrize(("page", "part", "files"), [*_swarm_sections()])
-def test_a_section_works_as_it_is_written(page: Path, part: Section, files: list[Step]) -> None:
-    typed = [step.command for step in part.steps if isinstance(step, Type)]
-    if any("docker " in command for command in typed) and shutil.which("docker") is None:
+@pytest.mark.parametrize(("page", "section", "files"), [*_swarm_sections()])
+def test_a_section_works_as_it_is_written(page: Path, section: Section, files: list[Step]) -> None:
+    commands = [step.command for step in section.steps if isinstance(step, Type)]
+    if any("docker " in command for command in commands) and shutil.which("docker") is None:
         pytest.skip("needs the docker command")
     numbers = {port: free_port() for port in (5571, 8080)}
 
@@ -77,5 +77,8 @@ def test_a_section_works_as_it_is_written(page: Path, part: Section, files: list
             connection.close()
 
     environ = {**os.environ, "FUNKER_BACKEND": "swarm", "DOCKER_BUILDKIT": "0"}
-    with tempfile.TemporaryDirectory() as place, Reader(Path(place), environ, substitute) as reader:
-        reader.follow(name_of(page), [*files, *part.steps])
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Reader(Path(directory), environ, substitute) as reader,
+    ):
+        reader.follow(name_of(page), [*files, *section.steps])

@@ -57,16 +57,16 @@ def machine() -> Iterator[Machine]:
         yield machine
 
 
-def caddy(settings: str, port: int, place: Path) -> list[str]:
+def caddy(settings: str, port: int, directory: Path) -> list[str]:
     """Without a certificate, which the page's reader has."""
     settings = settings.replace("*.apps", "http://*.apps").replace(".com {", f".com:{port} {{")
-    (place / "Caddyfile").write_text("{\n\tadmin off\n}\n" + settings)
+    (directory / "Caddyfile").write_text("{\n\tadmin off\n}\n" + settings)
     return ["caddy", "run", "--config", "Caddyfile", "--adapter", "caddyfile"]
 
 
-def nginx(settings: str, port: int, place: Path) -> list[str]:
-    (place / "nginx.conf").write_text(NGINX.format(settings.replace("443 ssl", str(port))))
-    return ["nginx", "-p", f"{place}/", "-c", "nginx.conf"]
+def nginx(settings: str, port: int, directory: Path) -> list[str]:
+    (directory / "nginx.conf").write_text(NGINX.format(settings.replace("443 ssl", str(port))))
+    return ["nginx", "-p", f"{directory}/", "-c", "nginx.conf"]
 
 
 @pytest.mark.parametrize(("program", "path"), [(caddy, "./Caddyfile"), (nginx, "./funker.conf")])
@@ -76,31 +76,31 @@ def test_a_proxy_passes_all_functions_below_a_domain_on(
     if shutil.which(program.__name__) is None:
         assert os.environ.get("CI", "").lower() != "true", f"{program.__name__} isn't installed"
         pytest.skip(f"{program.__name__} isn't installed")
-    steps = [step for part in sections(HTTPS.read_text("utf-8")) for step in part.steps]
+    steps = [step for section in sections(HTTPS.read_text("utf-8")) for step in section.steps]
     (settings,) = (step.text for step in steps if isinstance(step, Write) and step.path == path)
     settings = settings.replace("127.0.0.1:8080", f"127.0.0.1:{machine.environ['FUNKER_HTTP']}")
     port = free_port()
     url = f"http://shop.apps.example.com:{port}/"
 
     def curl(*options: str) -> list[str]:
-        known = f"shop.apps.example.com:{port}:127.0.0.1"
-        return ["curl", "-sfN", "-m", "30", "--resolve", known, *options]
+        resolve = f"shop.apps.example.com:{port}:127.0.0.1"
+        return ["curl", "-sfN", "-m", "30", "--resolve", resolve, *options]
 
-    def answer(*options: str) -> str:
+    def fetch(*options: str) -> str:
         return subprocess.run(curl(*options, url), capture_output=True, text=True).stdout
 
     tmp_path.chmod(0o755)
     environ = {**os.environ, "XDG_DATA_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     proxy = subprocess.Popen(program(settings, port, tmp_path), cwd=tmp_path, env=environ)
     try:
-        until(answer, "an answer through the proxy")
+        until(fetch, "an answer through the proxy")
         forged = ("-H", "X-Forwarded-Prefix: /evil", "-H", "X-Forwarded-Host: evil.example")
         (tmp_path / "photo").write_bytes(bytes(3 * 2**20))
-        got = json.loads(answer(*forged, "--data-binary", f"@{tmp_path}/photo"))
-        assert got["bytes"] == 3 * 2**20
-        assert got["x-real-ip"] == "127.0.0.1"
-        assert got["x-forwarded-host"] == f"shop.apps.example.com:{port}"
-        assert "evil" not in str(got)
+        response = json.loads(fetch(*forged, "--data-binary", f"@{tmp_path}/photo"))
+        assert response["bytes"] == 3 * 2**20
+        assert response["x-real-ip"] == "127.0.0.1"
+        assert response["x-forwarded-host"] == f"shop.apps.example.com:{port}"
+        assert "evil" not in str(response)
         with subprocess.Popen(curl(f"{url}ticks"), stdout=subprocess.PIPE) as client:
             assert client.stdout is not None
             assert client.stdout.readline() == b"tick\n"

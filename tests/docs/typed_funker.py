@@ -28,11 +28,11 @@ def main() -> int:
     with open(ours) as status:
         pid = int(status.readline())
 
-        def pass_on(number: int, _: Any) -> None:
+        def forward(number: int, _: Any) -> None:
             os.kill(pid, number)
 
         for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, pass_on)
+            signal.signal(number, forward)
         return int(status.readline())
 
 

@@ -178,8 +178,8 @@ class Peer:
 
     def receive(self, *kinds: type[Message]):
         """Return the next message, of one of `kinds` if given."""
-        give_up = time.monotonic() + SHORT_TIMEOUT_S
-        while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
+        deadline = time.monotonic() + SHORT_TIMEOUT_S
+        while self.socket.poll(max(0, int((deadline - time.monotonic()) * 1000))):
             message = decode(self.socket.recv_multipart())
             if not kinds or isinstance(message, kinds):
                 return message
@@ -191,8 +191,8 @@ class Peer:
 
     def wait_for_state(self, *states: str) -> Pong:
         """Wait until the replica is in one of these states, and return its PONG."""
-        give_up, state = time.monotonic() + SHORT_TIMEOUT_S, "silent"
-        while time.monotonic() < give_up:
+        deadline, state = time.monotonic() + SHORT_TIMEOUT_S, "silent"
+        while time.monotonic() < deadline:
             self._pings += 1
             self.send(Ping(number=self._pings, function=self._function))
             # A PING to a process that has just ended is lost.
@@ -231,33 +231,33 @@ def _parents() -> Iterator[tuple[int, int]]:
             yield int(directory.name), int(stat[1])
 
 
-def call_while_signalling(replicas, sent, call):
+def call_while_signalling(replicas, signal_number, call):
     """Make 40 calls while the replicas get a signal in turn, and return the answers.
 
     Each answer triggers the next signal, so that calls get through on slow machines, too.
     """
-    answered, over = threading.Semaphore(0), threading.Event()
+    completed, is_done = threading.Semaphore(0), threading.Event()
 
     def send():
         for replica in itertools.cycle(replicas):
-            answered.acquire()
-            if over.is_set():
+            completed.acquire()
+            if is_done.is_set():
                 return
             with contextlib.suppress(ProcessLookupError):
-                os.kill(replica.main_pid, sent)
+                os.kill(replica.main_pid, signal_number)
 
-    def make(n):
-        answer = call(n)
-        answered.release()
-        return answer
+    def call_and_count(n):
+        result = call(n)
+        completed.release()
+        return result
 
     with ThreadPoolExecutor(9) as threads:
         sending = threads.submit(send)
         try:
-            return list(threads.map(make, range(40)))
+            return list(threads.map(call_and_count, range(40)))
         finally:
-            over.set()
-            answered.release()
+            is_done.set()
+            completed.release()
             sending.result()
 
 
@@ -284,10 +284,10 @@ def shared_environment(shared_reports: HandlerReports) -> Iterator[dict[str, str
 
 
 def _environment(token: str, reports: HandlerReports) -> dict[str, str]:
-    kept = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
+    inherited = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
     path = os.pathsep.join([str(ROOT), str(ROOT / "runtime" / "python")])
     return {
-        **kept,
+        **inherited,
         processes.TOKEN: token,
         "FUNKER_TEST_REPORT_PORT": str(reports.port),
         "FUNKER_STATE_DIR": MISSING_STATE_DIR,
@@ -297,10 +297,10 @@ def _environment(token: str, reports: HandlerReports) -> dict[str, str]:
 
 
 def _assert_no_process_remains(token: str) -> None:
-    left = [pid for pid in processes.processes_with_token(token) if not processes.is_gone(pid)]
-    for pid in left:
+    survivors = [pid for pid in processes.processes_with_token(token) if not processes.is_gone(pid)]
+    for pid in survivors:
         os.kill(pid, signal.SIGKILL)
-    assert not left, "the test has left processes running"
+    assert not survivors, "the test has left processes running"
 
 
 @pytest.fixture
@@ -348,7 +348,7 @@ def start_module_replica(
 
 @contextlib.contextmanager
 def _replica_starter(
-    place: Path, environment: dict[str, str]
+    root: Path, environment: dict[str, str]
 ) -> Iterator[Callable[..., SupervisedReplica]]:
     started: list[SupervisedReplica] = []
     # Killed replicas can't remove their calls' directories. Not below `place`, whose path is too
@@ -358,7 +358,7 @@ def _replica_starter(
     def start(
         code: str, *, name: str = "echo", command: list[str] | None = None, **variables: str
     ) -> SupervisedReplica:
-        directory = place / f"{name}-{len(started)}"
+        directory = root / f"{name}-{len(started)}"
         directory.mkdir()
         (directory / "handler.py").write_text(textwrap.dedent(code))
         (directory / "reporting.py").write_text(REPORTING_MODULE)
@@ -392,8 +392,8 @@ def connect_peer() -> Iterator[Callable[[SupervisedReplica], Peer]]:
         return connected[-1]
 
     yield connect
-    for one in connected:
-        one.close()
+    for peer in connected:
+        peer.close()
     context.term()
 
 
@@ -406,9 +406,11 @@ def _no_router(monkeypatch: pytest.MonkeyPatch) -> None:
 def _close_clients() -> Iterator[None]:
     """Close the client's transports after each test. Normally they last as long as the process."""
     yield
-    made = list(pool._instances.values())
+    instances = list(pool._instances.values())
     pool._instances.clear()
-    for threads in (one for one in made if isinstance(one, ThreadPoolExecutor)):
+    for threads in (instance for instance in instances if isinstance(instance, ThreadPoolExecutor)):
         threads.shutdown()
-    for transport in (one for one in made if isinstance(one, Direct | RoutedOrDirect)):
+    for transport in (
+        instance for instance in instances if isinstance(instance, Direct | RoutedOrDirect)
+    ):
         transport.close()

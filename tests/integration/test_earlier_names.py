@@ -13,14 +13,14 @@ from tests.warm_python import Popen
 
 
 @pytest.mark.parametrize(
-    ("module", "says"),
+    ("module", "first_line"),
     [
         ("funker.controller.router", "funker-router: serving"),
         ("funker.controller.reconciler", "funker-reconciler: started"),
     ],
 )
 def test_a_process_of_the_control_plane_starts_by_its_first_name(
-    module: str, says: str, tmp_path: Path
+    module: str, first_line: str, tmp_path: Path
 ) -> None:
     process = Popen(
         [sys.executable, "-m", module],
@@ -37,5 +37,5 @@ def test_a_process_of_the_control_plane_starts_by_its_first_name(
     )
     with process:
         assert process.stderr is not None
-        assert says in process.stderr.readline()
+        assert first_line in process.stderr.readline()
         process.terminate()

@@ -81,7 +81,10 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def engine() -> Iterator[Engine]:
-    with tempfile.TemporaryDirectory(dir="/tmp") as place, Engine(f"{place}/docker.sock") as server:
+    with (
+        tempfile.TemporaryDirectory(dir="/tmp") as directory,
+        Engine(f"{directory}/docker.sock") as server,
+    ):
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
@@ -161,13 +164,13 @@ def test_a_benchmark_leaves_a_swarm_with_a_controller_alone(engine: Engine) -> N
     assert "/version" not in engine.paths
 
 
-@pytest.mark.parametrize("found", OBJECTS)
-def test_anything_of_funker_protects_a_named_engine(engine: Engine, found: str) -> None:
+@pytest.mark.parametrize("description", OBJECTS)
+def test_anything_of_funker_protects_a_named_engine(engine: Engine, description: str) -> None:
     assert engine_guard.ownership.is_disposable(engine.address)
-    path, response = OBJECTS[found]
+    path, response = OBJECTS[description]
     engine.responses[path] = response
 
-    with pytest.raises(engine_guard.NotAllowed, match=f"it has {found}$"):
+    with pytest.raises(engine_guard.NotAllowed, match=f"it has {description}$"):
         engine_guard.ownership.require_disposable(engine.address, is_named=True)
 
 

@@ -185,9 +185,9 @@ def test_a_failed_backup_is_shown_everywhere_until_one_succeeds(
     until(lambda: "\nfunker_backup_age_seconds " in get("/metrics"), "the metric")
     assert "last backup: " in funker.ok("ls").stderr
     moved = directory.rename(directory.with_name("unmounted"))
-    says = f"the scheduled backup has failed: can't list {directory}: No such file or directory"
-    until(lambda: says in get("/page/controller"), "the dashboard's warning")
-    assert says in " ".join(funker.ok("ls").stderr.split())
+    warning = f"the scheduled backup has failed: can't list {directory}: No such file or directory"
+    until(lambda: warning in get("/page/controller"), "the dashboard's warning")
+    assert warning in " ".join(funker.ok("ls").stderr.split())
     assert 'kind="backup"' in get("/metrics")
     kill(reconciler := machine.controller()["reconciler"])
     until(lambda: machine.controller().get("reconciler") not in (None, reconciler), "the restart")

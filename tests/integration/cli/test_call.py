@@ -98,7 +98,7 @@ def test_an_answer_has_the_form_that_was_asked_for(call):
 
 
 def test_a_terminal_gets_readable_json_and_is_spared_bytes(replica):
-    def shown(*words: str) -> str:
+    def terminal_output(*words: str) -> str:
         ours, theirs = pty.openpty()
         command = [FUNKER, "call", "acts", "--address", replica.address, *words]
         done = subprocess.run(
@@ -109,8 +109,11 @@ def test_a_terminal_gets_readable_json_and_is_spared_bytes(replica):
         with open(ours, "rb", closefd=True) as terminal:
             return terminal.read1(65536).decode().replace("\r\n", "\n")
 
-    assert shown("act=nested") == '{\n  "list": [\n    1,\n    null\n  ],\n  "text": "ü"\n}\n'
-    assert "256 bytes of application/octet-stream" in shown("act=bytes")
+    assert (
+        terminal_output("act=nested")
+        == '{\n  "list": [\n    1,\n    null\n  ],\n  "text": "ü"\n}\n'
+    )
+    assert "256 bytes of application/octet-stream" in terminal_output("act=bytes")
 
 
 def test_a_handler_that_raised_is_shown_with_its_traceback_and_output(call):
@@ -166,8 +169,8 @@ def test_an_interrupted_call_is_cancelled_and_ends_quietly(
 def test_many_calls_give_figures_and_succeed_only_together(call):
     finished = call("x=1", "y=2", "--repeat", "6", "-c", "3", "-o", "json")
     assert finished.code == 0
-    figures = json.loads(finished.stdout)
-    assert list(figures) == [
+    stats = json.loads(finished.stdout)
+    assert list(stats) == [
         "ok",
         "errors",
         "calls_per_s",
@@ -176,9 +179,9 @@ def test_many_calls_give_figures_and_succeed_only_together(call):
         "p99_ms",
         "max_ms",
     ]
-    assert figures["ok"] == 6
-    assert figures["errors"] == {}
-    assert 0 < figures["p50_ms"] <= figures["p90_ms"] <= figures["p99_ms"] <= figures["max_ms"]
+    assert stats["ok"] == 6
+    assert stats["errors"] == {}
+    assert 0 < stats["p50_ms"] <= stats["p90_ms"] <= stats["p99_ms"] <= stats["max_ms"]
 
     finished = call("act=raise", "--repeat", "3")
     assert finished.code == 1

@@ -106,9 +106,9 @@ def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(run_funk
 
     logs = run_funker("logs", "acts", "--call", id[:8])
     assert (logs.code, logs.stdout) == (0, "adding 1 and 2\n")
-    warning, told = logs.stderr.splitlines()
+    warning, summary = logs.stderr.splitlines()
     assert warning.startswith("warning: earlier calls are missing")  # without jobs' process
-    assert told.startswith(f"call {id} of acts: ok on ")
+    assert summary.startswith(f"call {id} of acts: ok on ")
 
 
 def test_a_call_that_runs_is_told_as_such(
@@ -154,8 +154,8 @@ def test_a_key_that_is_none_is_told_and_not_authorised(funker, router_variables,
 
 
 def test_where_no_router_is_one_line_says_so(funker, router_variables):
-    nobody = funker("calls", env={**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"})
-    assert (nobody.code, nobody.stdout) == (125, "")
-    error, hint = nobody.stderr.splitlines()
+    failed = funker("calls", env={**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"})
+    assert (failed.code, failed.stdout) == (125, "")
+    error, hint = failed.stderr.splitlines()
     assert error.startswith("error: router_unavailable: no router at 127.0.0.1:9")
     assert hint.startswith("hint: ")

@@ -44,17 +44,17 @@ def run_in_thread(coroutine):
 class RouterProcess:
     """A router's process that can stop and start, and its key files."""
 
-    def __init__(self, place, environment, endpoint):
+    def __init__(self, directory, environment, endpoint):
         self.endpoint = endpoint
-        router, given = make_keys(address=endpoint)
-        self.client_file = place / "client-key"
-        self.client_file.write_text(given)
-        (place / "router-key").write_text(router)
+        router, client_key = make_keys(address=endpoint)
+        self.client_file = directory / "client-key"
+        self.client_file.write_text(client_key)
+        (directory / "router-key").write_text(router)
         self.environment = environment | {
             "FUNKER_LISTEN": endpoint,
-            "FUNKER_CONTROL": f"ipc://{place}/control",
-            "FUNKER_ROUTER_KEY_FILE": str(place / "router-key"),
-            "FUNKER_HANDOUTS": str(place / "handouts"),
+            "FUNKER_CONTROL": f"ipc://{directory}/control",
+            "FUNKER_ROUTER_KEY_FILE": str(directory / "router-key"),
+            "FUNKER_HANDOUTS": str(directory / "handouts"),
         }
         self.process = None
 
@@ -118,17 +118,17 @@ def short_router_wait(router, monkeypatch):
 def start_replicas(start_replica, router, monkeypatch):
     """Start replicas for calls through the router, and for direct calls by name."""
     known = {}
-    found = direct._addresses
+    resolve = direct._addresses
 
     def addresses(name):
-        return found(name) if ":" in name else tuple(known.get(name, ()))
+        return resolve(name) if ":" in name else tuple(known.get(name, ()))
 
     monkeypatch.setattr(direct, "_addresses", addresses)
 
     def start(number=1, code=WORK, name="work", **variables):
         variables = {"FUNKER_KEY_FILE": str(router.client_file), **variables}
-        replica = [start_replica(code, name=name, **variables) for _ in range(number)]
-        known[name] = [*known.get(name, []), *(one.address for one in replica)]
-        return replica
+        replicas = [start_replica(code, name=name, **variables) for _ in range(number)]
+        known[name] = [*known.get(name, []), *(replica.address for replica in replicas)]
+        return replicas
 
     return start

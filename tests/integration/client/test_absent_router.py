@@ -101,9 +101,9 @@ def test_an_upload_that_waited_for_the_next_router_is_complete(
     router.start()
     router.stop()
     with ThreadPoolExecutor(1) as thread:
-        answer = thread.submit(funker.function("work", deadline=30), io.BytesIO(b"x" * 5000))
+        future = thread.submit(funker.function("work", deadline=30), io.BytesIO(b"x" * 5000))
         with pytest.raises(TimeoutError):
-            answer.result(timeout=1)
+            future.result(timeout=1)
         router.start()
         start_replicas(code="def handle(body): return len(body)")
-        assert answer.result() == 5000
+        assert future.result() == 5000

@@ -50,8 +50,8 @@ def test_concurrent_calls_of_a_loop_share_one_connection(start_replicas, router,
     async def main():
         async with funker.aio.Client() as client:
             await until_free(client, "work")
-            answers = await asyncio.gather(*(client.call("work", n=n) for n in range(40)))
-            assert answers == list(range(40))
+            results = await asyncio.gather(*(client.call("work", n=n) for n in range(40)))
+            assert results == list(range(40))
             assert await client.call(funker.function("work", timeout=SHORT_TIMEOUT_S), n=41) == 41
             assert await client.call("work", {"n": 42}) == 42
             assert (await client.query("status"))["functions"]["work"]["calls"] == 42

@@ -19,7 +19,7 @@ from tests.effort import case_count
 from tests.integration.conftest import call_while_signalling
 from tests.waiting import result_of
 
-ENTER = """
+HANDLER = """
     import os, time
     from reporting import report
 
@@ -40,7 +40,7 @@ ENTER = """
 def start_replicas(start_replica, monkeypatch):
     """Start replicas with a common name: pool(4)."""
 
-    def start(number, code=ENTER):
+    def start(number, code=HANDLER):
         replicas = [start_replica(code, name="enter") for _ in range(number)]
         addresses = tuple(replica.address for replica in replicas)
         known = {"enter": addresses, **{address: (address,) for address in addresses}}
@@ -66,35 +66,35 @@ def open_gate(replicas, name):
 @pytest.mark.release
 def test_sixteen_callers_on_four_replicas_are_all_answered_once_each(start_replicas):
     replicas = start_replicas(4)
-    enter = funker.function("enter", deadline=90)
+    function = funker.function("enter", deadline=90)
 
     def calls(caller):
         return [
-            enter(n=n) for n in range(caller * CALLS_PER_CALLER, (caller + 1) * CALLS_PER_CALLER)
+            function(n=n) for n in range(caller * CALLS_PER_CALLER, (caller + 1) * CALLS_PER_CALLER)
         ]
 
     with ThreadPoolExecutor(16) as threads:
-        answers = [answer for some in threads.map(calls, range(16)) for answer in some]
-    assert [n for n, _ in answers] == list(range(16 * CALLS_PER_CALLER))
-    assert len({pid for _, pid in answers}) == 16 * CALLS_PER_CALLER
+        results = [result for some in threads.map(calls, range(16)) for result in some]
+    assert [n for n, _ in results] == list(range(16 * CALLS_PER_CALLER))
+    assert len({pid for _, pid in results}) == 16 * CALLS_PER_CALLER
     assert run_counts(replicas) == collections.Counter(range(16 * CALLS_PER_CALLER))
 
 
 @pytest.mark.release
 def test_replicas_that_stop_lose_no_call(start_replicas):
     replicas = start_replicas(4)
-    enter = funker.function("enter", deadline=90)
-    answers = call_while_signalling(replicas, signal.SIGTERM, lambda n: enter(n=n))
-    assert [n for n, _ in answers] == list(range(40))
+    function = funker.function("enter", deadline=90)
+    results = call_while_signalling(replicas, signal.SIGTERM, lambda n: function(n=n))
+    assert [n for n, _ in results] == list(range(40))
     assert run_counts(replicas) == collections.Counter(range(40))
 
 
 @pytest.mark.release
 def test_idempotent_calls_survive_replicas_that_are_killed(start_replicas):
     replicas = start_replicas(4)
-    enter = funker.function("enter", deadline=90, idempotent=True)
-    answers = call_while_signalling(replicas, signal.SIGKILL, lambda n: enter(n=n, seconds=0.05))
-    assert [n for n, _ in answers] == list(range(40))
+    function = funker.function("enter", deadline=90, idempotent=True)
+    results = call_while_signalling(replicas, signal.SIGKILL, lambda n: function(n=n, seconds=0.05))
+    assert [n for n, _ in results] == list(range(40))
     assert set(run_counts(replicas)) == set(range(40))
 
 
@@ -122,12 +122,12 @@ def test_a_replica_killed_during_a_call_is_reported_as_lost(start_replicas, repo
 
 def test_an_idempotent_call_goes_to_the_next_replica(start_replicas, reports):
     replicas = start_replicas(2)
-    enter = funker.function("enter", deadline=30, idempotent=True)
+    function = funker.function("enter", deadline=30, idempotent=True)
     with ThreadPoolExecutor() as threads:
-        calling = threads.submit(enter, n=1, wait_for="go")
+        calling = threads.submit(function, n=1, wait_for="go")
         worker = int(reports.wait())
-        (front,) = [r.main_pid for r in replicas if r.has_worker(worker)]
-        os.kill(front, signal.SIGKILL)
+        (main_pid,) = [r.main_pid for r in replicas if r.has_worker(worker)]
+        os.kill(main_pid, signal.SIGKILL)
         assert int(reports.wait()) != worker
         open_gate(replicas, "go")
         assert calling.result()[0] == 1
@@ -136,14 +136,14 @@ def test_an_idempotent_call_goes_to_the_next_replica(start_replicas, reports):
 
 def test_a_call_waits_for_a_busy_pool_until_the_deadline(start_replicas, reports):
     replicas = start_replicas(1)
-    enter = funker.function("enter")
+    function = funker.function("enter")
     with ThreadPoolExecutor() as threads:
-        first = threads.submit(enter, n=1, wait_for="go")
+        first = threads.submit(function, n=1, wait_for="go")
         reports.wait()
         with pytest.raises(funker.DeadlineExceeded, match="its replicas: busy") as caught:
             funker.function("enter", deadline=5)(n=2)
         assert caught.value.retry_safe
-        third = threads.submit(enter, n=3)
+        third = threads.submit(function, n=3)
         open_gate(replicas, "go")
         assert [first.result()[0], third.result()[0]] == [1, 3]
     assert run_counts(replicas) == {1: 1, 3: 1}
@@ -176,11 +176,11 @@ def test_another_function_at_the_address_is_never_called(start_replicas):
 
 async def test_coroutines_call_side_by_side(start_replicas):
     start_replicas(3)
-    enter = funker.function("enter", deadline=30)
-    answers = await asyncio.gather(*(enter.aio(n=n) for n in range(6)))
-    assert [n for n, _ in answers] == list(range(6))
+    function = funker.function("enter", deadline=30)
+    results = await asyncio.gather(*(function.aio(n=n) for n in range(6)))
+    assert [n for n, _ in results] == list(range(6))
     with pytest.raises(funker.FunctionError, match="ValueError: on purpose"):
-        await enter.aio(n=0, error="on purpose")
+        await function.aio(n=0, error="on purpose")
 
 
 async def test_a_cancelled_coroutine_stops_the_handler(start_replicas, reports, is_gone):
@@ -197,23 +197,23 @@ async def test_a_cancelled_coroutine_stops_the_handler(start_replicas, reports, 
 
 async def test_wait_for_can_abandon_a_waiting_call(start_replicas, reports):
     replicas = start_replicas(1)
-    enter = funker.function("enter")
-    first = asyncio.create_task(enter.aio(n=1, wait_for="go"))
+    function = funker.function("enter")
+    first = asyncio.create_task(function.aio(n=1, wait_for="go"))
     await asyncio.to_thread(reports.wait)
     with pytest.raises(asyncio.TimeoutError):
-        await asyncio.wait_for(enter.aio(n=2), timeout=0.2)
+        await asyncio.wait_for(function.aio(n=2), timeout=0.2)
     open_gate(replicas, "go")
     assert (await first)[0] == 1
-    assert (await enter.aio(n=3))[0] == 3
+    assert (await function.aio(n=3))[0] == 3
     assert set(run_counts(replicas)) == {1, 3}
 
 
 def test_map_keeps_the_order_of_the_values(start_replicas):
     start_replicas(3)
     values = [{"n": n, "seconds": 0.3 if n == 0 else 0} for n in range(8)]
-    enter = funker.function("enter", deadline=60)
-    assert [n for n, _ in enter.map(values, concurrency=3)] == list(range(8))
-    assert list(enter.map([])) == []
+    function = funker.function("enter", deadline=60)
+    assert [n for n, _ in function.map(values, concurrency=3)] == list(range(8))
+    assert list(function.map([])) == []
 
 
 def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(
@@ -228,12 +228,12 @@ def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(
         {"n": 4},
         {"n": 5},
     ]
-    answers = funker.function("enter", deadline=60).map(iter(values), concurrency=4)
-    assert next(answers)[0] == 0
+    results = funker.function("enter", deadline=60).map(iter(values), concurrency=4)
+    assert next(results)[0] == 0
     workers = [int(reports.wait()) for _ in range(4)]
     open_gate(replicas, "go")
     with pytest.raises(funker.FunctionError, match="the first"):
-        next(answers)
+        next(results)
     assert all(is_gone(worker) for worker in workers)
     assert funker.function("enter")(n=6)[0] == 6
     assert run_counts(replicas)[5] == 0

@@ -62,10 +62,10 @@ def test_pipe_at_once(start_routed_replica):
             script = "echo one; until [ -e go ]; do sleep 0.01; done; echo two"
             return subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE).stdout
     """)
-    parts = iter(function().stream())
-    assert next(parts) == b"one\n"
+    chunks = iter(function().stream())
+    assert next(chunks) == b"one\n"
     (replica.directory / "go").touch()
-    assert list(parts) == [b"two\n"]
+    assert list(chunks) == [b"two\n"]
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
@@ -81,11 +81,11 @@ def test_last_parts_before_a_crash(start_routed_replica, isolation):
     """,
         FUNKER_ISOLATION=isolation,
     )
-    parts = []
+    chunks = []
     with pytest.raises(funker.CallError):  # noqa: PT012
-        for part in function().stream():
-            parts.append(part)  # noqa: PERF402
-    assert len(parts) == 50
+        for chunk in function().stream():
+            chunks.append(chunk)  # noqa: PERF402
+    assert len(chunks) == 50
 
 
 def test_program_text_cut_within_a_character(start_routed_replica):
@@ -167,8 +167,8 @@ def test_server_answers_while_it_reads(start_routed_replica, tmp_path, isolation
         FUNKER_ISOLATION=isolation,
     )
     for _ in range(2):
-        parts = function().stream(io.BytesIO(bytes(30_000_000)))
-        assert sum(map(len, parts)) == 30_000_000
+        chunks = function().stream(io.BytesIO(bytes(30_000_000)))
+        assert sum(map(len, chunks)) == 30_000_000
 
 
 def test_server_says_no_type_of_bytes(start_routed_replica, tmp_path):

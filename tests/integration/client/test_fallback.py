@@ -57,14 +57,14 @@ def status():
 
 def wait_for_status(function, **expected):
     """Wait for this status of a function."""
-    give_up, found = time.monotonic() + SHORT_TIMEOUT_S, {}
-    while time.monotonic() < give_up:
+    deadline, current = time.monotonic() + SHORT_TIMEOUT_S, {}
+    while time.monotonic() < deadline:
         with contextlib.suppress(funker.RouterUnavailable):  # the client is still connecting
-            found = status().get(function, {})
-        if {key: found.get(key) for key in expected} == expected:
+            current = status().get(function, {})
+        if {key: current.get(key) for key in expected} == expected:
             return
         time.sleep(0.01)
-    raise TimeoutError(f"{found}, not {expected}")
+    raise TimeoutError(f"{current}, not {expected}")
 
 
 def worker_of(reports, n):
@@ -179,7 +179,7 @@ def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(
 
 
 @pytest.mark.parametrize(
-    ("which", "says"),
+    ("case", "message"),
     [
         ("unknown client", "it doesn't know the key"),
         # The second, if the router notices first each time.
@@ -188,30 +188,30 @@ def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(
     ],
 )
 def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
-    start_replicas, router, tmp_path, monkeypatch, which, says
+    start_replicas, router, tmp_path, monkeypatch, case, message
 ):
     router.start()
     start_replicas()
     wait_for_status("work", free=1)
     right = dict(line.split("=", 1) for line in router.client_file.read_text().split())
     wrong = dict(line.split("=", 1) for line in make_keys()[1].split())
-    if which == "unknown client":
+    if case == "unknown client":
         wrong["ROUTER_PUBLIC"] = right["ROUTER_PUBLIC"]
-    elif which == "another router":
+    elif case == "another router":
         wrong = {**right, "ROUTER_PUBLIC": wrong["ROUTER_PUBLIC"]}
     file = tmp_path / "wrong"
-    if which != "no key":
+    if case != "no key":
         file.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     monkeypatch.setenv("FUNKER_KEY_FILE", str(file))
     monkeypatch.setenv("FUNKER_ROUTER", router.endpoint)
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "1")
     transport = shared_transports.transport()
     for _ in range(2):
-        with pytest.raises(funker.Unauthorized, match=says) as caught:
+        with pytest.raises(funker.Unauthorized, match=message) as caught:
             result_of(lambda: funker.function("work", deadline=NEVER_S)(n=1))
         assert caught.value.retry_safe
         assert "funker-client-key" in caught.value.hint
-        with pytest.raises(funker.Unauthorized, match=says):
+        with pytest.raises(funker.Unauthorized, match=message):
             transport.query("status")
     assert transport._direct is None
 
@@ -243,18 +243,18 @@ def test_a_new_key_file_is_used_without_a_new_process(start_replicas, router, tm
 
 
 @pytest.mark.parametrize(
-    ("which", "says"),
+    ("case", "message"),
     [("unknown", "it doesn't know the key"), ("another router", "breaks off the handshake")],
 )
 def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
-    start_replicas, router, tmp_path, reports, which, says
+    start_replicas, router, tmp_path, reports, case, message
 ):
     router.start()
     other = tmp_path / "other"
     right = dict(line.split("=", 1) for line in router.client_file.read_text().split())
     wrong = {**dict(line.split("=", 1) for line in make_keys()[1].split()), **right}
     wrong["ROUTER_ADDRESS"] = router.endpoint
-    if which == "another router":
+    if case == "another router":
         wrong["ROUTER_PUBLIC"] = zmq.curve_keypair()[0].decode()
     else:
         client_pair = zmq.curve_keypair()
@@ -262,7 +262,7 @@ def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
     other.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     (replica,) = start_replicas(FUNKER_KEY_FILE=str(other))
     until(lambda: "refuses this replica" in replica.stderr(), "the refusal")
-    assert says in replica.stderr()
+    assert message in replica.stderr()
     assert replica(n=1) == 1
     assert replica.stderr().count("refuses this replica") <= 2  # once for each process
 
@@ -300,11 +300,11 @@ def test_an_invalid_endpoint_is_an_error(router, monkeypatch, endpoint):
 
 
 @pytest.mark.usefixtures("short_router_wait")
-@pytest.mark.parametrize("way", ["router", "direct"])
+@pytest.mark.parametrize("route", ["router", "direct"])
 def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(
-    start_replicas, router, reports, is_gone, way
+    start_replicas, router, reports, is_gone, route
 ):
-    if way == "router":
+    if route == "router":
         router.start()
     start_replicas(2)
     work = funker.function("work", deadline=60)
@@ -318,10 +318,10 @@ def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(
         return worker
 
     assert is_gone(asyncio.run(cancelled()))
-    answers = work.map([{"n": 2}, {"n": 3, "wait": True}], concurrency=2)
-    assert next(answers) == 2
+    results = work.map([{"n": 2}, {"n": 3, "wait": True}], concurrency=2)
+    assert next(results) == 2
     worker = {started: int(pid) for _, started, pid in (reports.wait().split() for _ in "23")}["3"]
-    answers.close()
+    results.close()
     assert is_gone(worker)
     assert work(n=4) == 4
 
@@ -360,9 +360,9 @@ def start_program(router, environment):
         process.communicate()
 
 
-@pytest.mark.parametrize("way", ["router", "direct"])
-def test_ctrl_c_stops_the_call(start_replicas, router, reports, is_gone, start_program, way):
-    if way == "router":
+@pytest.mark.parametrize("route", ["router", "direct"])
+def test_ctrl_c_stops_the_call(start_replicas, router, reports, is_gone, start_program, route):
+    if route == "router":
         router.start()
     (replica,) = start_replicas()
     process = start_program("work(n=1, wait=True)", replica)
@@ -394,11 +394,11 @@ calls([200])
 """
 
 
-@pytest.mark.parametrize("way", ["router", pytest.param("direct", marks=pytest.mark.release)])
-def test_a_forked_program_can_call_in_both_processes(start_replicas, router, start_program, way):
-    if way == "router":
+@pytest.mark.parametrize("route", ["router", pytest.param("direct", marks=pytest.mark.release)])
+def test_a_forked_program_can_call_in_both_processes(start_replicas, router, start_program, route):
+    if route == "router":
         router.start()
-    (replica, *_) = start_replicas(3 if way == "router" else 1)
+    (replica, *_) = start_replicas(3 if route == "router" else 1)
     out, err = start_program(FORKING, replica).communicate(timeout=60)
     assert (out, err) == (b"[0, 0, 0]\n", b"")
     numbers = [0, 200] + [10 * t + i for t in range(6) for i in (1, 2)]
@@ -544,14 +544,14 @@ def test_a_relay_without_a_key_says_so(start_replicas, start_relay, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("variables", "code", "says"),
+    ("variables", "code", "message"),
     [
         ({"FUNKER_KEY_FILE": "/dev/null"}, "unauthorized", "is not a key file"),
         ({"FUNKER_ROUTER": "host:"}, "router_unavailable", "FUNKER_ROUTER: expected HOST:PORT"),
     ],
 )
 def test_a_relay_with_an_invalid_setting_reports_it_for_each_call(
-    start_relay, variables, code, says
+    start_relay, variables, code, message
 ):
     relay = start_relay(**variables)
     for _ in range(2):
@@ -559,6 +559,6 @@ def test_a_relay_with_an_invalid_setting_reports_it_for_each_call(
         error = relay.exchange(call)
         assert isinstance(error, Error)
         assert (error.id, error.code, error.retry_safe) == (call.id, code, True)
-        assert says in error.message
-    assert says in relay.exchange(Query(number=1, what="status")).error
+        assert message in error.message
+    assert message in relay.exchange(Query(number=1, what="status")).error
     assert relay.end() == (0, b"")

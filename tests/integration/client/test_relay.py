@@ -72,9 +72,9 @@ class Relay:
         return call
 
     def receive(self):
-        give_up = time.monotonic() + 30
+        deadline = time.monotonic() + 30
         while not self._messages:
-            ready, _, _ = select.select([self.process.stdout], [], [], give_up - time.monotonic())
+            ready, _, _ = select.select([self.process.stdout], [], [], deadline - time.monotonic())
             assert ready, "the relay says nothing"
             data = os.read(self.process.stdout.fileno(), 1 << 20)
             assert data, "the relay has ended"
@@ -126,12 +126,12 @@ def test_concurrent_calls_cross_the_relay_unchanged(start_relay, start_replica):
     echo, other = start_replica(ECHO), start_replica(ECHO, name="other")
     relay = start_relay(echo, other)
     calls = [relay.call(name, b'{"value": %d}' % n) for n, name in enumerate(["echo", "other"] * 3)]
-    answers = {}
+    bodies = {}
     for _ in calls:
-        answer = relay.receive()
-        assert isinstance(answer, Result)
-        answers[answer.id] = answer.body
-    assert [answers[call.id] for call in calls] == [b"0", b"1", b"2", b"3", b"4", b"5"]
+        outcome = relay.receive()
+        assert isinstance(outcome, Result)
+        bodies[outcome.id] = outcome.body
+    assert [bodies[call.id] for call in calls] == [b"0", b"1", b"2", b"3", b"4", b"5"]
     assert relay.end() == 0
     assert relay.process.stderr.read() == b""
 
@@ -141,9 +141,9 @@ def test_large_bodies_cross_the_relay_in_both_directions(start_relay, start_repl
     relay = start_relay(replica)
     body = secrets.token_bytes(1 << 20) * 16
     call = relay.call("echo", body, content_type=BYTES)
-    answer = relay.receive()
-    assert (answer.id, answer.content_type) == (call.id, BYTES)
-    assert answer.body == body
+    outcome = relay.receive()
+    assert (outcome.id, outcome.content_type) == (call.id, BYTES)
+    assert outcome.body == body
     assert relay.end() == 0
 
 
@@ -157,10 +157,10 @@ def test_failures_arrive_as_errors_by_id(start_relay, start_replica):
         ("echo", b'{"n": 2}', 30_000, None),
     ]:
         call = relay.call(function, body, deadline_ms=deadline)
-        answer = relay.receive()
-        assert answer.id == call.id
-        assert getattr(answer, "code", None) == code
-    assert answer.body == b"0.5"
+        outcome = relay.receive()
+        assert outcome.id == call.id
+        assert getattr(outcome, "code", None) == code
+    assert outcome.body == b"0.5"
     assert relay.end() == 0
 
 

@@ -89,8 +89,8 @@ def relay(process):
     relay.close()
 
 
-def start_stream(relay, function, **given):
-    call = request(function, str(given).replace("'", '"').replace("True", "true").encode())
+def start_stream(relay, function, **arguments):
+    call = request(function, str(arguments).replace("'", '"').replace("True", "true").encode())
     reader = relay.begin(call.replace(stream=WINDOW_BYTES))
     assert isinstance(reader, StreamReader)
     return reader
@@ -98,13 +98,13 @@ def start_stream(relay, function, **given):
 
 def read(reader):
     decoder = ChunkDecoder(reader.head)
-    return [part for data in reader for part in decoder.feed(data)]
+    return [chunk for data in reader for chunk in decoder.feed(data)]
 
 
 def test_parts_cross_the_relay_as_the_caller_reads_them(relay, start_replicas):
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
     slow = start_stream(relay, "count", to=100, size=50_000)
-    assert [len(part) for part in read(start_stream(relay, "count", to=3, size=9))] == [9, 9, 9]
+    assert [len(chunk) for chunk in read(start_stream(relay, "count", to=3, size=9))] == [9, 9, 9]
     assert sum(map(len, read(slow))) == 5_000_000
     with pytest.raises(FunctionError, match="no more"):
         read(start_stream(relay, "count", fail=True))
@@ -120,20 +120,20 @@ def test_closing_the_reader_ends_the_handler(relay, start_replicas, reports):
 
 def test_a_lost_relay_ends_a_stream_with_an_error(relay, process, start_replicas):
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process")
-    parts = iter(start_stream(relay, "count", to=1_000_000_000))
-    next(parts)
+    chunks = iter(start_stream(relay, "count", to=1_000_000_000))
+    next(chunks)
     process.kill()
     with pytest.raises(ReplicaLost, match="the relay was lost with the call"):
-        list(parts)
+        list(chunks)
 
 
 def test_a_large_body_crosses_the_relay(relay, start_replicas):
     start_replicas(1, DIGEST, name="digest")
     body = os.urandom(1 << 20) * 20
     call = request("digest", b"", BYTES).replace(upload=True)
-    answer = relay.begin(call, body=(body[at : at + 99_999] for at in range(0, len(body), 99_999)))
-    assert isinstance(answer, Result), answer
-    assert answer.body == hashlib.sha256(body).hexdigest().encode()
+    outcome = relay.begin(call, body=(body[at : at + 99_999] for at in range(0, len(body), 99_999)))
+    assert isinstance(outcome, Result), outcome
+    assert outcome.body == hashlib.sha256(body).hexdigest().encode()
 
 
 def test_after_the_loss_of_a_relay_bodies_aren_t_read_further(relay, process, start_replicas):

@@ -73,7 +73,7 @@ ISOLATIONS = pytest.mark.parametrize("isolation", ["container", "process", "none
 
 
 async def read(stream):
-    return [part async for part in stream]
+    return [chunk async for chunk in stream]
 
 
 @ISOLATIONS
@@ -81,10 +81,10 @@ def test_parts_arrive_while_the_function_works(start_replicas, router, tmp_path,
     router.start()
     start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation)
     go = tmp_path / "go"
-    parts = iter(funker.stream("count", until=str(go)))
-    assert next(parts) == 0, "before the second one is made"
+    chunks = iter(funker.stream("count", until=str(go)))
+    assert next(chunks) == 0, "before the second one is made"
     go.touch()
-    assert list(parts) == [1, 2]
+    assert list(chunks) == [1, 2]
     assert asyncio.run(read(funker.stream("count", to=2))) == [0, 1]
     assert funker.call("count") == [0, 1, 2]
     assert list(funker.function("count").stream(to=0)) == []
@@ -97,8 +97,8 @@ def test_parts_arrive_while_the_function_works(start_replicas, router, tmp_path,
 def test_leaving_the_loop_ends_the_handler(start_replicas, router, reports, isolation):
     router.start()
     start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation, FUNKER_SLOTS="2")
-    for part in funker.stream("count", to=10**9):
-        assert part == 0
+    for chunk in funker.stream("count", to=10**9):
+        assert chunk == 0
         break
     if isolation == "none":  # otherwise the process is killed
         assert reports.wait() == "over"
@@ -136,7 +136,7 @@ def test_a_slow_reader_doesn_t_slow_other_calls_down(start_replicas, router):
     assert len(next(slow)) == size
     for _ in range(3):
         assert sum(map(len, funker.stream("count", to=number, size=size))) == number * size
-    rest = [part[0] for part in slow]
+    rest = [chunk[0] for chunk in slow]
     assert rest == [n % 256 for n in range(1, number)]
 
 
@@ -148,12 +148,12 @@ def test_a_hundred_streams_continue_with_the_next_router(start_replicas, router,
     begun = asyncio.Event()
 
     async def count():
-        parts = []
-        async for part in funker.stream("many", to=60, pause=0.05):
-            parts.append(part)
-            if part == 5:
+        chunks = []
+        async for chunk in funker.stream("many", to=60, pause=0.05):
+            chunks.append(chunk)
+            if chunk == 5:
                 begun.set()
-        return parts
+        return chunks
 
     async def main():
         async with asyncio.timeout(SHORT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
@@ -170,11 +170,11 @@ def test_a_hundred_streams_continue_with_the_next_router(start_replicas, router,
 def test_a_dying_replica_ends_its_stream_with_an_error(start_replicas, router, tmp_path):
     router.start()
     (replica,) = start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process")
-    parts = iter(funker.function("count", idempotent=True).stream(until=str(tmp_path / "never")))
-    assert next(parts) == 0
+    chunks = iter(funker.function("count", idempotent=True).stream(until=str(tmp_path / "never")))
+    assert next(chunks) == 0
     os.kill(replica.main_pid, signal.SIGKILL)
     with pytest.raises(funker.ReplicaLost) as caught:
-        next(parts)
+        next(chunks)
     assert not caught.value.retry_safe
 
 
@@ -207,10 +207,10 @@ def test_files_of_any_size_can_be_sent_and_returned(start_replicas, router, tmp_
         assert asyncio.run(funker.function("digest").aio(opened)) == digest
     assert funker.function("digest")(b"short") == hashlib.sha256(b"short").hexdigest()
     with file.open("rb") as opened:
-        got = hashlib.sha256()
-        for part in funker.function("echo").stream(opened):
-            got.update(part)
-    assert got.hexdigest() == digest
+        received_digest = hashlib.sha256()
+        for chunk in funker.function("echo").stream(opened):
+            received_digest.update(chunk)
+    assert received_digest.hexdigest() == digest
 
 
 def test_an_exception_from_reading_a_body_reaches_the_caller(start_replicas, router, reports):
@@ -278,18 +278,18 @@ def test_a_caller_s_deadline_covers_the_whole_stream(start_replicas, router, tmp
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="none", FUNKER_TIMEOUT=f"{NEVER_S}s")
     # The start of the replica must not use up the deadline.
     assert next(iter(funker.function("count").stream(until=str(tmp_path)))) == 0
-    parts = iter(funker.function("count", deadline=1.5).stream(until=str(tmp_path / "never")))
-    assert next(parts) == 0
+    chunks = iter(funker.function("count", deadline=1.5).stream(until=str(tmp_path / "never")))
+    assert next(chunks) == 0
     with pytest.raises(funker.DeadlineExceeded):
-        result_of(lambda: next(parts))
+        result_of(lambda: next(chunks))
 
 
 def test_another_thread_can_read_the_parts(start_replicas, router):
     router.start()
     start_replicas(1, COUNT, name="count")
-    parts = iter(funker.stream("count"))
-    first, rest = next(parts), []
-    thread = threading.Thread(target=lambda: rest.extend(parts))
+    chunks = iter(funker.stream("count"))
+    first, rest = next(chunks), []
+    thread = threading.Thread(target=lambda: rest.extend(chunks))
     thread.start()
     thread.join()
     assert [first, *rest] == [0, 1, 2]

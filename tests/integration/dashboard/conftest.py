@@ -43,10 +43,12 @@ class Console(list[str]):
 @pytest.fixture
 def console() -> Iterator[Console]:
     """The console, which must have only expected lines in the end."""
-    said = Console()
-    yield said
-    expected = [f"Failed to load resource: .* status of {each}" for each in said.expected_statuses]
-    others = [line for line in said if not any(re.match(each, line) for each in expected)]
+    messages = Console()
+    yield messages
+    expected = [
+        f"Failed to load resource: .* status of {pattern}" for pattern in messages.expected_statuses
+    ]
+    others = [line for line in messages if not any(re.match(pattern, line) for pattern in expected)]
     assert others == []
 
 
@@ -55,8 +57,8 @@ def open_url(chromium: Browser, console: Console) -> Iterator[OpenUrl]:
     """Opens an address in a new profile."""
     contexts = []
 
-    def open_page(address: str, **about) -> Page:
-        context = chromium.new_context(**about)
+    def open_page(address: str, **context_options) -> Page:
+        context = chromium.new_context(**context_options)
         contexts.append(context)
         page = context.new_page()
         print_problems(page)
@@ -74,8 +76,8 @@ def open_url(chromium: Browser, console: Console) -> Iterator[OpenUrl]:
 def open_dashboard(open_url: OpenUrl) -> Callable[..., Page]:
     """Opens the page of a shop, and signs in with a token."""
 
-    def sign_in(shop: Shop, token: str, route: str = "", **about) -> Page:
-        page = open_url(f"{shop.url}/#/{route}", **about)
+    def sign_in(shop: Shop, token: str, route: str = "", **context_options) -> Page:
+        page = open_url(f"{shop.url}/#/{route}", **context_options)
         page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_role("banner").wait_for()
@@ -87,19 +89,21 @@ def open_dashboard(open_url: OpenUrl) -> Callable[..., Page]:
 @pytest.fixture(scope="session")
 def axe(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Page], list[str]]:
     """Returns what axe has to say against a page."""
-    place = tmp_path_factory.mktemp("axe")
+    directory = tmp_path_factory.mktemp("axe")
     command = ["npm", "pack", "--json", AXE]
-    packed = subprocess.run(command, cwd=place, check=True, capture_output=True, text=True)
-    subprocess.run(["tar", "xzf", json.loads(packed.stdout)[0]["filename"]], cwd=place, check=True)
-    source = Path(place / "package" / "axe.min.js").read_text()
+    packed = subprocess.run(command, cwd=directory, check=True, capture_output=True, text=True)
+    subprocess.run(
+        ["tar", "xzf", json.loads(packed.stdout)[0]["filename"]], cwd=directory, check=True
+    )
+    source = Path(directory / "package" / "axe.min.js").read_text()
 
     def check(page: Page) -> list[str]:
         page.evaluate(source)
-        found = page.evaluate("axe.run({resultTypes: ['violations']})")
+        results = page.evaluate("axe.run({resultTypes: ['violations']})")
         return [
-            f"{each['id']}: {re.sub(' +', ' ', node['html'])[:200]} {node['failureSummary']}"
-            for each in found["violations"]
-            for node in each["nodes"]
+            f"{violation['id']}: {re.sub(' +', ' ', node['html'])[:200]} {node['failureSummary']}"
+            for violation in results["violations"]
+            for node in violation["nodes"]
         ]
 
     return check

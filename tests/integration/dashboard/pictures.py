@@ -43,10 +43,10 @@ def take(
     for scheme in ("light", "dark"):
         page = browser.new_page(color_scheme=scheme, device_scale_factor=2)
         page.add_init_script(f"sessionStorage.setItem('funker-key', {token!r})")
-        for name, (route, sign, height) in pictures.items():
+        for name, (route, selector, height) in pictures.items():
             page.set_viewport_size({"width": WIDTH, "height": height})
             page.goto(f"{shop.url}/#/{route}")
-            page.locator(sign).first.wait_for()
+            page.locator(selector).first.wait_for()
             page.wait_for_load_state("networkidle")
             page.screenshot(path=DOCS / f"{name}-{scheme}.png")
         page.close()

@@ -93,8 +93,8 @@ class Shop:
         machine.backend.up({})
 
     def deploy(self, name: str, code: str, *options: str) -> None:
-        place = self.machine.write(code, name)
-        self.machine.funker.ok("deploy", "--isolation", "process", *options, str(place))
+        source = self.machine.write(code, name)
+        self.machine.funker.ok("deploy", "--isolation", "process", *options, str(source))
 
     def make_traffic(self) -> None:
         """Make some calls and jobs."""
@@ -104,9 +104,9 @@ class Shop:
             self.machine.funker.ok("submit", "invoice", f"order={order}", "email=ada@shop.example")
 
     def token(self, name: str, *call: str) -> str:
-        words = [word for each in call for word in ("--call", each)]
-        made = self.machine.funker.ok("keys", "create", name, *words, "--json").json
-        return str(made["token"])
+        words = [word for function in call for word in ("--call", function)]
+        key = self.machine.funker.ok("keys", "create", name, *words, "--json").json
+        return str(key["token"])
 
     def _backdate(self) -> None:
         """Make the functions a day old, and their last versions half an hour."""

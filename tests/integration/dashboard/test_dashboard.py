@@ -39,8 +39,8 @@ def test_why_checkout_is_slow_takes_two_clicks(
     expect(page.get_by_text("“ask the tax office for each item”")).to_be_visible()
     expect(page.get_by_text("This also slows down checkout.")).to_be_visible()
     # The command line says the same.
-    listed = {each["name"]: each for each in shop.machine.funker.ok("ls", "--json").json}
-    assert [each["says"] for each in listed["price"]["troubles"]] == ["Slow since version 3"]
+    listed = {item["name"]: item for item in shop.machine.funker.ok("ls", "--json").json}
+    assert [item["says"] for item in listed["price"]["troubles"]] == ["Slow since version 3"]
 
 
 def test_a_call_shows_what_it_called_and_what_went_in_and_out(
@@ -196,9 +196,9 @@ def test_axe_finds_nothing(
         "jobs": ".jobs",
         "nodes": ".nodes",
     }
-    for route, sign in pages.items():
+    for route, selector in pages.items():
         page.goto(f"{shop.url}/#/{route}")
-        page.locator(sign).first.wait_for()
+        page.locator(selector).first.wait_for()
         assert axe(page) == [], route
         assert page.evaluate("document.documentElement.scrollWidth") <= width, route
 
@@ -275,9 +275,9 @@ def test_a_form_sends_what_was_typed(shop: Shop, open_dashboard: OpenDashboard, 
     assert "JSON" in page.get_by_label("sizes").evaluate("field => field.validationMessage")
     page.get_by_label("sizes").fill("[1, 2]")
     page.get_by_role("button", name="Call", exact=True).click()
-    answer = page.locator(".call-form pre")
-    expect(answer).to_contain_text('"0.50"')
-    assert "12345678901234567890" in answer.inner_text()
+    response = page.locator(".call-form pre")
+    expect(response).to_contain_text('"0.50"')
+    assert "12345678901234567890" in response.inner_text()
     page.get_by_role("link", name="see the call").click()
     page.get_by_role("link", name="Call it again").click()
     expect(page.get_by_label("id")).to_have_value("12345678901234567890")

@@ -24,13 +24,16 @@ def token(shop: Shop) -> str:
 
 def test_the_list_names_causes(shop: Shop) -> None:
     listed = shop.machine.funker.ok("ls").stdout
-    said = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
-    assert said["checkout"] == "Slow because of price"
-    assert said["price"] == "Slow since version 3"
-    assert said["report"] == "Never called"
-    known = {each["name"]: each["recent"] for each in shop.machine.funker.ok("ls", "--json").json}
-    assert known["price"]["calls"] > 50, "most of them ended before this router began"
-    assert 0.2 < known["price"]["median_s"] < 0.5
+    statuses = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
+    assert statuses["checkout"] == "Slow because of price"
+    assert statuses["price"] == "Slow since version 3"
+    assert statuses["report"] == "Never called"
+    recent = {
+        function["name"]: function["recent"]
+        for function in shop.machine.funker.ok("ls", "--json").json
+    }
+    assert recent["price"]["calls"] > 50, "most of them ended before this router began"
+    assert 0.2 < recent["price"]["median_s"] < 0.5
 
 
 def test_the_tree_of_a_call_leads_to_the_slow_function(shop: Shop) -> None:
@@ -54,8 +57,8 @@ def test_minutes_are_counted(shop: Shop) -> None:
     funker = shop.machine.funker
     minutes = funker.ok("calls", "price", "--by-minute", "--json", "-n", "60").json
     assert len(minutes) >= 50
-    assert minutes == sorted(minutes, key=lambda each: -each["at"])
-    broken = [each["median_ms"] for each in minutes if each["calls"] > 10][:5]
+    assert minutes == sorted(minutes, key=lambda rollup: -rollup["at"])
+    broken = [rollup["median_ms"] for rollup in minutes if rollup["calls"] > 10][:5]
     assert all(200 < median < 500 for median in broken)
     table = funker.ok("calls", "price", "--by-minute", "-n", "2").stdout.splitlines()
     assert table[0].split() == ["TIME", "CALLS", "ERRORS", "P50", "P95"]
@@ -140,9 +143,9 @@ def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
 ) -> None:
     page = open_dashboard(shop, token)
     page.get_by_role("table").wait_for()
-    for slow_minutes, least, most in ((2, 500, 1100), (1, 50, 200)):
+    for slow_minutes, low, high in ((2, 500, 1100), (1, 50, 200)):
         words = page.evaluate(DRAW_CHART, [50] * 30 + [1000] * slow_minutes + [50] * 28)
-        assert least <= max(int(word) for word in words if word.isdecimal()) <= most
+        assert low <= max(int(word) for word in words if word.isdecimal()) <= high
         assert {"v2", "v3"} <= {*words}
 
 
@@ -160,11 +163,11 @@ def test_the_page_says_when_the_slow_checkout_is_over(
         page.get_by_text(re.compile(r"^Was slow in version 3. Recovering since"))
     ).to_be_visible()
     page.get_by_role("link", name="Functions").click()
-    says = r"Was slow because of price\. Recovering since \d\d:\d\d(?! UTC)"
-    expect(page.get_by_role("cell", name=re.compile(says))).to_be_visible()
+    message = r"Was slow because of price\. Recovering since \d\d:\d\d(?! UTC)"
+    expect(page.get_by_role("cell", name=re.compile(message))).to_be_visible()
     assert page.locator(".row .name").first.inner_text() == "invoice"  # a real problem
     expect(page).to_have_title(re.compile(r"^\(\d\) Funker$"))
-    assert re.search(says, shop.machine.funker.ok("ls", "-o", "wide").stdout)
+    assert re.search(message, shop.machine.funker.ok("ls", "-o", "wide").stdout)
 
 
 def test_a_schedule_says_that_its_function_is_stopped(
@@ -172,11 +175,11 @@ def test_a_schedule_says_that_its_function_is_stopped(
 ) -> None:
     shop.deploy("nightly", "def handle(): pass", "--schedule", "@every 2s")
     shop.machine.funker.ok("scale", "nightly=0")
-    page, says = open_dashboard(shop, token, "jobs"), "can't run: nightly is stopped"
+    page, message = open_dashboard(shop, token, "jobs"), "can't run: nightly is stopped"
     expect(page.get_by_text("a run has been waiting since")).to_be_visible()
     for words in (["--schedules"], ["nightly"]):
-        assert says in shop.machine.funker.ok("jobs", "ls", *words).stdout
-    page.get_by_role("link", name=says).click()
+        assert message in shop.machine.funker.ok("jobs", "ls", *words).stdout
+    page.get_by_role("link", name=message).click()
     page.get_by_role("button", name="Start").click()
     page.keyboard.press("Enter")
     expect(page.get_by_text("stopped")).to_have_count(0)
@@ -293,7 +296,7 @@ def test_functions_that_nobody_calls_are_found(
 
 
 @pytest.mark.parametrize(
-    ("route", "says"),
+    ("route", "message"),
     [
         ("call/0123abcd", "isn't on record"),
         ("call/012x", "the id of a call"),
@@ -302,8 +305,13 @@ def test_functions_that_nobody_calls_are_found(
     ],
 )
 def test_a_broken_link_says_so(
-    shop: Shop, open_dashboard: OpenDashboard, token: str, console: Console, route: str, says: str
+    shop: Shop,
+    open_dashboard: OpenDashboard,
+    token: str,
+    console: Console,
+    route: str,
+    message: str,
 ) -> None:
     page = open_dashboard(shop, token, route)
-    expect(page.get_by_role("alert")).to_contain_text(says)  # and no alert about the connection
+    expect(page.get_by_role("alert")).to_contain_text(message)  # and no alert about the connection
     console.expected_statuses = (400, 404, 500)

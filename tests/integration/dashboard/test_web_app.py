@@ -77,8 +77,8 @@ def test_the_graphs_show_replicas_and_status_classes(shop, open_dashboard):
         ("Responses by status class", "5xx", "6"),
     ):
         section = page.locator("section", has=page.get_by_role("img", name=label))
-        figure = section.locator("dl > div", has_text=term).locator("dd")
-        expect(figure).to_have_text(value)
+        statistic = section.locator("dl > div", has_text=term).locator("dd")
+        expect(statistic).to_have_text(value)
         expect(section.locator("canvas")).to_be_visible()
 
 

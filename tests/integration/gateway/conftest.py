@@ -208,9 +208,9 @@ def start_gateway(
         return started[-1]
 
     yield begin
-    for one in started:
-        if one.process.returncode is None:
-            one.stop()
+    for gateway in started:
+        if gateway.process.returncode is None:
+            gateway.stop()
 
 
 @pytest.fixture
@@ -265,7 +265,7 @@ def web_settings() -> dict[str, str]:
 
 def wait_until_proxied(gateway: Gateway) -> None:
     """Return when the gateway knows that the function has a web server."""
-    until = time.monotonic() + SHORT_TIMEOUT_S
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     # Calls reach the server over another connection, and always with a length.
     while any(h.startswith("content-length") for h in gateway("/function/web/").json()["headers"]):
-        assert time.monotonic() < until
+        assert time.monotonic() < deadline

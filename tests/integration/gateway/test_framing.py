@@ -30,8 +30,8 @@ CHUNK = re.compile(rb"(?<=\r\n)[1-9a-f]\r\n(\w+)\r\n")
 
 @pytest.fixture(scope="module")
 def gateway(tmp_path_factory, shared_environment, start_module_replica) -> Iterator[Gateway]:
-    place = tmp_path_factory.mktemp("hub")
-    router = RouterProcess(place, shared_environment, f"ipc://{place}/router")
+    directory = tmp_path_factory.mktemp("hub")
+    router = RouterProcess(directory, shared_environment, f"ipc://{directory}/router")
     router.start()
     send_catalogue(router, web={}, parts={})
     key = {"FUNKER_KEY_FILE": str(router.client_file)}
@@ -56,15 +56,17 @@ def received(client: socket.socket) -> bytes:
     return CHUNK.sub(rb"\1", data)
 
 
-def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: str = "raw") -> bytes:
+def request(
+    upstream_response: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: str = "raw"
+) -> bytes:
     """Return a request to which the server answers with these bytes."""
-    target = f"/function/web/{path}?{quote(answer)}"
+    target = f"/function/web/{path}?{quote(upstream_response)}"
     return "\r\n".join([first % target, "Host: a", *lines, "", ""]).encode()
 
 
 @pytest.mark.parametrize("path", ["raw", "bytewise"])
 @pytest.mark.parametrize(
-    ("rule", "first", "answer", "expected"),
+    ("rule", "first", "upstream_response", "expected"),
     [
         (
             "2.2: bare LF",
@@ -154,15 +156,17 @@ def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: st
     ],
     ids=lambda value: value if isinstance(value, str) and ": " in value else "",
 )
-def test_an_answer_is_framed_for_its_client(gateway, path, rule, first, answer, expected):
+def test_an_answer_is_framed_for_its_client(
+    gateway, path, rule, first, upstream_response, expected
+):
     lines = ["Connection: close"]
     # After a complete response, an unannounced close could hit the next test's request.
     if expected is BAD_GATEWAY or rule.startswith(("6.3: until the end", "8: ")):
         lines.append("X-Then: close")
     with connect(gateway) as client:
-        client.sendall(request(answer, first or "GET %s HTTP/1.1", *lines, path=path))
-        got = received(client)
-    assert got.startswith(BAD_GATEWAY) if expected is BAD_GATEWAY else got == expected, got
+        client.sendall(request(upstream_response, first or "GET %s HTTP/1.1", *lines, path=path))
+        data = received(client)
+    assert data.startswith(BAD_GATEWAY) if expected is BAD_GATEWAY else data == expected, data
 
 
 def test_an_error_says_what_is_wrong_with_an_answer(gateway):
@@ -185,8 +189,8 @@ def test_every_answer_has_one_date(gateway):
     """RFC 9110, 6.6.1."""
     dated = "/function/web/raw?" + quote(OK + b"date: then\r\n" + TWO_BYTE_RESPONSE[len(OK) :])
     assert gateway(dated).headers.get_all("date") == ["then"]
-    for answer in (gateway("/function/web/"), gateway("/healthz"), gateway("/", host="a/b")):
-        assert [date[-3:] for date in answer.headers.get_all("date")] == ["GMT"]
+    for response in (gateway("/function/web/"), gateway("/healthz"), gateway("/", host="a/b")):
+        assert [date[-3:] for date in response.headers.get_all("date")] == ["GMT"]
 
 
 @pytest.mark.smoke
@@ -215,10 +219,10 @@ def test_a_client_that_has_ended_its_half_gets_its_answer(gateway, path):
 
 def test_http_1_0_needs_no_host_and_gets_no_chunks(gateway):
     """RFC 9112, 3.2 and 6.1."""
-    for path, part in (("web/", b'"host: localhost"'), ("parts", b"\r\n\r\nab")):
+    for path, expected in (("web/", b'"host: localhost"'), ("parts", b"\r\n\r\nab")):
         with connect(gateway) as client:
             client.sendall(f"GET /function/{path} HTTP/1.0\r\n\r\n".encode())
-            assert part in received(client)
+            assert expected in received(client)
 
 
 @pytest.mark.parametrize("connection", ["keep-alive", "close"])

@@ -31,18 +31,18 @@ def send(gateway, path, method="GET", **headers):
 
     def receive():
         response = connection.getresponse()
-        answer = Response(response.status, response.headers, response.read())
+        received = Response(response.status, response.headers, response.read())
         connection.close()
-        return answer
+        return received
 
     return receive
 
 
-def assert_settings_apply(answer):
-    assert answer.status == 200, answer.body
-    assert answer.json()["target"] == "/function/web/hook"
-    assert "authorization: Bearer own" in answer.json()["headers"]
-    assert answer.headers["access-control-allow-origin"] == "https://site.example"
+def assert_settings_apply(response):
+    assert response.status == 200, response.body
+    assert response.json()["target"] == "/function/web/hook"
+    assert "authorization: Bearer own" in response.json()["headers"]
+    assert response.headers["access-control-allow-origin"] == "https://site.example"
 
 
 def test_requests_wait_for_the_first_list(router, start_web_app, start_gateway):
@@ -58,9 +58,9 @@ def test_requests_wait_for_the_first_list(router, start_web_app, start_gateway):
     ]
     assert gateway("/healthz").body == b"ok\n"  # by now, the gateway has read the other requests
     send_catalogue(router, web={"http": SETTINGS, "wanted": 1})
-    answer = hook()
-    assert_settings_apply(answer)
-    assert len(answer.headers["set-cookie"].split(";")[0].split("=")[1]) == AFFINITY_ID_LENGTH
+    response = hook()
+    assert_settings_apply(response)
+    assert len(response.headers["set-cookie"].split(";")[0].split("=")[1]) == AFFINITY_ID_LENGTH
     assert health().json()["target"] == "/healthz"
     assert [receive().status for receive in preflights] == [204, 204]
 
@@ -80,9 +80,9 @@ def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(
     websocket = {"connection": "upgrade", "upgrade": "websocket"}
     pending["websocket"] = send(gateway, "/function/web/", **websocket)
     for request, receive in pending.items():
-        answer = receive()
-        assert (answer.status, answer.headers["retry-after"]) == (503, "1"), request
-        assert answer.json()["error"] == "router_unavailable"
+        response = receive()
+        assert (response.status, response.headers["retry-after"]) == (503, "1"), request
+        assert response.json()["error"] == "router_unavailable"
     for host in ("localhost", "10.0.0.1:8080", "[fd00::1]", "funker_gateway", "admin.example"):
         assert gateway("/healthz", host=host).body == b"ok\n"
     assert gateway("/", host="admin.example").status == 200
@@ -134,6 +134,6 @@ def test_a_request_waits_until_the_reconciler_reports_its_function(
     if not has_joined:
         start_web_replica()
     assert_settings_apply(hook())
-    answer = missing()
-    assert answer.status == 404
-    assert "did you mean 'web'?" in answer.json()["hint"]
+    response = missing()
+    assert response.status == 404
+    assert "did you mean 'web'?" in response.json()["hint"]

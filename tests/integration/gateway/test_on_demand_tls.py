@@ -24,8 +24,8 @@ def request_status(
     def request_status(line: str) -> int:
         with socket.create_connection(("127.0.0.1", port), timeout=SHORT_TIMEOUT_S) as connection:
             connection.sendall(f"{line} HTTP/1.1\r\nhost: gateway\r\n\r\n".encode())
-            with connection.makefile("rb") as answer:
-                return int(answer.read().split()[1])
+            with connection.makefile("rb") as response:
+                return int(response.read().split()[1])
 
     return request_status
 

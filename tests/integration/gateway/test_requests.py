@@ -68,9 +68,9 @@ def test_a_handler_sees_the_request_and_chooses_the_response(
     """
     start_function(code, name="shop_orders", **EIGHT_SLOTS)
     path = "/function/shop_orders/new?id=7"
-    answer = gateway(path, method="PATCH", authorization="Bearer secret")
-    assert (answer.status, answer.headers["location"]) == (201, "/orders/7")
-    assert answer.json() == ["PATCH", "/new", 7, None]
+    response = gateway(path, method="PATCH", authorization="Bearer secret")
+    assert (response.status, response.headers["location"]) == (201, "/orders/7")
+    assert response.json() == ["PATCH", "/new", 7, None]
 
 
 def test_a_function_s_page_has_its_own_origin(
@@ -120,22 +120,22 @@ def test_one_connection_or_many_can_carry_many_requests(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function(ADD, **EIGHT_SLOTS)
-    answers: list[bytes] = []
+    responses: list[bytes] = []
 
-    def ask(x: int) -> None:
+    def send_requests(x: int) -> None:
         connection = gateway.connect()
-        answers.extend(
+        responses.extend(
             gateway("/function/add", {"x": x, "y": y}, connection=connection).body
             for y in range(10)
         )
         connection.close()
 
-    threads = [threading.Thread(target=ask, args=[10 * x]) for x in range(8)]
+    threads = [threading.Thread(target=send_requests, args=[10 * x]) for x in range(8)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(SHORT_TIMEOUT_S)
-    assert sorted(map(int, answers)) == list(range(80))
+    assert sorted(map(int, responses)) == list(range(80))
 
 
 def test_errors_have_a_status_and_a_hint(
@@ -146,25 +146,25 @@ def test_errors_have_a_status_and_a_hint(
     start_function("def handle(): raise ValueError('no such order')", **EIGHT_SLOTS)
     send_catalogue(router, add={})
     gateway = start_gateway()
-    status, headers, _ = answer = gateway("/function/add")
+    status, headers, _ = response = gateway("/function/add")
     assert (status, headers["content-type"]) == (500, "application/json")
-    assert answer.json() == {
+    assert response.json() == {
         "error": "function_error",
         "message": "ValueError: no such order",
         "hint": "`funker logs add` has the traceback.",
     }
     assert headers["x-openfaas-internal"] is None
-    answer = gateway("/function/addd")
-    assert (answer.status, answer.json()["error"]) == (404, "function_not_found")
-    assert "'add'" in answer.json()["hint"]
-    assert answer.headers["x-openfaas-internal"] == "proxy"
+    response = gateway("/function/addd")
+    assert (response.status, response.json()["error"]) == (404, "function_not_found")
+    assert "'add'" in response.json()["hint"]
+    assert response.headers["x-openfaas-internal"] == "proxy"
     text = gateway("/function/add", user_agent="faas-cli/0.17.8 (openfaas; linux; amd64)").body
     assert text == b"ValueError: no such order\n`funker logs add` has the traceback.\n"
     assert gateway("/function/..%2fsystem").status == 404
     assert gateway("/nothing").json()["error"] == "not_found"
     assert gateway("/healthz").body == b"ok\n"
-    told = start_gateway(FUNKER_HTTP_TRACEBACKS="1")("/function/add").json()["traceback"]
-    assert "raise ValueError" in told
+    traceback = start_gateway(FUNKER_HTTP_TRACEBACKS="1")("/function/add").json()["traceback"]
+    assert "raise ValueError" in traceback
 
 
 def test_a_token_permits_the_calls_of_its_key(
@@ -205,8 +205,8 @@ def test_too_large_requests_are_refused(
     )
     assert gateway("/function/small", b"x" * 100_001).status == 413
     assert gateway("/function/add", b"x", cookie="c" * 14_000).status == 200
-    answer = gateway("/function/add", b"x", cookie='"' * 9_000)
-    assert (answer.status, answer.json()["error"]) == (431, "headers_too_large")
+    response = gateway("/function/add", b"x", cookie='"' * 9_000)
+    assert (response.status, response.json()["error"]) == (431, "headers_too_large")
     with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET / HTTP/1.1\r\na: ")
         until(lambda: _is_refused(client), within=30)
@@ -236,8 +236,8 @@ def test_clients_can_shorten_the_timeout(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function(SLOW, **EIGHT_SLOTS)
-    answer = gateway("/function/add", x_timeout="300ms")
-    assert (answer.status, answer.json()["error"]) == (504, "deadline_exceeded")
+    response = gateway("/function/add", x_timeout="300ms")
+    assert (response.status, response.json()["error"]) == (504, "deadline_exceeded")
 
 
 @pytest.mark.release
@@ -248,23 +248,23 @@ def test_a_request_outlives_its_router(
     reports: HandlerReports,
 ) -> None:
     replica = start_function(SLOW, **EIGHT_SLOTS)
-    answers: list[Response] = []
+    responses: list[Response] = []
     path = str(replica.directory / "go")
-    asking = threading.Thread(
-        target=lambda: answers.append(gateway("/function/add", {"until": path}))
+    client = threading.Thread(
+        target=lambda: responses.append(gateway("/function/add", {"until": path}))
     )
-    asking.start()
+    client.start()
     reports.wait()
     router.stop()
     router.start()
     (replica.directory / "go").touch()
-    asking.join(SHORT_TIMEOUT_S)
-    assert [answer.body for answer in answers] == [b"done"]
+    client.join(SHORT_TIMEOUT_S)
+    assert [response.body for response in responses] == [b"done"]
     router.stop()
     # The first request may still go to the old router, and then wait for the next one.
     gateway("/function/add", x_timeout="1s")
-    answer = gateway("/function/add")
-    assert (answer.status, answer.headers["retry-after"]) == (503, "1")
+    response = gateway("/function/add")
+    assert (response.status, response.headers["retry-after"]) == (503, "1")
     router.start()
     until(lambda: gateway("/function/add", {"until": path}).body == b"done", within=30)
 
@@ -275,8 +275,8 @@ def test_a_function_can_have_a_host_name(
     start_function(ADD, **EIGHT_SLOTS)
     send_catalogue(router, add={"http": {"host": "add.example.com", "path": "/v1"}})
     until(lambda: gateway("/v1/x", {"x": 7}, host="Add.example.com:80").body == b"7", within=30)
-    answer = gateway("/v1", {"x": 7}, host="add.example.com")
-    assert answer.headers["content-security-policy"] is None
+    response = gateway("/v1", {"x": 7}, host="add.example.com")
+    assert response.headers["content-security-policy"] is None
     assert gateway("/v11", {"x": 7}, host="add.example.com").status == 404
     assert gateway("/v1", {"x": 7}).status == 404
 
@@ -294,20 +294,20 @@ def test_invalid_requests_do_no_harm(
         b"\r\nX-Call-Id: b\r\nTransfer-Encoding: chunked\r\nConnection: close, te"
         b"\r\n\r\n2\r\n{}\r\n0\r\n\r\n"
     )
-    odd = [
+    invalid = [
         b"CONNECT a:1 HTTP/1.1\r\n\r\n",
         b"OPTIONS * HTTP/1.1\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\n",
         good[:-5],
     ]
-    chance = random.Random(7)
+    rng = random.Random(7)
     for _ in range(300):
         mutated = bytearray(good)
-        for _ in range(chance.randint(1, 4)):
-            mutated[chance.randrange(len(good))] = chance.randrange(256)
-        odd.append(bytes(mutated))
+        for _ in range(rng.randint(1, 4)):
+            mutated[rng.randrange(len(good))] = rng.randrange(256)
+        invalid.append(bytes(mutated))
     clients = []
-    for sent in [good, *odd]:
+    for sent in [good, *invalid]:
         clients.append(socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S))
         clients[-1].sendall(sent)
     statuses = [client.recv(12)[9:] for client in clients]
@@ -327,12 +327,12 @@ def test_a_request_that_arrives_too_slowly_is_refused(
         with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
             client.sendall(begin)
             client.settimeout(0.1)
-            said = b""
-            until_at = time.monotonic() + SHORT_TIMEOUT_S
-            while b"408" not in said:
-                assert time.monotonic() < until_at
+            received = b""
+            deadline = time.monotonic() + SHORT_TIMEOUT_S
+            while b"408" not in received:
+                assert time.monotonic() < deadline
                 try:
-                    said += client.recv(1000)
+                    received += client.recv(1000)
                 except TimeoutError:
                     client.sendall(b"x" if begin else b"")
 
@@ -446,8 +446,8 @@ def test_shutdown_ends_slow_requests_with_an_error(
     gateway.process.terminate()
     response = connection.getresponse()
     assert (response.status, response.headers["retry-after"]) == (503, "1")
-    _, said = gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
-    assert "graceful shutdown timed out, so 1 requests fail" in said.decode()
+    _, stderr = gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
+    assert "graceful shutdown timed out, so 1 requests fail" in stderr.decode()
 
 
 def _read_response_body(client: socket.socket) -> bytes:
@@ -482,10 +482,10 @@ def test_a_reconnecting_browser_makes_no_second_call(
 ) -> None:
     start_function("def handle(n): yield from range(n)", **EIGHT_SLOTS)
     events = {"accept": "text/event-stream"}
-    answer = gateway("/function/add?n=2", **events)
-    first, *others = answer.body.decode().splitlines()
+    response = gateway("/function/add?n=2", **events)
+    first, *others = response.body.decode().splitlines()
     assert others == ["data: 0", "", "data: 1", ""]
-    assert answer.headers["cache-control"] == "no-cache"
+    assert response.headers["cache-control"] == "no-cache"
     again = gateway("/function/add?n=2", last_event_id=first.removeprefix("id: "), **events)
     assert (again.status, again.body) == (204, b"")
     assert gateway("/function/add?n=2", last_event_id="7", **events).status == 200, "its own"

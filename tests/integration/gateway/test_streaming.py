@@ -16,7 +16,7 @@ from tests.integration.conftest import HandlerReports, SupervisedReplica
 from tests.integration.gateway.conftest import Gateway
 
 TEN_SLOTS = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "10"}
-PARTS = """
+STREAMING_HANDLER = """
     import os, time
     import funker
     from reporting import report
@@ -43,7 +43,7 @@ PARTS = """
 
 @pytest.fixture
 def parts(start_function: Callable[..., SupervisedReplica]) -> SupervisedReplica:
-    return start_function(PARTS, name="parts", **TEN_SLOTS)
+    return start_function(STREAMING_HANDLER, name="parts", **TEN_SLOTS)
 
 
 def test_text_is_streamed(gateway: Gateway, parts: SupervisedReplica, tmp_path: Path) -> None:
@@ -73,14 +73,18 @@ def test_text_is_streamed(gateway: Gateway, parts: SupervisedReplica, tmp_path: 
 def test_the_client_chooses_the_format_of_a_stream(
     gateway: Gateway, parts: SupervisedReplica, query: str, accept: str, kind: str, body: bytes
 ) -> None:
-    answer = gateway(f"/function/parts?{query}", accept=accept)
-    said = re.sub(rb"^id: funker/\w+\n", b"", answer.body)
-    assert (answer.headers["content-type"], said) == (kind, body)
+    response = gateway(f"/function/parts?{query}", accept=accept)
+    received = re.sub(rb"^id: funker/\w+\n", b"", response.body)
+    assert (response.headers["content-type"], received) == (kind, body)
 
 
 def test_status_and_headers_go_first(gateway: Gateway, parts: SupervisedReplica) -> None:
-    answer = gateway("/function/parts?status=202")
-    assert (answer.status, answer.headers["x-a"], answer.body) == (202, "b", b"part 0\npart 1\n")
+    response = gateway("/function/parts?status=202")
+    assert (response.status, response.headers["x-a"], response.body) == (
+        202,
+        "b",
+        b"part 0\npart 1\n",
+    )
     head = gateway("/function/parts?status=202", method="HEAD")
     assert (head.status, head.body) == (202, b"")
     assert gateway("/function/parts?status=204").body == b""
@@ -104,9 +108,9 @@ def test_a_download_has_a_content_length(
     song = tmp_path / "song"
     song.write_bytes(bytes(300_000))
     for method, body in (("GET", bytes(299_990)), ("HEAD", b"")):
-        answer = gateway(f"/function/song?path={song}&skip=10", method=method)
-        assert (answer.headers["content-length"], answer.body) == ("299990", body)
-        assert answer.headers["content-type"] == "audio/mpeg"
+        response = gateway(f"/function/song?path={song}&skip=10", method=method)
+        assert (response.headers["content-length"], response.body) == ("299990", body)
+        assert response.headers["content-type"] == "audio/mpeg"
 
 
 @pytest.mark.parametrize("announced", [5, 20])
@@ -163,9 +167,9 @@ def test_a_too_large_answer_suggests_streaming(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function("def handle(): return 'x' * 2000", name="large", FUNKER_MAX_BODY="1000")
-    answer = gateway("/function/large").json()
-    assert answer["error"] == "payload_too_large"
-    assert "FUNKER_STREAM=1" in answer["hint"], "the client may be curl"
+    response = gateway("/function/large").json()
+    assert response["error"] == "payload_too_large"
+    assert "FUNKER_STREAM=1" in response["hint"], "the client may be curl"
 
 
 def test_a_late_failure_differs_from_a_normal_end(
@@ -179,8 +183,8 @@ def test_a_late_failure_differs_from_a_normal_end(
         response.read()
     assert caught.value.partial == b"part 0\n"
     connection.close()
-    answer = gateway("/function/parts?fail=1&kind=json", accept="text/event-stream")
-    first, last, _ = answer.body.split(b"\n\n")
+    events = gateway("/function/parts?fail=1&kind=json", accept="text/event-stream")
+    first, last, _ = events.body.split(b"\n\n")
     assert first.endswith(b'\ndata: {"n":0}')
     assert last.startswith(b'event: error\ndata: {"error": "function_error"')
     gateway.stop()  # must not print an error
@@ -189,7 +193,7 @@ def test_a_late_failure_differs_from_a_normal_end(
 def test_a_disconnect_stops_the_handler(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica], reports: HandlerReports
 ) -> None:
-    start_function(PARTS, name="parts", FUNKER_ISOLATION="none")
+    start_function(STREAMING_HANDLER, name="parts", FUNKER_ISOLATION="none")
     connection = gateway.connect()
     connection.request("GET", "/function/parts?to=1000000000")
     response = connection.getresponse()
@@ -238,8 +242,8 @@ def test_a_handler_can_stream_a_body_of_any_size(
     ]
     head = b'--x\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n'
     form = b"".join((head, body[: 1 << 20], b"\r\n--x--\r\n"))
-    answer = gateway("/function/digest", form, content_type="multipart/form-data; boundary=x")
-    assert answer.json() == ["POST", hashlib.sha256(body[: 1 << 20]).hexdigest()]
+    response = gateway("/function/digest", form, content_type="multipart/form-data; boundary=x")
+    assert response.json() == ["POST", hashlib.sha256(body[: 1 << 20]).hexdigest()]
     for name, kind in (("whole", "text/plain"), ("digest", "multipart/form-data; boundary=x")):
         refused = gateway(f"/function/{name}", head + body, content_type=kind)
         assert (refused.status, refused.json()["error"]) == (413, "payload_too_large")

@@ -118,23 +118,25 @@ def test_only_server_errors_mark_a_span_as_failed(
     endpoint = f"http://127.0.0.1:{collector.server_port}"
     gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     statuses = {}
-    for path in ("/add", *(f"/add/{way}" for way in ERROR_BY_PATH), "/nobody"):
+    for path in ("/add", *(f"/add/{name}" for name in ERROR_BY_PATH), "/nobody"):
         with contextlib.suppress(http.client.IncompleteRead):
             statuses[path] = gateway(f"/function{path}").status
     gateway.stop()
-    found = {}
+    errors = {}
     for span in collector.all:
         if span.kind == SERVER:
-            told = {each.key: each.value for each in span.attributes}
-            assert told["http.request.method"].string_value == "GET"
-            error = told["error.type"].string_value if "error.type" in told else ""
+            attributes = {attribute.key: attribute.value for attribute in span.attributes}
+            assert attributes["http.request.method"].string_value == "GET"
+            error = attributes["error.type"].string_value if "error.type" in attributes else ""
             assert (span.status.code == ERROR) == bool(error)
-            found[told["url.path"].string_value.removeprefix("/function")] = error
-            status = told.get("http.response.status_code")
-            assert (status and status.int_value) == statuses.get(told["url.path"].string_value[9:])
-    assert found == {
+            errors[attributes["url.path"].string_value.removeprefix("/function")] = error
+            status = attributes.get("http.response.status_code")
+            assert (status and status.int_value) == statuses.get(
+                attributes["url.path"].string_value[9:]
+            )
+    assert errors == {
         "/add": "",
-        **{f"/add/{way}": error for way, error in ERROR_BY_PATH.items()},
+        **{f"/add/{name}": error for name, error in ERROR_BY_PATH.items()},
         "/nobody": "",
     }
 

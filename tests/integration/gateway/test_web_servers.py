@@ -37,20 +37,22 @@ def exchange(gateway: Gateway, sent: bytes, *, until: bytes = b"") -> bytes:
     """Send bytes, and return what comes before the end of the connection, or up to `until`."""
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(sent)
-        got = b""
-        while (not until or until not in got) and (data := client.recv(65536)):
-            got += data
-    return got
+        received = b""
+        while (not until or until not in received) and (data := client.recv(65536)):
+            received += data
+    return received
 
 
 def test_a_request_arrives_with_its_headers_and_length(gateway: Gateway) -> None:
-    answer = gateway("/function/web/a%20b?c=d&e", b"123", "PUT", x_mine="1", x_forwarded_for="lies")
-    got = answer.json()
-    assert (got["method"], got["target"], got["size"]) == ("PUT", "/a%20b?c=d&e", 3)
+    response = gateway(
+        "/function/web/a%20b?c=d&e", b"123", "PUT", x_mine="1", x_forwarded_for="lies"
+    )
+    received = response.json()
+    assert (received["method"], received["target"], received["size"]) == ("PUT", "/a%20b?c=d&e", 3)
     assert {"x-mine: 1", "content-length: 3", "x-forwarded-prefix: /function/web"} <= {
-        *got["headers"]
+        *received["headers"]
     }
-    assert answer.headers["x-call-id"]
+    assert response.headers["x-call-id"]
 
 
 def test_requests_share_connections_to_the_server(gateway: Gateway) -> None:
@@ -58,10 +60,10 @@ def test_requests_share_connections_to_the_server(gateway: Gateway) -> None:
 
 
 def test_a_chunked_body_arrives_whole(gateway: Gateway) -> None:
-    parts = iter([b"a" * 70_000, b"b" * 300_000, b"c"])
-    got = gateway("/function/web/", parts, "POST").json()
-    assert got["size"] == 370_001
-    assert "transfer-encoding: chunked" in got["headers"]
+    chunks = iter([b"a" * 70_000, b"b" * 300_000, b"c"])
+    received = gateway("/function/web/", chunks, "POST").json()
+    assert received["size"] == 370_001
+    assert "transfer-encoding: chunked" in received["headers"]
 
 
 def test_an_early_refusal_of_a_large_body_reaches_the_client(gateway: Gateway) -> None:
@@ -116,21 +118,21 @@ def test_a_slow_download_holds_up_nobody_after_it(gateway: Gateway) -> None:
 )  # fmt: skip
 def test_an_answer_passes_unchanged(gateway: Gateway, raw: str, status: int, body: bytes) -> None:
     for _ in range(2):  # the next request gets an answer of its own
-        answer = gateway(f"/function/web/raw?{quote(raw)}")
-        assert (answer.status, answer.body) == (status, body)
+        response = gateway(f"/function/web/raw?{quote(raw)}")
+        assert (response.status, response.body) == (status, body)
 
 
 def test_cookies_return_to_their_function_alone(router: RouterProcess, gateway: Gateway) -> None:
     cookie = "Set-Cookie: a=1; Path=/; HttpOnly\r\n\r\n"
     raw = quote(f"HTTP/1.1 103 Hints\r\n{cookie}HTTP/1.1 204 No\r\n{cookie}")
     request = f"GET /function/web/raw?{raw} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"
-    got = exchange(gateway, request.encode())
-    assert got.count(b"\r\nset-cookie: a=1; HttpOnly; Path=/function/web\r\n") == 2
-    assert got.count(b"a=1") == 2
+    received = exchange(gateway, request.encode())
+    assert received.count(b"\r\nset-cookie: a=1; HttpOnly; Path=/function/web\r\n") == 2
+    assert received.count(b"a=1") == 2
     send_catalogue(router, web={"http": {"host": "web.example", "port": 1}})
     raw = quote(f"HTTP/1.1 204 No\r\n{cookie}")
-    answer = gateway(f"/raw?{raw}", host="web.example")
-    assert answer.headers["set-cookie"] == "a=1; Path=/; HttpOnly"
+    response = gateway(f"/raw?{raw}", host="web.example")
+    assert response.headers["set-cookie"] == "a=1; Path=/; HttpOnly"
 
 
 def test_early_hints_come_before_the_answer(gateway: Gateway) -> None:
@@ -139,21 +141,25 @@ def test_early_hints_come_before_the_answer(gateway: Gateway) -> None:
         "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\na",
     )
     request = f"GET /function/web/raw?{quote(hints + end)} HTTP/1.1\r\nhost: a\r\n\r\n"
-    got = exchange(gateway, request.encode(), until=b"\r\n\r\na")
-    assert got.startswith(f"{hints}HTTP/1.1 200 OK\r\n".encode())
+    received = exchange(gateway, request.encode(), until=b"\r\n\r\na")
+    assert received.startswith(f"{hints}HTTP/1.1 200 OK\r\n".encode())
 
 
 def test_an_answer_without_a_length_ends_with_the_connection(gateway: Gateway) -> None:
     raw = quote("HTTP/1.1 200 OK\r\n\r\nabc")
-    answer = gateway(f"/function/web/raw?{raw}", x_then="close")
-    assert (answer.status, answer.body) == (200, b"abc")
+    response = gateway(f"/function/web/raw?{raw}", x_then="close")
+    assert (response.status, response.body) == (200, b"abc")
 
 
 @pytest.mark.parametrize("length", ["1234", "0"])
 def test_head_has_the_length_of_the_answer(gateway: Gateway, length: str) -> None:
     raw = quote(f"HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n")
-    answer = gateway(f"/function/web/raw?{raw}", method="HEAD")
-    assert (answer.status, answer.headers["content-length"], answer.body) == (200, length, b"")
+    response = gateway(f"/function/web/raw?{raw}", method="HEAD")
+    assert (response.status, response.headers["content-length"], response.body) == (
+        200,
+        length,
+        b"",
+    )
     assert gateway("/function/web/next").json()["target"] == "/next"
 
 
@@ -164,9 +170,9 @@ def test_an_answer_that_breaks_off_never_looks_complete(gateway: Gateway) -> Non
     ):
         raw = quote(f"HTTP/1.1 200 OK\r\n{framing}")
         request = f"GET /function/web/raw?{raw} HTTP/1.1\r\nhost: a\r\nx-then: close\r\n\r\n"
-        got = exchange(gateway, request.encode())
-        assert b"abc" in got
-        assert not got.endswith(b"0\r\n\r\n")
+        received = exchange(gateway, request.encode())
+        assert b"abc" in received
+        assert not received.endswith(b"0\r\n\r\n")
 
 
 @pytest.mark.parametrize(
@@ -185,8 +191,8 @@ def test_bytes_after_an_answer_are_no_answer_to_the_next_request(
 
 
 def test_nonsense_from_the_server_is_a_502(gateway: Gateway) -> None:
-    answer = gateway(f"/function/web/raw?{quote('SSH-2.0-nonsense' + chr(10))}")
-    assert (answer.status, answer.json()["error"]) == (502, "replica_lost")
+    response = gateway(f"/function/web/raw?{quote('SSH-2.0-nonsense' + chr(10))}")
+    assert (response.status, response.json()["error"]) == (502, "replica_lost")
 
 
 @pytest.mark.parametrize(
@@ -198,12 +204,12 @@ def test_nonsense_from_the_server_is_a_502(gateway: Gateway) -> None:
 )
 def test_a_body_is_never_another_request(gateway: Gateway, headers: str) -> None:
     body = b"GET /function/web/second HTTP/1.1\r\nhost: a\r\n"[:44].ljust(44, b"x")
-    got = exchange(
+    received = exchange(
         gateway,
         f"POST /function/web/first HTTP/1.1\r\nhost: a\r\n{headers}\r\n".encode() + body,
         until=b"}",
     )
-    assert b'"size": 44' in got
+    assert b'"size": 44' in received
     assert gateway("/function/web/third").json()["target"] == "/third"
 
 
@@ -219,13 +225,13 @@ def test_a_new_host_name_works_at_once(
     gateway = start_gateway()
     for host in ("a.example", "b.localhost", "c.example"):
         send_catalogue(router, web={"http": {"host": host, "port": 1}})
-        got = exchange(
+        received = exchange(
             gateway,
             f"GET /raw?{SWITCH} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\n"
             "upgrade: websocket\r\n\r\n".encode(),
             until=b"hello",
         )
-        assert got.startswith(b"HTTP/1.1 101 Go\r\n")
+        assert received.startswith(b"HTTP/1.1 101 Go\r\n")
         for number, path in enumerate(("/", "/one", "/page/one", "/events", "/mcp")):
             name = f"www{number}{host}"
             send_catalogue(router, web={"http": {"host": name, "port": 1}})
@@ -245,8 +251,8 @@ def test_a_function_without_websockets_answers_a_request_for_one(
         offer = (
             f"GET / HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
         )
-        got = exchange(gateway, offer.encode(), until=b"only text")
-        assert got.startswith(b"HTTP/1.1 200 ")
+        received = exchange(gateway, offer.encode(), until=b"only text")
+        assert received.startswith(b"HTTP/1.1 200 ")
 
 
 def _websocket(gateway: Gateway) -> socket.socket:
@@ -261,12 +267,12 @@ def _websocket(gateway: Gateway) -> socket.socket:
 
 
 def _receive(client: socket.socket, until: bytes) -> bytes:
-    got = b""
-    while until not in got:
+    received = b""
+    while until not in received:
         data = client.recv(65536)
-        assert data, got
-        got += data
-    return got
+        assert data, received
+        received += data
+    return received
 
 
 def test_a_websocket_s_bytes_pass_both_ways(gateway: Gateway) -> None:
@@ -332,8 +338,8 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
         with _websocket(gateway) as closed_at_sigterm:
             gateway.process.terminate()
             assert closed_at_sigterm.recv(1) == b""
-        answer = gateway("/function/web/")
-        assert (answer.status, answer.headers["connection"]) == (200, "close")
+        response = gateway("/function/web/")
+        assert (response.status, response.headers["connection"]) == (200, "close")
     gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert gateway.process.returncode == 0
 
@@ -354,21 +360,21 @@ def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
 
 
 def test_no_other_upgrade_passes(gateway: Gateway) -> None:
-    got = exchange(
+    received = exchange(
         gateway,
         b"GET /function/web/ HTTP/1.1\r\nhost: a\r\nconnection: upgrade, http2-settings\r\n"
         b"upgrade: h2c\r\nhttp2-settings: x\r\n\r\n",
         until=b"}",
     )
-    assert b"HTTP/1.1 200" in got
-    assert b"h2c" not in got
+    assert b"HTTP/1.1 200" in received
+    assert b"h2c" not in received
 
 
 def test_a_connect_is_refused(gateway: Gateway) -> None:
-    got = exchange(
+    received = exchange(
         gateway, b"CONNECT a.example:443 HTTP/1.1\r\nhost: a.example\r\n\r\n", until=b"}"
     )
-    assert got.startswith(b"HTTP/1.1 400 ")
+    assert received.startswith(b"HTTP/1.1 400 ")
 
 
 def test_a_killed_server_fails_its_open_requests_alone(
@@ -378,8 +384,8 @@ def test_a_killed_server_fails_its_open_requests_alone(
     gateway = start_gateway()
     wait_until_proxied(gateway)
     pid = gateway("/function/web/").json()["pid"]
-    answer = gateway("/function/web/kill", b"")
-    assert (answer.status, answer.json()["error"]) == (502, "replica_lost")
+    response = gateway("/function/web/kill", b"")
+    assert (response.status, response.json()["error"]) == (502, "replica_lost")
     # The kernel closes a killed process's sockets one by one. Until it gets to the listening one,
     # it still accepts connections, and their requests are open requests too.
     assert is_gone(pid)
@@ -393,8 +399,8 @@ def test_a_server_that_takes_too_long_gets_no_more_time(
     start_web_app(FUNKER_TIMEOUT="1s")
     gateway = start_gateway()
     wait_until_proxied(gateway)
-    answer = gateway("/function/web/sleep?20")
-    assert (answer.status, answer.json()["error"]) == (504, "function_timeout")
+    response = gateway("/function/web/sleep?20")
+    assert (response.status, response.json()["error"]) == (504, "function_timeout")
     after = gateway("/function/web/again")
     assert after.json().get("target") == "/again", after.body
 
@@ -431,12 +437,12 @@ def test_a_client_may_read_slowly(
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
         client.connect(("127.0.0.1", gateway.port))
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
-        received, until = 0, time.monotonic() + 3
+        received, slow_until = 0, time.monotonic() + 3
         while received < 50_000_000:  # more than all buffers hold
             data = client.recv(65536)
             assert data
             received += len(data)
-            if time.monotonic() < until:
+            if time.monotonic() < slow_until:
                 time.sleep(0.1)
 
 
@@ -446,14 +452,14 @@ def test_a_replica_leaves_only_after_its_requests(
     replica = start_web_app()
     gateway = start_gateway()
     wait_until_proxied(gateway)
-    answers: list[Any] = []
-    client = threading.Thread(target=lambda: answers.append(gateway("/function/web/sleep?1")))
+    responses: list[Any] = []
+    client = threading.Thread(target=lambda: responses.append(gateway("/function/web/sleep?1")))
     client.start()
     time.sleep(0.3)  # the request is at the server by then, and for a second
     replica.restarts = False
     os.kill(replica.main_pid, signal.SIGTERM)
     client.join(SHORT_TIMEOUT_S)
-    assert answers[0].status == 204
+    assert responses[0].status == 204
     assert replica.next_exit().status == 0
 
 
@@ -461,27 +467,27 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     start_web_app()
-    leaving, staying = (
+    draining, surviving = (
         start_gateway(FUNKER_GATEWAYS="2", **{"listener.SHUTDOWN_DELAY_S": 5}) for _ in range(2)
     )
-    for gateway in (leaving, staying):
+    for gateway in (draining, surviving):
         wait_until_proxied(gateway)
     is_known, is_over = threading.Event(), threading.Event()
-    answers, goodbyes = list[int](), list[None]()
+    responses, closed_connections = list[int](), list[None]()
 
     def client() -> None:
         """Send requests like a load balancer that hears of the end late."""
         while not is_over.is_set():
-            gateway = staying if is_known.is_set() else leaving
+            gateway = surviving if is_known.is_set() else draining
             with contextlib.closing(gateway.connect()) as connection:
-                has_left = False
-                while not (has_left or is_over.is_set()):
+                is_closed = False
+                while not (is_closed or is_over.is_set()):
                     connection.request("GET", "/function/web/")
-                    answer = connection.getresponse()
-                    answers.append(answer.status)
-                    if has_left := answer.getheader("connection") == "close":
-                        goodbyes.append(None)
-                    answer.read()
+                    response = connection.getresponse()
+                    responses.append(response.status)
+                    if is_closed := response.getheader("connection") == "close":
+                        closed_connections.append(None)
+                    response.read()
 
     def await_more(items: Sequence[object]) -> None:
         count = len(items)
@@ -490,13 +496,13 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
     with ThreadPoolExecutor() as threads, contextlib.ExitStack() as ending:
         ending.callback(is_over.set)
         clients = [threads.submit(client) for _ in range(8)]
-        await_more(answers)
-        leaving.process.terminate()
-        await_more(goodbyes)
+        await_more(responses)
+        draining.process.terminate()
+        await_more(closed_connections)
         is_known.set()
-        leaving.stop()
-        await_more(answers)
+        draining.stop()
+        await_more(responses)
         is_over.set()
-        for each in clients:
-            each.result()
-    assert {*answers} == {200}
+        for future in clients:
+            future.result()
+    assert {*responses} == {200}

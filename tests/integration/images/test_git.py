@@ -70,9 +70,11 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def repository(tmp_path: Path) -> Repository:
-    made = Repository(tmp_path / "work" / "add")
-    made.commit({"handler.py": HANDLER, "jobs/sub/handler.py": "def handle(x, y): return x - y\n"})
-    return made
+    repository = Repository(tmp_path / "work" / "add")
+    repository.commit(
+        {"handler.py": HANDLER, "jobs/sub/handler.py": "def handle(x, y): return x - y\n"}
+    )
+    return repository
 
 
 @pytest.fixture
@@ -321,13 +323,13 @@ def test_an_update_keeps_files_that_are_in_use(fetch, repository, cache, progres
 
 def test_what_a_killed_command_left_is_fetched_again(fetch, repository, cache):
     fetch(repository.address)
-    (shelf,) = cache.iterdir()
-    (shelf / "fetching-abc" / "files").mkdir(parents=True)
-    (shelf / "current.json").write_text('{"commit": ')
+    (entry,) = cache.iterdir()
+    (entry / "fetching-abc" / "files").mkdir(parents=True)
+    (entry / "current.json").write_text('{"commit": ')
 
     assert text(fetch(repository.address)) == HANDLER
-    assert not (shelf / "fetching-abc").exists()
-    assert json.loads((shelf / "current.json").read_text())["repository"] == repository.address
+    assert not (entry / "fetching-abc").exists()
+    assert json.loads((entry / "current.json").read_text())["repository"] == repository.address
 
 
 def test_two_commands_at_once_fetch_once(repository):
@@ -524,11 +526,11 @@ def password_server() -> Iterator[tuple[str, list[str]]]:
 
 def test_git_asks_for_no_password(fetch, password_server, tmp_path, monkeypatch):
     url, seen = password_server
-    ask = tmp_path / "ask"
-    ask.write_text(f"#!/bin/sh\ntouch {tmp_path}/asked\necho me\n")
-    ask.chmod(0o755)
-    monkeypatch.setenv("GIT_ASKPASS", str(ask))
-    monkeypatch.setenv("SSH_ASKPASS", str(ask))
+    askpass = tmp_path / "ask"
+    askpass.write_text(f"#!/bin/sh\ntouch {tmp_path}/asked\necho me\n")
+    askpass.chmod(0o755)
+    monkeypatch.setenv("GIT_ASKPASS", str(askpass))
+    monkeypatch.setenv("SSH_ASKPASS", str(askpass))
 
     with pytest.raises(FetchError, match=r"could not read Username.*prompts disabled") as caught:
         fetch(f"{url}/o/r//s@main")

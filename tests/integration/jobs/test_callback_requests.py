@@ -28,7 +28,7 @@ def callback_call(url: str, caller: str = "shop", body: bytes = b"3") -> Call:
 
 @asynccontextmanager
 async def server(
-    answer: bytes, *, goes_on: bool = False, tls: ssl.SSLContext | None = None
+    response: bytes, *, is_endless: bool = False, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[int, list[bytes]]]:
     """Answer each connection with these bytes. Yields the port, and the headers of all requests."""
     heads: list[bytes] = []
@@ -36,8 +36,8 @@ async def server(
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             heads.append(await reader.readuntil(b"\r\n\r\n"))
-            writer.write(answer)
-            while goes_on:
+            writer.write(response)
+            while is_endless:
                 writer.write(b"x" * 65536)
                 await writer.drain()
             await reader.read()
@@ -63,7 +63,7 @@ async def test_the_request_contains_the_function_s_answer() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "goes_on", "says"),
+    ("response", "is_endless", "message"),
     [
         # The server would see a second request if the redirect were followed.
         (b"HTTP/1.1 307 Go\r\nLocation: /elsewhere\r\n\r\n", False, "status 307"),
@@ -74,11 +74,11 @@ async def test_the_request_contains_the_function_s_answer() -> None:
     ],
 )
 async def test_a_hostile_server_only_causes_an_error(
-    monkeypatch: pytest.MonkeyPatch, answer: bytes, goes_on: bool, says: str
+    monkeypatch: pytest.MonkeyPatch, response: bytes, is_endless: bool, message: str
 ) -> None:
-    monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 0.3 if "within" in says else 20.0)
-    async with server(answer, goes_on=goes_on) as (port, heads):
-        with pytest.raises(FunctionError, match=says):
+    monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 0.3 if "within" in message else 20.0)
+    async with server(response, is_endless=is_endless) as (port, heads):
+        with pytest.raises(FunctionError, match=message):
             await callback_sender.CallbackSender(AllowedHosts())(
                 callback_call(f"http://127.0.0.1:{port}")
             )
@@ -140,11 +140,11 @@ async def test_the_next_address_of_a_host_is_tried(
     monkeypatch.setattr(callback_sender, "CONNECT_TIMEOUT_S", 0.2, raising=False)
     monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 5.0)
     async with server(b"HTTP/1.1 200 OK\r\n\r\n") as (port, heads):
-        found = [
+        addresses = [
             (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))
             for address in ("127.0.0.2", "127.0.0.1")
         ]
-        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
         with socket.socket() as other, socket.socket() as filler:
             other.bind(("127.0.0.2", port))
             if first != "refuses":

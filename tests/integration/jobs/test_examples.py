@@ -66,13 +66,13 @@ def test_three_functions_receive_an_upload(running_machine: Machine) -> None:
 
     def publish() -> dict[str, str]:
         file = "@examples/upload/sales.csv"
-        told = json.loads(
+        jobs = json.loads(
             run_funker(running_machine, "publish", "uploads.sales", "-d", file, "--json")
         )
-        return {each["function"]: each["id"] for each in told}
+        return {job["function"]: job["id"] for job in jobs}
 
     until(lambda: len(publish()) == 3, "all of them")
-    answers = {name: funker.Job(id).result(WAIT_TIMEOUT_S) for name, id in publish().items()}
-    assert answers["totals"] == {"tea": 5.0, "cake": 4.0}
-    assert answers["preview"] == ["item,price", "tea,2.5", "cake,4"]
-    assert len(answers["digest"]) == 64
+    results = {name: funker.Job(id).result(WAIT_TIMEOUT_S) for name, id in publish().items()}
+    assert results["totals"] == {"tea": 5.0, "cake": 4.0}
+    assert results["preview"] == ["item,price", "tea,2.5", "cake,4"]
+    assert len(results["digest"]) == 64

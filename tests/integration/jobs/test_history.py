@@ -33,16 +33,16 @@ def handle(do=""):
 def listed_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
     done = machine.funker("calls", *words, "--json")
     assert done.code == 0, done.stderr
-    found: list[dict[str, Any]] = json.loads(done.stdout)
-    return found
+    records: list[dict[str, Any]] = json.loads(done.stdout)
+    return records
 
 
 def stored_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
     """Return the records in the jobs' database."""
-    asked = machine.funker("call", "funker.jobs", "do=calls", "--json", *words)
-    assert asked.code == 0, asked.stderr
-    found: list[dict[str, Any]] = json.loads(asked.stdout)["calls"]
-    return found
+    done = machine.funker("call", "funker.jobs", "do=calls", "--json", *words)
+    assert done.code == 0, done.stderr
+    records: list[dict[str, Any]] = json.loads(done.stdout)["calls"]
+    return records
 
 
 def test_the_record_of_a_call_outlives_router_replica_and_function(
@@ -63,16 +63,16 @@ def test_the_record_of_a_call_outlives_router_replica_and_function(
     assert (first["body_size"], first["answer_size"]) == (2, 4)
     assert (failed["outcome"], failed["exit"]) == ("function_error", 0)
     assert long["source"] == f"job:{job}"
-    assert [each["id"] for each in listed_calls(running_machine, "--failed", "--since", "1h")] == [
-        failed["id"]
-    ]
+    assert [
+        record["id"] for record in listed_calls(running_machine, "--failed", "--since", "1h")
+    ] == [failed["id"]]
     assert listed_calls(running_machine, "--since", "2000000000") == []
     assert len(listed_calls(running_machine, "--since", "1960-01-01")) == 3
     # Of 20 MB of output, only the end is kept.
-    said = running_machine.funker("logs", "work", "--call", long["id"][:12])
-    assert said.stdout.endswith("x\nthe end\n")
-    assert len(said.stdout) <= 8192
-    assert "a router was killed" not in said.stderr
+    logs = running_machine.funker("logs", "work", "--call", long["id"][:12])
+    assert logs.stdout.endswith("x\nthe end\n")
+    assert len(logs.stdout) <= 8192
+    assert "a router was killed" not in logs.stderr
     assert "a router was killed" in running_machine.funker("calls").stderr
     missing = running_machine.funker("calls", "wrok")
     assert (missing.code, missing.stdout) == (127, "")
@@ -90,7 +90,9 @@ def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine:
     done = running_machine.funker("replay", call[:12])
     assert (done.code, done.stdout) == (0, '[1,7,"blue"]\n'), done.stderr
     assert "once more" in done.stderr
-    until(lambda: by_hand in {each["id"] for each in stored_calls(running_machine)}, "the record")
+    until(
+        lambda: by_hand in {record["id"] for record in stored_calls(running_machine)}, "the record"
+    )
     refused = running_machine.funker("replay", by_hand)
     assert "is not the call of a job" in refused.stderr
     assert "there is no job" in running_machine.funker("replay", "abcdef").stderr
@@ -166,8 +168,10 @@ def test_as_many_calls_are_listed_as_asked_for(running_machine: Machine) -> None
     store = Store(str(running_machine.state.jobs))
     CallHistoryStore(store).add(records, RouterProgress("", now, 0, 0.0, complete=True))
     store.close()
-    latest = [each.id for each in reversed(records)]
-    assert [each["id"] for each in listed_calls(running_machine, "work", "-n", "2200")] == latest[
-        :2200
-    ]
-    assert [each["id"] for each in listed_calls(running_machine, "work", "-n", "9999")] == latest
+    latest = [record.id for record in reversed(records)]
+    assert [
+        record["id"] for record in listed_calls(running_machine, "work", "-n", "2200")
+    ] == latest[:2200]
+    assert [
+        record["id"] for record in listed_calls(running_machine, "work", "-n", "9999")
+    ] == latest

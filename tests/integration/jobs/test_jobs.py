@@ -20,8 +20,8 @@ from tests.waiting import WAIT_TIMEOUT_S, until
 #: Records each run in its own file before the replica may be lost.
 RECORD_RUN = """
 import os, time
-def handle(place, n=0, sleep=0.0, fail=False, **_):
-    with open(os.path.join(place, str(n)), "a") as file:
+def handle(runs_dir, n=0, sleep=0.0, fail=False, **_):
+    with open(os.path.join(runs_dir, str(n)), "a") as file:
         file.write("x")
     time.sleep(sleep)
     if fail:
@@ -31,20 +31,20 @@ def handle(place, n=0, sleep=0.0, fail=False, **_):
 
 
 @pytest.fixture
-def place(running_machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
+def runs_dir(running_machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The directory for the runs of `note`. This process finds the controller."""
     running_machine.deploy(
         RECORD_RUN, "note", isolation="process", slots=4, writable=(str(running_machine.sources),)
     )
     monkeypatch.setenv("FUNKER_STATE_DIR", str(running_machine.root))
     monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
-    place = running_machine.sources / "runs"
-    place.mkdir()
-    return place
+    runs_dir = running_machine.sources / "runs"
+    runs_dir.mkdir()
+    return runs_dir
 
 
-def run_counts(place: Path) -> dict[str, int]:
-    return {file.name: len(file.read_text()) for file in place.iterdir()}
+def run_counts(runs_dir: Path) -> dict[str, int]:
+    return {file.name: len(file.read_text()) for file in runs_dir.iterdir()}
 
 
 def kill_job_service(machine: Machine) -> None:
@@ -57,13 +57,13 @@ def run_funker(machine: Machine, *words: str) -> str:
 
 
 @pytest.mark.smoke
-async def test_a_job_has_a_result_a_state_and_a_callback(place: Path) -> None:
+async def test_a_job_has_a_result_a_state_and_a_callback(runs_dir: Path) -> None:
     note = funker.function("note")
-    job = note.later(callback="note").submit(place=str(place), n=7)
+    job = note.later(callback="note").submit(runs_dir=str(runs_dir), n=7)
     assert job.result(WAIT_TIMEOUT_S) == await job == 7
     assert job.status()["state"] == "done"
     assert funker.Job(job.id).result() == 7
-    failed = funker.submit("note", place=str(place), fail=True)
+    failed = funker.submit("note", runs_dir=str(runs_dir), fail=True)
     with pytest.raises(funker.FunctionError, match="on purpose"):
         await failed
     assert failed.status()["state"] == "dead"
@@ -76,7 +76,7 @@ import funker
 def parts():
     yield 1
     yield 2j
-ANSWERS = {
+RESULTS = {
     "object": object,
     "nan": lambda: float("nan"),
     "nested": lambda: {"image": object()},
@@ -85,17 +85,17 @@ ANSWERS = {
     "header": lambda: funker.Response("", headers={"x": "a\\nb"}),
     "headers": lambda: funker.Response("", headers={"x": "a" * 40_000}),
     "large": lambda: b"x" * (16 * 1024 * 1024 + 1),
-    "caller": lambda: funker.call("unsendable", place=os.environ["INNER"], answer="object"),
+    "caller": lambda: funker.call("unsendable", runs_dir=os.environ["INNER"], kind="object"),
 }
-def handle(place, answer):
-    with open(os.path.join(place, answer), "a") as file:
+def handle(runs_dir, kind):
+    with open(os.path.join(runs_dir, kind), "a") as file:
         file.write("x")
-    return ANSWERS[answer]()
+    return RESULTS[kind]()
 """
 
 
 def test_work_whose_answer_can_never_be_sent_is_done_once(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     inner = running_machine.sources / "inner"
     inner.mkdir()
@@ -108,13 +108,13 @@ def test_work_whose_answer_can_never_be_sent_is_done_once(
         env={"INNER": str(inner)},
         calls=CallPolicy(retries=2, backoff=0.01, idempotent=True),
     )
-    answers = "object", "nan", "nested", "chunk", "status", "header", "headers", "large", "caller"
+    kinds = "object", "nan", "nested", "chunk", "status", "header", "headers", "large", "caller"
     function = funker.function("unsendable").later(retries=3)
-    jobs = [function.submit(place=str(place), answer=answer) for answer in answers]
+    jobs = [function.submit(runs_dir=str(runs_dir), kind=kind) for kind in kinds]
     for job in jobs:
         with pytest.raises((funker.FunctionError, funker.PayloadTooLarge)):
             job.result(WAIT_TIMEOUT_S)
-    assert run_counts(place) == dict.fromkeys(answers, 1)
+    assert run_counts(runs_dir) == dict.fromkeys(kinds, 1)
     assert run_counts(inner) == {"object": 1}
 
 
@@ -132,28 +132,30 @@ def handle(id, state, size, **_):
 
 
 @pytest.mark.release
-def test_a_job_may_be_as_large_as_a_call(running_machine: Machine, place: Path) -> None:
+def test_a_job_may_be_as_large_as_a_call(running_machine: Machine, runs_dir: Path) -> None:
     running_machine.deploy(LARGE, "large", isolation="process", slots=1)
     running_machine.deploy(
         CALLBACK,
         "told",
         isolation="process",
-        env={"TOLD": str(place / "told")},
-        writable=(str(place),),
+        env={"TOLD": str(runs_dir / "told")},
+        writable=(str(runs_dir),),
     )
     large = funker.function("large")
-    whole = os.urandom(16 * 1024 * 1024)
-    job = large.later(callback="told").submit(whole)
-    assert job.result(WAIT_TIMEOUT_S) == whole
-    until(lambda: (place / "told").exists(), "the callback")
-    until(lambda: (place / "told").read_text() == f"{job.id} done {len(whole)}", "its words")
+    payload = os.urandom(16 * 1024 * 1024)
+    job = large.later(callback="told").submit(payload)
+    assert job.result(WAIT_TIMEOUT_S) == payload
+    until(lambda: (runs_dir / "told").exists(), "the callback")
+    until(lambda: (runs_dir / "told").read_text() == f"{job.id} done {len(payload)}", "its words")
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 16777216"):
-        large.submit(whole + b"1")
+        large.submit(payload + b"1")
     assert large.submit(b"1").result(WAIT_TIMEOUT_S) == b"1"
 
 
-def test_commands_submit_list_cancel_and_retry_jobs(running_machine: Machine, place: Path) -> None:
-    to = f"place={place}"
+def test_commands_submit_list_cancel_and_retry_jobs(
+    running_machine: Machine, runs_dir: Path
+) -> None:
+    to = f"runs_dir={runs_dir}"
     id = run_funker(running_machine, "submit", "note", to, "n=1", "--idempotency-key", "one")
     assert (
         run_funker(running_machine, "submit", "note", to, "n=1", "--idempotency-key", "one") == id
@@ -164,7 +166,7 @@ def test_commands_submit_list_cancel_and_retry_jobs(running_machine: Machine, pl
     assert run_funker(running_machine, "jobs", "rm", later) == "0"
     assert run_funker(running_machine, "jobs", "cancel", later[:12]) == "cancelled"
     running = run_funker(running_machine, "submit", "note", to, "n=3", "sleep=60")
-    until(lambda: "3" in run_counts(place), "its run")
+    until(lambda: "3" in run_counts(runs_dir), "its run")
     assert run_funker(running_machine, "jobs", "cancel", running) == "cancelled"
     dead = run_funker(running_machine, "submit", "note", to, "n=4", "fail=true", "--retries", "1")
     until(
@@ -172,9 +174,9 @@ def test_commands_submit_list_cancel_and_retry_jobs(running_machine: Machine, pl
         "its end",
     )
     assert run_funker(running_machine, "jobs", "retry", "--function", "note") == "1"
-    until(lambda: run_counts(place)["4"] == 4, "two more tries")
+    until(lambda: run_counts(runs_dir)["4"] == 4, "two more tries")
     assert run_funker(running_machine, "jobs", "rm", id[:12]) == "1"
-    assert run_counts(place) == {"1": 1, "3": 1, "4": 4}
+    assert run_counts(runs_dir) == {"1": 1, "3": 1, "4": 4}
 
 
 def test_all_failed_jobs_of_a_function_are_removed(running_machine: Machine) -> None:
@@ -189,8 +191,8 @@ def test_all_failed_jobs_of_a_function_are_removed(running_machine: Machine) -> 
     store.close()
 
 
-def test_invalid_commands_are_explained(running_machine: Machine, place: Path) -> None:
-    for words, told in {
+def test_invalid_commands_are_explained(running_machine: Machine, runs_dir: Path) -> None:
+    for words, message in {
         ("submit", "note", "--at", "soon"): 'error: --at: "soon" isn\'t a time',
         (
             "submit",
@@ -212,21 +214,21 @@ def test_invalid_commands_are_explained(running_machine: Machine, place: Path) -
     }.items():
         done = running_machine.funker(*words)
         assert done.code in (2, 127)
-        assert told in done.stderr
+        assert message in done.stderr
 
 
 @pytest.mark.release
-def test_a_long_run_outlives_the_jobs_process(running_machine: Machine, place: Path) -> None:
-    job = funker.submit("note", place=str(place), n=1, sleep=12.0)
-    until(lambda: run_counts(place), "its run")
+def test_a_long_run_outlives_the_jobs_process(running_machine: Machine, runs_dir: Path) -> None:
+    job = funker.submit("note", runs_dir=str(runs_dir), n=1, sleep=12.0)
+    until(lambda: run_counts(runs_dir), "its run")
     kill_job_service(running_machine)
     # Longer than callers may usually be silent.
     assert job.result(WAIT_TIMEOUT_S) == 1
-    assert run_counts(place) == {"1": 1}
+    assert run_counts(runs_dir) == {"1": 1}
 
 
 def test_a_function_s_job_has_the_function_s_permissions(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     code = """
     import funker
@@ -234,17 +236,17 @@ def test_a_function_s_job_has_the_function_s_permissions(
         return funker.submit(function, **given).id
     """
     running_machine.deploy(code, "shop", may_call=["add", "funker.jobs"])
-    id = running_machine.call("shop", function="note", place=str(place))
+    id = running_machine.call("shop", function="note", runs_dir=str(runs_dir))
     with pytest.raises(funker.Unauthorized, match="shop may not call note"):
         funker.Job(id).result(WAIT_TIMEOUT_S)
-    assert run_counts(place) == {}
+    assert run_counts(runs_dir) == {}
     with pytest.raises(funker.FunctionError, match="called by jobs"):
         funker.submit("funker.fleet", do="ls")
 
 
 @pytest.mark.release
 def test_a_job_waits_until_the_router_knows_its_submitter(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     code = """
     import funker
@@ -252,14 +254,14 @@ def test_a_job_waits_until_the_router_knows_its_submitter(
         return funker.function("note").later(delay=2).submit(**given).id
     """
     running_machine.deploy(code, "shop", may_call=["note", "funker.jobs"])
-    job = funker.Job(running_machine.call("shop", place=str(place), n=1))
+    job = funker.Job(running_machine.call("shop", runs_dir=str(runs_dir), n=1))
     children = running_machine.status()["children"]
     os.kill(children["reconciler"], signal.SIGSTOP)
     try:
         (running_machine.state.dispatch_log / "catalogue").unlink()  # as after a power cut
         kill(children["router"])
         until(lambda: job.status()["state"] == "running", "its call")
-        assert run_counts(place) == {}
+        assert run_counts(runs_dir) == {}
     finally:
         os.kill(children["reconciler"], signal.SIGCONT)
     assert job.result(WAIT_TIMEOUT_S) == 1
@@ -267,7 +269,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(
 
 @pytest.mark.release
 def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     jobs: dict[int, funker.Job] = {}
     note = funker.function("note")
@@ -277,7 +279,7 @@ def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
             while n not in jobs:
                 try:
                     jobs[n] = note.later(idempotency_key=str(n)).submit(
-                        place=str(place), n=n, sleep=0.02
+                        runs_dir=str(runs_dir), n=n, sleep=0.02
                     )
                 except CallError:
                     continue  # not acknowledged, but perhaps stored
@@ -293,4 +295,4 @@ def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
     results = {n: job.result(WAIT_TIMEOUT_S) for n, job in jobs.items()}
     assert results == {n: n for n in range(80)}
     assert {job.status()["state"] for job in jobs.values()} == {"done"}
-    assert all(count == 1 for count in run_counts(place).values()), run_counts(place)
+    assert all(count == 1 for count in run_counts(runs_dir).values()), run_counts(runs_dir)

@@ -81,7 +81,7 @@ def unique(fields):
 
 def test_each_way_of_submitting_has_each_option():
     def parameters(*functions):
-        return {name for each in functions for name in inspect.signature(each).parameters}
+        return {name for function in functions for name in inspect.signature(function).parameters}
 
     public = {OPTION_NAMES.get(name, name) for name in OPTIONS}
     assert sorted(VALUES) == OPTIONS
@@ -148,7 +148,7 @@ def test_each_client_shows_the_warnings(machine):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         funker.function("add", timeout=61, address="localhost").submit()
-    assert [(str(each.message)[:11], each.filename) for each in caught] == [
+    assert [(str(warning.message)[:11], warning.filename) for warning in caught] == [
         ("address is ", __file__),
         ("the timeout", __file__),
     ]

@@ -16,13 +16,13 @@ from funker.backends.local.backend import Local
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
 from funker.jobs.queue.store import LEASE_TTL_S, Store
-from tests.integration.jobs.test_jobs import kill_job_service, place, run_counts
+from tests.integration.jobs.test_jobs import kill_job_service, run_counts, runs_dir
 from tests.integration.local.conftest import Machine, kill
 from tests.postgres import Postgres
 from tests.waiting import WAIT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
-__all__ = ["place"]
+__all__ = ["runs_dir"]
 
 
 @pytest.fixture
@@ -48,14 +48,14 @@ def second_job_service(running_machine: Machine) -> Iterator[subprocess.Popen[by
 
 @pytest.mark.release
 def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_killed(
-    running_machine: Machine, place: Path, second_job_service: subprocess.Popen[bytes]
+    running_machine: Machine, runs_dir: Path, second_job_service: subprocess.Popen[bytes]
 ) -> None:
     note = funker.function("note")
     results: dict[int, object] = {}
 
     def submit(first: int) -> None:
         for n in range(first, first + 25):
-            job = note.later(idempotency_key=str(n)).submit(place=str(place), n=n, sleep=0.05)
+            job = note.later(idempotency_key=str(n)).submit(runs_dir=str(runs_dir), n=n, sleep=0.05)
             results[n] = job.result(WAIT_TIMEOUT_S)
             if n in (10, 60):
                 kill_job_service(running_machine)
@@ -66,7 +66,7 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
     for thread in threads:
         thread.join(WAIT_TIMEOUT_S)
     assert results == {n: n for n in range(100)}
-    assert all(count == 1 for count in run_counts(place).values()), run_counts(place)
+    assert all(count == 1 for count in run_counts(runs_dir).values()), run_counts(runs_dir)
     assert second_job_service.poll() is None
     store = Store(running_machine.environ["FUNKER_STORE"])
     with store.transaction() as connection:
@@ -79,42 +79,42 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
 @pytest.mark.release
 @pytest.mark.usefixtures("second_job_service")
 def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_second_run(
-    running_machine: Machine, place: Path, postgres: Postgres
+    running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
-    jobs = [note.submit(place=str(place), n=n, sleep=LEASE_TTL_S + 4) for n in range(3)]
-    until(lambda: len(run_counts(place)) == 3, "their runs")
-    jobs += [note.later(delay=1).submit(place=str(place), n=n) for n in range(3, 30)]
+    jobs = [note.submit(runs_dir=str(runs_dir), n=n, sleep=LEASE_TTL_S + 4) for n in range(3)]
+    until(lambda: len(run_counts(runs_dir)) == 3, "their runs")
+    jobs += [note.later(delay=1).submit(runs_dir=str(runs_dir), n=n) for n in range(3, 30)]
     postgres.stop("immediate")
     try:
         with pytest.raises(funker.QueueFull, match="no connection to the jobs' store"):
-            note.submit(place=str(place), n=30)
-        assert running_machine.call("note", place=str(place), n=31) == 31
+            note.submit(runs_dir=str(runs_dir), n=30)
+        assert running_machine.call("note", runs_dir=str(runs_dir), n=31) == 31
         time.sleep(LEASE_TTL_S + 1)
     finally:
         postgres.start()
     assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(30)]
-    assert run_counts(place) == {str(n): 1 for n in (*range(30), 31)}
+    assert run_counts(runs_dir) == {str(n): 1 for n in (*range(30), 31)}
 
 
 @pytest.mark.release
 def test_no_job_runs_twice_though_routers_change_while_the_database_is_away(
-    running_machine: Machine, place: Path, postgres: Postgres
+    running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
     for n in range(4):  # one for each replica
-        note.submit(place=str(place), n=n, sleep=6.0)
-    until(lambda: len(run_counts(place)) == 4, "their runs")
-    job = note.submit(place=str(place), n=4)
+        note.submit(runs_dir=str(runs_dir), n=n, sleep=6.0)
+    until(lambda: len(run_counts(runs_dir)) == 4, "their runs")
+    job = note.submit(runs_dir=str(runs_dir), n=4)
     until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
     postgres.stop("immediate")
     try:
         kill(running_machine.status()["children"]["router"])
         for n in (5, 6):  # by then the next router accepts the job
-            assert running_machine.call("note", place=str(place), n=n, sleep=0.5) == n
+            assert running_machine.call("note", runs_dir=str(runs_dir), n=n, sleep=0.5) == n
         running_machine.kill_all()
     finally:
         postgres.start()
     running_machine.up()
     assert job.result(WAIT_TIMEOUT_S) == 4
-    assert run_counts(place)["4"] == 1
+    assert run_counts(runs_dir)["4"] == 1

@@ -25,13 +25,13 @@ def _job_service(
     router: RouterProcess, environment: Mapping[str, str], tmp_path: Path
 ) -> Iterator[None]:
     """The process that serves `funker.jobs`."""
-    told = {
+    variables = {
         "FUNKER_ROUTER": router.address,
         "FUNKER_ROUTER_KEY_FILE": str(tmp_path / "router-key"),
         "FUNKER_STORE": str(tmp_path / "jobs.db"),
     }
     command = [sys.executable, "-m", "funker.jobs"]
-    with subprocess.Popen(command, env={**environment, **told}) as process:
+    with subprocess.Popen(command, env={**environment, **variables}) as process:
         yield
         process.terminate()
 
@@ -41,9 +41,9 @@ def _job_service(
 def test_a_job_keeps_the_function_of_its_caller_s_stack(
     router: RouterProcess, start_replica: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one = {"blog_name": {"names": ["name"]}}
-    both = {**one, "shop_name": {"names": ["name"]}}
-    router.send_catalogue(**one)
+    blog_only = {"blog_name": {"names": ["name"]}}
+    both = {**blog_only, "shop_name": {"names": ["name"]}}
+    router.send_catalogue(**blog_only)
     from_outside = funker.function("name").later(delay=1, callback="name").submit()
     router.send_catalogue(**both)
     router.wait_for_status("shop_name", names=["name"])

@@ -18,19 +18,19 @@ import funker
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.client.jobs import send_jobs_request
 from funker.jobs.queue.store import NewJob, Store
-from tests.integration.jobs.test_jobs import kill_job_service, place, run_counts
+from tests.integration.jobs.test_jobs import kill_job_service, run_counts, runs_dir
 from tests.integration.local.conftest import Machine
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-__all__ = ["place"]
+__all__ = ["runs_dir"]
 
 
 @contextlib.contextmanager
 def full_disk(machine: Machine) -> Iterator[None]:
     """The jobs' process can't extend or create files."""
     pid = machine.status()["children"]["jobs"]
-    _, most = resource.prlimit(pid, resource.RLIMIT_FSIZE)
-    before = resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, most))
+    _, hard_limit = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+    before = resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, hard_limit))
     try:
         yield
     finally:
@@ -69,20 +69,20 @@ def test_many_jobs_due_at_once_need_no_directory_but_the_store_s(
 ) -> None:
     if os.geteuid() != 0:
         pytest.skip("only root may mount")
-    place = tmp_path / "the store's"
-    place.mkdir()
-    store = Store(str(place / "jobs.db"))
+    store_dir = tmp_path / "the store's"
+    store_dir.mkdir()
+    store = Store(str(store_dir / "jobs.db"))
     due_at = time.time() + 0.1
     store.add([NewJob(f"missing{n % 8}", b"x" * 3000, due_at=due_at) for n in range(400)], 0)
     (jobs,) = (
-        each
-        for each in controller_processes(running_machine.state, running_machine.environ)
-        if each.name == "jobs"
+        candidate
+        for candidate in controller_processes(running_machine.state, running_machine.environ)
+        if candidate.name == "jobs"
     )
-    within = ["unshare", "--mount", "sh", "-ec", ONLY_WRITABLE, str(place)]
+    within = ["unshare", "--mount", "sh", "-ec", ONLY_WRITABLE, str(store_dir)]
     process = subprocess.Popen(
         [*within, sys.executable, "-m", "funker.jobs"],
-        env={**jobs._environment, "FUNKER_STORE": str(place / "jobs.db")},
+        env={**jobs._environment, "FUNKER_STORE": str(store_dir / "jobs.db")},
     )
     try:
         until(lambda: store.count()["waiting"] == 0, "the start of all jobs")
@@ -93,61 +93,65 @@ def test_many_jobs_due_at_once_need_no_directory_but_the_store_s(
 
 
 @pytest.mark.release
-def test_a_full_disk_refuses_new_jobs_and_loses_none(running_machine: Machine, place: Path) -> None:
+def test_a_full_disk_refuses_new_jobs_and_loses_none(
+    running_machine: Machine, runs_dir: Path
+) -> None:
     note = funker.function("note")
-    running = note.submit(place=str(place), n=1, sleep=3.0)
-    later = note.later(delay=2).submit(place=str(place), n=2)
-    until(lambda: "1" in run_counts(place), "its run")
+    running = note.submit(runs_dir=str(runs_dir), n=1, sleep=3.0)
+    later = note.later(delay=2).submit(runs_dir=str(runs_dir), n=2)
+    until(lambda: "1" in run_counts(runs_dir), "its run")
 
     with full_disk(running_machine):
         with pytest.raises(funker.QueueFull, match="the jobs' store is not available"):
-            note.submit(place=str(place), n=3)
-        assert running_machine.call("note", place=str(place), n=4) == 4  # needs no store
+            note.submit(runs_dir=str(runs_dir), n=3)
+        assert running_machine.call("note", runs_dir=str(runs_dir), n=4) == 4  # needs no store
         assert running.status()["state"] == "running"
         with pytest.raises(funker.DeadlineExceeded):
             running.result(4.0)  # the result can't be stored
 
     assert (running.result(WAIT_TIMEOUT_S), later.result(WAIT_TIMEOUT_S)) == (1, 2)
-    assert run_counts(place) == {"1": 1, "2": 1, "4": 1}
+    assert run_counts(runs_dir) == {"1": 1, "2": 1, "4": 1}
 
 
 @pytest.mark.release
 def test_submitting_waits_while_the_database_is_read_only(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     note = funker.function("note")
-    before = note.later(delay=3).submit(place=str(place), n=1)
+    before = note.later(delay=3).submit(runs_dir=str(runs_dir), n=1)
 
     with read_only(running_machine.state.jobs):
         kill_job_service(running_machine)
         with pytest.raises(funker.CallError) as refused:
             send_jobs_request({"do": "submit", "function": "note", "value": {"n": 2}}, deadline=3)
         assert refused.value.code in ("deadline_exceeded", "router_unavailable", "queue_full")
-        assert running_machine.call("note", place=str(place), n=4) == 4
+        assert running_machine.call("note", runs_dir=str(runs_dir), n=4) == 4
 
     assert before.result(WAIT_TIMEOUT_S) == 1
-    assert note.submit(place=str(place), n=3).result(WAIT_TIMEOUT_S) == 3
-    assert run_counts(place) == {"1": 1, "3": 1, "4": 1}
+    assert note.submit(runs_dir=str(runs_dir), n=3).result(WAIT_TIMEOUT_S) == 3
+    assert run_counts(runs_dir) == {"1": 1, "3": 1, "4": 1}
 
 
 @pytest.mark.release
-def test_a_torn_write_loses_no_acknowledged_job(running_machine: Machine, place: Path) -> None:
+def test_a_torn_write_loses_no_acknowledged_job(running_machine: Machine, runs_dir: Path) -> None:
     note = funker.function("note")
-    jobs = [note.later(delay=3).submit(place=str(place), n=n) for n in range(20)]
+    jobs = [note.later(delay=3).submit(runs_dir=str(runs_dir), n=n) for n in range(20)]
     running_machine.kill_all()
     with Path(f"{running_machine.state.jobs}-wal").open("ab") as log:
         log.write(os.urandom(1000))
     running_machine.up()
     assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(20)]
-    assert run_counts(place) == {str(n): 1 for n in range(20)}
+    assert run_counts(runs_dir) == {str(n): 1 for n in range(20)}
 
 
 @pytest.mark.release
-def test_setting_the_clock_back_delays_no_job(running_machine: Machine, place: Path) -> None:
+def test_setting_the_clock_back_delays_no_job(running_machine: Machine, runs_dir: Path) -> None:
     running_machine.down()
     an_hour_later = time.time() + 3600
     store = Store(f"sqlite:///{running_machine.state.jobs}")
-    (id,) = store.add([NewJob("note", json.dumps({"place": str(place)}).encode())], an_hour_later)
+    (id,) = store.add(
+        [NewJob("note", json.dumps({"runs_dir": str(runs_dir)}).encode())], an_hour_later
+    )
     store.close()
     running_machine.up()
     assert funker.Job(id).result(WAIT_TIMEOUT_S) == 0

@@ -24,13 +24,13 @@ from funker.protocol.grants import pinned_tls
 from funker.protocol.grants.message_stream import MessageReader, pack
 from funker.protocol.messages import JSON, Busy, Call, Message, Result
 from tests import releases
-from tests.integration.jobs.test_jobs import place, run_counts
+from tests.integration.jobs.test_jobs import run_counts, runs_dir
 from tests.integration.jobs.test_scheduling import GATED
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-__all__ = ["place"]
+__all__ = ["runs_dir"]
 
 STEPS = 40
 WORKFLOW = f"""
@@ -113,7 +113,7 @@ def send_with_new_ticket(call: Call) -> Message:
 
 
 @pytest.fixture
-def shop_key(running_machine: Machine, place: Path) -> Path:
+def shop_key(running_machine: Machine, runs_dir: Path) -> Path:
     """The file with a key that may only use its own jobs."""
     file = running_machine.sources / "shop.key"
     file.write_text(
@@ -124,15 +124,15 @@ def shop_key(running_machine: Machine, place: Path) -> Path:
 
 @pytest.mark.smoke
 async def test_submissions_results_and_steps_use_a_ticket(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     running_machine.deploy(WORKFLOW, isolation="none")
     use_ticket(
         running_machine, lambda: python(running_machine, CLIENT, "2")
     )  # only the handler makes enough requests
 
-    use_ticket(running_machine, lambda: funker.submit("note", place=str(place)))
-    job = funker.submit("note", place=str(place), n=7)
+    use_ticket(running_machine, lambda: funker.submit("note", runs_dir=str(runs_dir)))
+    job = funker.submit("note", runs_dir=str(runs_dir), n=7)
     use_ticket(running_machine, lambda: job.result(WAIT_TIMEOUT_S))
     before = ticket_calls(running_machine)
     for _ in range(100):
@@ -152,9 +152,9 @@ def test_forked_children_have_their_own_connections(running_machine: Machine) ->
 
 
 def test_a_ticket_has_only_the_rights_of_its_key(
-    place: Path, shop_key: Path, monkeypatch: pytest.MonkeyPatch
+    runs_dir: Path, shop_key: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    others = funker.submit("note", place=str(place))
+    others = funker.submit("note", runs_dir=str(runs_dir))
     monkeypatch.setenv("FUNKER_KEY_FILE", str(shop_key))
     new_ticket()
 
@@ -167,15 +167,17 @@ def test_a_ticket_has_only_the_rights_of_its_key(
 
 
 def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     running_machine.deploy(GATED, isolation="none", replicas=1, slots=1)
     with ThreadPoolExecutor() as threads:
         # Behind a call that isn't a job, one job waits in the router's queue.
-        blocker = threads.submit(funker.call, "add", place=str(place), label="call", gate="open")
+        blocker = threads.submit(
+            funker.call, "add", runs_dir=str(runs_dir), label="call", gate="open"
+        )
         try:
-            until((place / "starts").exists, "the blocking call")
-            body = json.dumps({"place": str(place), "label": "job"}).encode()
+            until((runs_dir / "starts").exists, "the blocking call")
+            body = json.dumps({"runs_dir": str(runs_dir), "label": "job"}).encode()
             call = build_jobs_call(jobs_api.submit("add", body, JSON, debounce="page"))
             assert isinstance(send_with_new_ticket(call), Result)
             calls = until(
@@ -187,7 +189,7 @@ def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
 
             assert json.loads(pool.transport().run(call).body) == {"id": call.id}
         finally:
-            (place / "open").touch()
+            (runs_dir / "open").touch()
         blocker.result()
 
     assert funker.Job(call.id).result(WAIT_TIMEOUT_S) is None  # it hasn't debounced itself
@@ -196,12 +198,12 @@ def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGTERM], ids=lambda fault: fault.name)
 def test_requests_continue_with_the_next_job_service(
-    running_machine: Machine, place: Path, fault: int
+    running_machine: Machine, runs_dir: Path, fault: int
 ) -> None:
     jobs = []
 
     def submit() -> None:
-        jobs.append(funker.submit("note", place=str(place), n=len(jobs)))
+        jobs.append(funker.submit("note", runs_dir=str(runs_dir), n=len(jobs)))
 
     use_ticket(running_machine, submit)
     pid = running_machine.controller()["jobs"]
@@ -212,7 +214,7 @@ def test_requests_continue_with_the_next_job_service(
     )
     use_ticket(running_machine, submit)
     assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(len(jobs))]
-    assert set(run_counts(place).values()) == {1}
+    assert set(run_counts(runs_dir).values()) == {1}
 
 
 def test_a_client_of_an_earlier_release_ignores_tickets(
@@ -253,7 +255,7 @@ def test_once_keys_rm_returns_the_keys_ticket_is_refused(
 
 
 def test_a_job_service_that_falls_silent_is_left_to_the_router(
-    running_machine: Machine, place: Path
+    running_machine: Machine, runs_dir: Path
 ) -> None:
     def is_at_the_router() -> bool:
         with running_machine.backend.controller() as router:
@@ -262,7 +264,7 @@ def test_a_job_service_that_falls_silent_is_left_to_the_router(
     job = funker.function("note").later(delay=3600).submit()
     use_ticket(running_machine, job.status)
     call = build_jobs_call(
-        jobs_api.submit("note", json.dumps({"place": str(place)}).encode(), JSON)
+        jobs_api.submit("note", json.dumps({"runs_dir": str(runs_dir)}).encode(), JSON)
     )
     pid = running_machine.controller()["jobs"]
     with ThreadPoolExecutor(1) as threads:
@@ -274,7 +276,7 @@ def test_a_job_service_that_falls_silent_is_left_to_the_router(
             os.kill(pid, signal.SIGCONT)
         assert isinstance(outcome.result(), Result)
     funker.Job(call.id).result(WAIT_TIMEOUT_S)
-    assert run_counts(place) == {"0": 1}
+    assert run_counts(runs_dir) == {"0": 1}
 
 
 def test_the_metrics_count_calls_with_a_ticket(machine: Machine) -> None:

@@ -39,8 +39,10 @@ class Machine:
     def __init__(self, root: Path, sources: Path) -> None:
         self.root = root
         self.sources = sources
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
-        self.environ = {**kept, "FUNKER_STATE_DIR": str(root)}
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")
+        }
+        self.environ = {**inherited, "FUNKER_STATE_DIR": str(root)}
         self.funker = Funker(self.environ)
         self.state = StateDirectory(root)
         self.backend = Local(self.environ)
@@ -53,18 +55,18 @@ class Machine:
 
     def write(self, code: str, name: str = "add", **files: str) -> Path:
         """Write a function's source. `files` has more files, such as requirements_txt."""
-        place = self.sources / name
-        place.mkdir(exist_ok=True)
-        (place / "handler.py").write_text(textwrap.dedent(code))
+        path = self.sources / name
+        path.mkdir(exist_ok=True)
+        (path / "handler.py").write_text(textwrap.dedent(code))
         for file, text in files.items():
-            (place / file.replace("_", ".")).write_text(text)
-        return place
+            (path / file.replace("_", ".")).write_text(text)
+        return path
 
     def deploy(self, code: str, name: str = "add", **spec) -> Deployment:
         return self.deploy_source(self.write(code, name), name, **spec)
 
-    def deploy_source(self, place: Path, name: str = "add", **spec) -> Deployment:
-        prepared = self.backend.prepare(read_source(place, name=name))
+    def deploy_source(self, path: Path, name: str = "add", **spec) -> Deployment:
+        prepared = self.backend.prepare(read_source(path, name=name))
         return self.backend.deploy(
             FunctionSpec(name=name, image=prepared.image, image_name=prepared.image_name, **spec)
         )
@@ -79,26 +81,26 @@ class Machine:
     ):
         with self.backend.transport() as transport:
             content_type, body = encode_value(arguments if value is None else value)
-            answer = invoke(transport, function, body, content_type, deadline=deadline)
-        return decode_value(answer.content_type, answer.body or b"")
+            result = invoke(transport, function, body, content_type, deadline=deadline)
+        return decode_value(result.content_type, result.body or b"")
 
     def call_in_background(self, function: str = "add", /, **arguments) -> Callable[[], Any]:
         """Make a call in a thread. Returns a function that waits for the answer."""
-        answers: list[Any] = []
+        outcomes: list[Any] = []
 
         def call() -> None:
             try:
-                answers.append(self.call(function, **arguments))
+                outcomes.append(self.call(function, **arguments))
             except CallError as error:
-                answers.append(error)
+                outcomes.append(error)
 
         thread = threading.Thread(target=call)
         thread.start()
 
         def wait():
             thread.join(WAIT_TIMEOUT_S)
-            assert answers, "the call has no answer"
-            return answers[0]
+            assert outcomes, "the call has no answer"
+            return outcomes[0]
 
         return wait
 
@@ -143,8 +145,8 @@ class Machine:
         """Remove all functions and sources, for the next test with the same controller."""
         for function in self.backend.functions():
             self.backend.remove(function.name)
-        for place in {*self.sources.iterdir()} - {self.root}:
-            remove_tree(place)
+        for path in {*self.sources.iterdir()} - {self.root}:
+            remove_tree(path)
 
     def kill_all(self) -> None:
         """Kill all processes."""
@@ -154,27 +156,29 @@ class Machine:
 
     def is_clean(self) -> bool:
         """Whether no process, socket or scratch directory remains."""
-        places = (self.state.run, self.state.sockets, self.state.controller)
-        return not self.processes() and not any(place.exists() for place in places)
+        paths = (self.state.run, self.state.sockets, self.state.controller)
+        return not self.processes() and not any(path.exists() for path in paths)
 
 
 class ForegroundCommand:
     """A `funker` command in the foreground, with its own directories."""
 
-    def __init__(self, place: Path) -> None:
-        self.directory = place
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self._started: list[subprocess.Popen[str]] = []
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")
+        }
         self.environ = {
-            **kept,
-            "TMPDIR": str(place / "tmp"),
-            "XDG_STATE_HOME": str(place / "state"),
+            **inherited,
+            "TMPDIR": str(directory / "tmp"),
+            "XDG_STATE_HOME": str(directory / "state"),
             "FUNKER_HTTP": "off",
             "GIT_CONFIG_GLOBAL": "/dev/null",
             "PYTHONUNBUFFERED": "1",
         }
         for name in ("tmp", "state"):
-            (place / name).mkdir()
+            (directory / name).mkdir()
 
     def write(self, code: str, name: str = "add", file: str = "handler.py") -> Path:
         directory = self.directory / name
@@ -219,9 +223,9 @@ class ForegroundCommand:
 
     def wait_for_stderr(self, *texts: str, times: int = 1) -> None:
         """Wait until the command has printed these texts."""
-        give_up = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while any(self.stderr.count(text) < times for text in texts):
-            assert time.monotonic() < give_up, f"never said: {texts}\n{self.stderr}"
+            assert time.monotonic() < deadline, f"never said: {texts}\n{self.stderr}"
             time.sleep(0.02)
 
     def call(self, *words: str) -> Finished:
@@ -241,8 +245,8 @@ class ForegroundCommand:
 
     def is_clean(self) -> bool:
         """Whether no processes and files remain, except the cache."""
-        places = (self.directory / "tmp", self.directory / "state")
-        return not self.processes() and not any(any(place.iterdir()) for place in places)
+        directories = (self.directory / "tmp", self.directory / "state")
+        return not self.processes() and not any(any(path.iterdir()) for path in directories)
 
     def clear(self) -> None:
         while processes := self.processes():
@@ -268,38 +272,38 @@ def machine() -> Iterator[Machine]:
 
 class TemporaryMachine:
     def __enter__(self) -> Machine:
-        self._place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
-        self._machine = Machine(self._place / "state", self._place)
+        self._directory = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
+        self._machine = Machine(self._directory / "state", self._directory)
         return self._machine
 
     def __exit__(self, *_: object) -> None:
         machine = self._machine
         try:
             machine.down()
-            clear = machine.is_clean()
+            is_clean = machine.is_clean()
             left = machine.processes()
         finally:
             log = machine.state.agent_log
             print(log.read_text() if log.exists() else "no log")
             machine.kill_all()
-            remove_tree(self._place)
-        assert clear, f"left behind: {left}"
+            remove_tree(self._directory)
+        assert is_clean, f"left behind: {left}"
 
 
 @pytest.fixture(scope="module")
 def shared_controller() -> Iterator[Callable[[], Machine]]:
     """A controller for a file's tests, replaced after a test that ends one of its processes."""
     machine: Machine | None = None
-    began: dict[str, int] = {}
+    initial_pids: dict[str, int] = {}
     with contextlib.ExitStack() as cleanup:
 
         def current() -> Machine:
-            nonlocal machine, began
-            if machine is None or machine.controller() != began:
+            nonlocal machine, initial_pids
+            if machine is None or machine.controller() != initial_pids:
                 cleanup.close()
                 machine = cleanup.enter_context(TemporaryMachine())
                 machine.up()
-                began = machine.controller()
+                initial_pids = machine.controller()
             return machine
 
         yield current
@@ -331,10 +335,10 @@ def running_machine(machine: Machine) -> Machine:
 @pytest.fixture
 def command() -> Iterator[ForegroundCommand]:
     """Runs `funker run` and `funker dev` in new directories, and kills their processes."""
-    place = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
-    command = ForegroundCommand(place)
+    directory = Path(tempfile.mkdtemp(prefix="fk-", dir="/tmp"))
+    command = ForegroundCommand(directory)
     try:
         yield command
     finally:
         command.clear()
-        remove_tree(place)
+        remove_tree(directory)

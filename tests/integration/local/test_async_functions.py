@@ -50,13 +50,13 @@ class Callback(NamedTuple):
 @pytest.fixture
 def callback_server() -> Iterator[tuple[str, queue.Queue[Callback]]]:
     """A server for callbacks, which answers the first with an error: the URL and the requests."""
-    told: queue.Queue[Callback] = queue.Queue()
+    callbacks: queue.Queue[Callback] = queue.Queue()
     statuses = iter([503])
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            told.put(Callback(self.path, self.headers, body))
+            callbacks.put(Callback(self.path, self.headers, body))
             self.send_response(next(statuses, 204))
             self.end_headers()
 
@@ -65,7 +65,7 @@ def callback_server() -> Iterator[tuple[str, queue.Queue[Callback]]]:
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever).start()
-    yield f"http://127.0.0.1:{server.server_port}", told
+    yield f"http://127.0.0.1:{server.server_port}", callbacks
     server.shutdown()
     server.server_close()
 
@@ -90,9 +90,9 @@ def send_request(machine: Machine) -> Callable[..., Response]:
         sent = None if body is None else json.dumps(body)
         connection.request(method, path, sent, {"Content-Type": "application/json", **named})
         response = connection.getresponse()
-        answer = Response(response.status, response.headers, response.read())
+        received = Response(response.status, response.headers, response.read())
         connection.close()
-        return answer
+        return received
 
     until(lambda: send_request("GET", "/function/order").status == 201, "the public function")
     return send_request
@@ -169,14 +169,14 @@ def test_a_token_finds_its_job_by_key_whatever_strangers_submit(
 def test_another_client_gets_the_id_only_for_a_random_key(
     send_request: Callable[..., Response], end: str, headers: dict[str, str]
 ) -> None:
-    for key, is_told in ((f"order {end} {[*headers]}", False), (str(uuid.uuid4()), True)):
+    for key, gets_the_id in ((f"order {end} {[*headers]}", False), (str(uuid.uuid4()), True)):
         first = send_request("POST", "/async-function/order", {"n": 1}, Idempotency_Key=key)
         other = send_request(
             "POST", f"/async-function/order{end}", {"n": 1}, Idempotency_Key=key, **headers
         )
         assert other.status == 202
-        assert other.headers["location"] == (first.headers["location"] if is_told else None)
-        assert (first.headers["x-call-id"] in str(other.headers)) == is_told
+        assert other.headers["location"] == (first.headers["location"] if gets_the_id else None)
+        assert (first.headers["x-call-id"] in str(other.headers)) == gets_the_id
 
 
 def test_a_stranger_cannot_block_a_key(send_request: Callable[..., Response]) -> None:
@@ -222,7 +222,7 @@ def test_a_url_is_told_until_it_listens(
     send_request: Callable[..., Response],
     callback_server: tuple[str, queue.Queue[Callback]],
 ) -> None:
-    url, told = callback_server
+    url, callbacks = callback_server
     refused = send_request("POST", "/async-function/order", {}, X_Callback_Url=f"{url}/done")
     assert (refused.status, "requires a token" in refused.json()["message"]) == (400, True)
     token = create_key(machine.backend, "web", call=["order"], serve=[]).token
@@ -230,10 +230,10 @@ def test_a_url_is_told_until_it_listens(
     send_request(
         "POST", "/async-function/order", {"n": 7}, Authorization=f"Bearer {token}", **headers
     )
-    first, second = told.get(timeout=WAIT_TIMEOUT_S), told.get(timeout=WAIT_TIMEOUT_S)
+    first, second = callbacks.get(timeout=WAIT_TIMEOUT_S), callbacks.get(timeout=WAIT_TIMEOUT_S)
     assert first[0] == second[0] == "/done?a=b"
     assert json.loads(second.body) == ["POST", "/", 7]
-    said = {name: second.headers[f"X-{name}"] for name in ("Call-Id", "Function-Name")}
-    assert said == {"Call-Id": "mine", "Function-Name": "order"}
+    received_headers = {name: second.headers[f"X-{name}"] for name in ("Call-Id", "Function-Name")}
+    assert received_headers == {"Call-Id": "mine", "Function-Name": "order"}
     assert second.headers["X-Function-Status"] == "201"
     assert float(second.headers["X-Duration-Seconds"]) > 0

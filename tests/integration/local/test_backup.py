@@ -56,7 +56,7 @@ class Backup:
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
     """A backup of a machine that no longer exists, with a function and a finished job."""
-    place = tmp_path_factory.mktemp("backup")
+    directory = tmp_path_factory.mktemp("backup")
     with TemporaryMachine() as machine:
         machine.up()
         source = machine.write(ADD)
@@ -64,8 +64,10 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
         machine.deploy_source(source)
         job = ok(machine, "submit", "add", "x=1", "y=2").stdout.strip()
         ok(machine, "jobs", "result", job)
-        made = ok(machine, "backup", place / "a.age", "--new-key", place / "a.key", "--json")
-    return Backup(place / "a.age", place / "a.key", job, made.json["sha256"])
+        created = ok(
+            machine, "backup", directory / "a.age", "--new-key", directory / "a.key", "--json"
+        )
+    return Backup(directory / "a.age", directory / "a.key", job, created.json["sha256"])
 
 
 @pytest.mark.smoke
@@ -146,7 +148,7 @@ def test_a_paused_controller_runs_no_job_and_no_schedule(machine: Machine) -> No
     job = ok(machine, "submit", "add", "x=1").stdout.strip()
     ok(machine, "up", "--reset", "--http", "off")
     assert run(machine, "jobs", "result", job, "--wait", "3s").code != 0
-    assert [each["state"] for each in ok(machine, "jobs", "ls", "--json").json] == ["waiting"]
+    assert [listed["state"] for listed in ok(machine, "jobs", "ls", "--json").json] == ["waiting"]
     assert "jobs and schedules are paused" in ok(machine, "ls").stderr
 
     ok(machine, "up", "--resume")

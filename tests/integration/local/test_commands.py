@@ -79,27 +79,27 @@ class User:
         return done.stdout
 
     def write(self, code: str, name: str) -> Path:
-        place = self.home / name
-        place.mkdir()
-        (place / "handler.py").write_text(textwrap.dedent(code))
-        return place
+        source = self.home / name
+        source.mkdir()
+        (source / "handler.py").write_text(textwrap.dedent(code))
+        return source
 
     def processes(self) -> list[str]:
         """Return the command lines of the user's processes."""
         needle = os.fsencode(self.home)
-        found = []
+        command_lines = []
         for entry in Path("/proc").iterdir():
             try:
                 if entry.name.isdecimal() and needle in (entry / "environ").read_bytes():
-                    found.append((entry / "cmdline").read_text().replace("\0", " "))
+                    command_lines.append((entry / "cmdline").read_text().replace("\0", " "))
             except OSError:  # the process has just ended
                 continue
-        return [line for line in found if line]
+        return [line for line in command_lines if line]
 
     def left_behind(self) -> list[str]:
         """Return the processes and files that `down` should have removed."""
-        places = [self.state / name for name in ("run", "sockets", "controller.json")]
-        return [*self.processes(), *(str(place) for place in places if place.exists())]
+        paths = [self.state / name for name in ("run", "sockets", "controller.json")]
+        return [*self.processes(), *(str(path) for path in paths if path.exists())]
 
 
 @pytest.fixture(scope="module")
@@ -157,10 +157,10 @@ def test_a_function_s_life_is_typed_as_on_a_swarm(user_with_controller: User) ->
     assert "funker call add x=... y=..." in done.stderr
     assert user_with_controller.ok("call", "add", "x=1", "y=2") == "3\n"
 
-    give_up = time.monotonic() + STEP_TIMEOUT_S
+    deadline = time.monotonic() + STEP_TIMEOUT_S
     # Wait until all replicas run: the next is starting, on a slow machine soon more than one.
     while not re.search(r" (\d+)/\1 ", (done := user_with_controller("ls")).stdout):
-        assert time.monotonic() < give_up, done
+        assert time.monotonic() < deadline, done
     assert done.stderr.splitlines()[0] == f"backend: local ({user_with_controller.state})"
     header, row = done.stdout.splitlines()
     listed = dict(zip(header.split(), row.split(), strict=False))
@@ -205,7 +205,7 @@ def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("words", "code", "message"),
     [
         (["act=raise"], 1, "error: function_error: ValueError: too big"),
         (["x=1"], 1, "missing 1 required positional argument: 'act'"),
@@ -216,11 +216,11 @@ def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
     ],
 )
 def test_what_goes_wrong_has_a_code_and_a_line(
-    call_acts: Callable[..., Finished], words: list[str], code: int, said: str
+    call_acts: Callable[..., Finished], words: list[str], code: int, message: str
 ) -> None:
     done = call_acts(*words)
     assert (done.code, done.stdout) == (code, ""), done
-    assert said in done.stderr
+    assert message in done.stderr
 
 
 def test_a_function_s_error_comes_with_its_traceback_and_output(
@@ -241,7 +241,7 @@ def test_a_misspelled_name_is_told_with_the_nearest(user_with_add: User, command
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("words", "code", "message"),
     [
         (["deploy", "no-such"], 2, "no such directory: no-such"),
         (
@@ -261,12 +261,12 @@ def test_a_misspelled_name_is_told_with_the_nearest(user_with_add: User, command
     ],
 )
 def test_what_can_t_be_done_is_refused_and_changes_nothing(
-    user_with_add: User, words: list[str], code: int, said: str
+    user_with_add: User, words: list[str], code: int, message: str
 ) -> None:
     before = _stored_settings(user_with_add)
     done = user_with_add(*words)
     assert done.code == code, done
-    assert said in done.stderr
+    assert message in done.stderr
     assert _stored_settings(user_with_add) == before
 
 
@@ -287,15 +287,15 @@ def test_variables_for_an_engine_are_passed_over(user_with_add: User) -> None:
 def test_a_broken_handler_is_told_with_its_traceback_and_the_old_one_goes_on(
     user_with_controller: User,
 ) -> None:
-    place = user_with_controller.write("def handle(): return 1", "fragile")
-    user_with_controller.ok("deploy", place)
-    (place / "handler.py").write_text("1 / 0\n")
-    done = user_with_controller("deploy", place)
+    source = user_with_controller.write("def handle(): return 1", "fragile")
+    user_with_controller.ok("deploy", source)
+    (source / "handler.py").write_text("1 / 0\n")
+    done = user_with_controller("deploy", source)
     assert (done.code, done.stdout) == (1, "")
     assert "ZeroDivisionError" in done.stderr
     assert user_with_controller.ok("call", "fragile") == "1\n"
-    (place / "handler.py").write_text("def handle(:\n")
-    done = user_with_controller("deploy", place)
+    (source / "handler.py").write_text("def handle(:\n")
+    done = user_with_controller("deploy", source)
     assert done.code == 2
     assert "handler.py:1" in done.stderr
     assert user_with_controller.ok("rm", "fragile", "-y") == "fragile\n"
@@ -329,7 +329,7 @@ def test_a_removal_asks_on_a_terminal(user_with_add: User) -> None:
     assert user_with_add("rm", "add").code == 2  # no terminal to ask on
     manager, terminal = pty.openpty()
     with os.fdopen(manager, "r+b", buffering=0) as screen:
-        asking = subprocess.Popen(
+        process = subprocess.Popen(
             [*user_with_add.command, "rm", "add"],
             stdin=terminal,
             stdout=subprocess.PIPE,
@@ -341,6 +341,6 @@ def test_a_removal_asks_on_a_terminal(user_with_add: User) -> None:
         while b"[y/N]" not in seen:
             seen += screen.read(1024)
         screen.write(b"y\n")
-        out, _ = asking.communicate(timeout=STEP_TIMEOUT_S)
-    assert (asking.returncode, out) == (0, b"add\n")
+        out, _ = process.communicate(timeout=STEP_TIMEOUT_S)
+    assert (process.returncode, out) == (0, b"add\n")
     assert "add" not in user_with_add.ok("ls", "-q").split()

@@ -49,18 +49,20 @@ def _main_process(machine) -> int:
 
 
 def _worker(machine) -> int:
-    found: list[str] = []
+    workers: list[str] = []
 
-    def look() -> bool:  # a replica that has just answered has no worker any more
+    def has_worker() -> bool:  # a replica that has just answered has no worker any more
         first = machine.replicas()[0]
-        front = first["pid"]
+        main_pid = first["pid"]
         with contextlib.suppress(OSError):
             if first["state"] == "ready":
-                found.extend(Path(f"/proc/{front}/task/{front}/children").read_text().split())
-        return bool(found)
+                workers.extend(
+                    Path(f"/proc/{main_pid}/task/{main_pid}/children").read_text().split()
+                )
+        return bool(workers)
 
-    until(look, "a worker")
-    return int(found[0])
+    until(has_worker, "a worker")
+    return int(workers[0])
 
 
 def _kill(machine, find: Callable[[Any], int]) -> None:
@@ -166,7 +168,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(running_machine) ->
 def test_a_call_survives_the_controller_and_runs_once(running_machine, again: str) -> None:
     running_machine.deploy(COUNTED, replicas=2)
     runs = running_machine.sources / "runs"
-    answer = running_machine.call_in_background(file=str(runs), seconds=2)
+    wait_for_result = running_machine.call_in_background(file=str(runs), seconds=2)
     until(runs.exists, "the call to run")
     os.kill(_agent(running_machine), signal.SIGKILL)
     if again == "later":
@@ -175,17 +177,17 @@ def test_a_call_survives_the_controller_and_runs_once(running_machine, again: st
         time.sleep(2.5)
         assert running_machine.processes()
     running_machine.up()
-    assert answer() == "done"
+    assert wait_for_result() == "done"
     assert runs.read_text() == "x"
 
 
 def test_a_call_survives_the_router(running_machine) -> None:
     running_machine.deploy(COUNTED)
     runs = running_machine.sources / "runs"
-    answer = running_machine.call_in_background(file=str(runs), seconds=1)
+    wait_for_result = running_machine.call_in_background(file=str(runs), seconds=1)
     until(runs.exists, "the call to run")
     os.kill(_child("router")(running_machine), signal.SIGKILL)
-    assert answer() == "done"
+    assert wait_for_result() == "done"
     assert runs.read_text() == "x"
 
 
@@ -203,25 +205,25 @@ def test_processes_of_a_handler_end_with_a_killed_replica(running_machine) -> No
             child.wait()
         """
     )
-    told = running_machine.sources / "pid"
-    answer = running_machine.call_in_background(file=str(told), deadline=30)
-    until(told.exists, "the handler's own process")
-    pid = int(told.read_text())
+    pid_file = running_machine.sources / "pid"
+    wait_for_result = running_machine.call_in_background(file=str(pid_file), deadline=30)
+    until(pid_file.exists, "the handler's own process")
+    pid = int(pid_file.read_text())
     assert pid in running_machine.processes()
     os.kill(_main_process(running_machine), signal.SIGKILL)
     until(lambda: pid not in running_machine.processes(), "its end")
-    assert isinstance(answer(), ReplicaLost)
+    assert isinstance(wait_for_result(), ReplicaLost)
 
 
 @pytest.mark.release
 def test_down_stops_the_processes_of_a_killed_controller(running_machine) -> None:
     running_machine.deploy(COUNTED)
     runs = running_machine.sources / "runs"
-    answer = running_machine.call_in_background(file=str(runs), seconds=1, deadline=3)
+    wait_for_result = running_machine.call_in_background(file=str(runs), seconds=1, deadline=3)
     until(runs.exists, "the call to run")
     os.kill(_agent(running_machine), signal.SIGKILL)
     # The caller gives up, so the replica keeps an answer for nothing.
-    assert isinstance(answer(), RouterUnavailable)
+    assert isinstance(wait_for_result(), RouterUnavailable)
     changes = running_machine.down()
     assert "cleaned up after a controller that was killed" in changes[0]
     assert running_machine.is_clean()
@@ -255,11 +257,11 @@ ENTRYPOINT ["/usr/bin/tini", "--", "python3", "portable.py"]
 
 
 def _deploy_portable(machine) -> None:
-    place = machine.sources / "portable"
-    place.mkdir()
-    (place / "portable.py").write_text(PORTABLE)
-    (place / "Dockerfile").write_text(DOCKERFILE)
-    machine.deploy_source(place, "add")
+    source = machine.sources / "portable"
+    source.mkdir()
+    (source / "portable.py").write_text(PORTABLE)
+    (source / "Dockerfile").write_text(DOCKERFILE)
+    machine.deploy_source(source, "add")
 
 
 @pytest.mark.release
@@ -268,15 +270,15 @@ def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_paren
 ) -> None:
     _deploy_portable(running_machine)
     assert running_machine.call(file="") == "done"
-    told = running_machine.sources / "pids"
-    answer = running_machine.call_in_background(file=str(told), deadline=30)
-    until(told.exists, "the handler's own process")
+    pid_file = running_machine.sources / "pids"
+    wait_for_result = running_machine.call_in_background(file=str(pid_file), deadline=30)
+    until(pid_file.exists, "the handler's own process")
     os.kill(_main_process(running_machine), signal.SIGKILL)
-    pids = {int(pid) for pid in told.read_text().split()}
+    pids = {int(pid) for pid in pid_file.read_text().split()}
     until(
         lambda: not pids & set(running_machine.processes()), "the end of the worker and its child"
     )
-    assert isinstance(answer(), ReplicaLost)
+    assert isinstance(wait_for_result(), ReplicaLost)
     assert running_machine.call(file="") == "done"
     _kill(running_machine, _agent)
     until(lambda: not running_machine.processes(), "the end of all processes")
@@ -285,15 +287,15 @@ def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_paren
 @pytest.mark.release
 def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(running_machine) -> None:
     _deploy_portable(running_machine)
-    told = running_machine.sources / "pids"
-    answer = running_machine.call_in_background(file=str(told), deadline=20)
-    until(told.exists, "the handler's own process")
-    front = _main_process(running_machine)
+    pid_file = running_machine.sources / "pids"
+    wait_for_result = running_machine.call_in_background(file=str(pid_file), deadline=20)
+    until(pid_file.exists, "the handler's own process")
+    main_pid = _main_process(running_machine)
     os.kill(_agent(running_machine), signal.SIGKILL)
-    os.kill(front, signal.SIGKILL)
+    os.kill(main_pid, signal.SIGKILL)
     running_machine.up()
-    pids = {int(pid) for pid in told.read_text().split()}
+    pids = {int(pid) for pid in pid_file.read_text().split()}
     until(
         lambda: not pids & set(running_machine.processes()), "the end of the worker and its child"
     )
-    assert isinstance(answer(), ReplicaLost)
+    assert isinstance(wait_for_result(), ReplicaLost)

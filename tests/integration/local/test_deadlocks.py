@@ -34,9 +34,9 @@ def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine
             functions = router.functions()
         return all(functions[name].inflight == 1 for name in ("order", "price"))
 
-    with tempfile.TemporaryDirectory() as place:
-        Path(place).chmod(0o755)  # functions run as another user
-        begin = Path(place, "begin")
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)  # functions run as another user
+        begin = Path(directory, "begin")
 
         def call(pairs: list[tuple[str, str]]) -> list[Any]:
             return [
@@ -47,11 +47,11 @@ def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine
         first = call(pairs)
         until(are_busy, "a call in each replica")
         begin.touch()
-        answers = [answer() for answer in first]
-        (error,) = [answer for answer in answers if isinstance(answer, FunctionError)]
+        outcomes = [wait() for wait in first]
+        (error,) = [outcome for outcome in outcomes if isinstance(outcome, FunctionError)]
         assert "order and price wait for each other" in str(error)
-        assert len({"order", "price"}.intersection(map(str, answers))) == 1
+        assert len({"order", "price"}.intersection(map(str, outcomes))) == 1
         # From now on they take turns.
-        assert {answer() for answer in call(5 * pairs)} == {"order", "price"}
+        assert {wait() for wait in call(5 * pairs)} == {"order", "price"}
     with machine.backend.controller() as router:
         assert router.functions()["order"].circle == ("order", "price")

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 
-def _handler(answer: object) -> str:
-    return f"def handle():\n    print('called')\n    return {answer!r}\n"
+def _handler(result: object) -> str:
+    return f"def handle():\n    print('called')\n    return {result!r}\n"
 
 
 @pytest.fixture
 def source(command) -> Path:
-    place: Path = command.write(_handler(1), "word")
-    (place / ".dockerignore").write_text("notes.txt\n")
-    return place
+    directory: Path = command.write(_handler(1), "word")
+    (directory / ".dockerignore").write_text("notes.txt\n")
+    return directory
 
 
 @pytest.mark.smoke
@@ -101,14 +101,14 @@ def test_it_joins_the_controller_in_the_background_and_leaves_it_as_it_was(comma
     assert command.run("up", "--backend", "local").code == 0
     try:
         process = command.start("dev", source)
-        answer = command.run("call", "word")
+        called = command.run("call", "word")
         process.send_signal(signal.SIGINT)
         code = process.wait(30)
         listed = command.run("ls", "-o", "name")
     finally:
         assert command.run("down", "-y", "--backend", "local").code == 0
 
-    assert (answer.stdout, code) == ("1\n", 130), answer.stderr
+    assert (called.stdout, code) == ("1\n", 130), called.stderr
     assert (listed.code, listed.stdout) == (0, "")
 
 

@@ -150,11 +150,11 @@ def test_functions_call_each_other(running_machine) -> None:
 
 def test_the_source_may_change_while_its_function_runs(running_machine) -> None:
     running_machine.deploy(ADD)
-    place = running_machine.write("def handle(x, y): return x * y")
+    source = running_machine.write("def handle(x, y): return x * y")
     assert [running_machine.call(x=3, y=4) for _ in range(3)] == [7, 7, 7]
-    assert running_machine.deploy_source(place).outcome == "updated"
+    assert running_machine.deploy_source(source).outcome == "updated"
     assert [running_machine.call(x=3, y=4) for _ in range(3)] == [12, 12, 12]
-    assert running_machine.deploy_source(place).outcome == "unchanged"
+    assert running_machine.deploy_source(source).outcome == "unchanged"
 
 
 def test_changes_that_dont_affect_replicas_restart_none(running_machine) -> None:
@@ -168,25 +168,25 @@ def test_changes_that_dont_affect_replicas_restart_none(running_machine) -> None
 def test_no_call_fails_while_a_function_is_updated(running_machine) -> None:
     version = "def handle(): return {}"
     running_machine.deploy(version.format(1), replicas=2)
-    answers: list[int] = []
+    results: list[int] = []
     stop = threading.Event()
 
     def call() -> None:
         while not stop.is_set():
-            answers.append(running_machine.call())
+            results.append(running_machine.call())
 
     thread = threading.Thread(target=call)
     thread.start()
     try:
         running_machine.deploy(version.format(2), replicas=2)
-        seen = len(answers)
-        until(lambda: len(answers) > seen + 3, "more answers")
+        seen = len(results)
+        until(lambda: len(results) > seen + 3, "more answers")
     finally:
         stop.set()
         thread.join()
     # Both versions answer during the deploy, and only the new version afterwards.
-    assert set(answers[: seen + 1]) <= {1, 2}
-    assert set(answers[seen + 1 :]) == {2}
+    assert set(results[: seen + 1]) <= {1, 2}
+    assert set(results[seen + 1 :]) == {2}
 
 
 def test_a_broken_update_is_reverted(running_machine) -> None:
@@ -201,24 +201,24 @@ def test_a_broken_update_is_reverted(running_machine) -> None:
 
 def test_the_old_version_answers_during_a_broken_update(running_machine) -> None:
     running_machine.deploy(ADD)
-    place = running_machine.write("import time; time.sleep(2); 1 / 0")
+    source = running_machine.write("import time; time.sleep(2); 1 / 0")
     errors: list[Exception] = []
 
     def deploy() -> None:
         try:
-            running_machine.deploy_source(place)
+            running_machine.deploy_source(source)
         except DeployFailed as error:
             errors.append(error)
 
     thread = threading.Thread(target=deploy)
     thread.start()
-    answers = 0
+    call_count = 0
     while thread.is_alive():
-        assert running_machine.call(x=answers, y=1) == answers + 1
-        answers += 1
+        assert running_machine.call(x=call_count, y=1) == call_count + 1
+        call_count += 1
     thread.join()
     assert errors
-    assert answers > 3
+    assert call_count > 3
 
 
 def test_callers_of_a_new_function_that_cant_load_get_the_error(running_machine) -> None:
@@ -250,10 +250,10 @@ def test_errors_of_a_function_have_the_usual_types(running_machine) -> None:
 
 def test_removing_a_function_waits_for_its_call(running_machine) -> None:
     running_machine.deploy(SLOW)
-    answer = running_machine.call_in_background(seconds=1)
+    wait_for_result = running_machine.call_in_background(seconds=1)
     until(lambda: _running(running_machine), "the call to run")
     running_machine.backend.remove("add")
-    assert answer() == "done"
+    assert wait_for_result() == "done"
 
 
 def test_functions_outlive_their_controller(running_machine) -> None:
@@ -291,10 +291,10 @@ def test_calls_that_wait_run_after_down_and_up(running_machine) -> None:
 
 def test_going_down_waits_for_calls(running_machine) -> None:
     running_machine.deploy(SLOW)
-    answer = running_machine.call_in_background(seconds=1)
+    wait_for_result = running_machine.call_in_background(seconds=1)
     until(lambda: _running(running_machine), "the call to run")
     running_machine.down()
-    assert answer() == "done"
+    assert wait_for_result() == "done"
 
 
 def test_without_a_controller_nothing_is_deployed(machine) -> None:

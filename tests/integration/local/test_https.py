@@ -145,8 +145,8 @@ def test_if_match_loses_the_suffix_that_compression_adds_to_an_etag(https, sent,
 def test_http_leads_to_https(https: Https) -> None:
     url = f"http://shop.localhost:{https.redirect}/a?b=c"
     curl = ["curl", "-s", "-w", "%{http_code} %{redirect_url}", url]
-    answer = subprocess.run(curl, capture_output=True, text=True, check=True).stdout
-    assert answer == f"308 https://shop.localhost:{https.port}/a?b=c"
+    response = subprocess.run(curl, capture_output=True, text=True, check=True).stdout
+    assert response == f"308 https://shop.localhost:{https.port}/a?b=c"
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
@@ -174,22 +174,22 @@ def test_websockets_pass(https: Https) -> None:
 def speaks_websocket(https: Https) -> bool:
     """Whether the gateway knows already that the function is a server, and lets bytes pass."""
     trust = ssl.create_default_context(cafile=str(https.root))
-    ask = (
+    request = (
         "GET / HTTP/1.1\r\nhost: echo.localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
         "sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     )
     with (
         socket.create_connection(("127.0.0.1", https.port), timeout=WAIT_TIMEOUT_S) as plain,
         trust.wrap_socket(plain, server_hostname="echo.localhost") as client,
-        client.makefile("rb") as answer,
+        client.makefile("rb") as response,
     ):
-        client.sendall(ask.encode())
-        if not answer.readline().startswith(b"HTTP/1.1 101"):
+        client.sendall(request.encode())
+        if not response.readline().startswith(b"HTTP/1.1 101"):
             return False
-        assert b"\r\n" in iter(answer.readline, b"")
+        assert b"\r\n" in iter(response.readline, b"")
         for word in (b"one", b"two"):
             client.sendall(word + b"\n")
-            assert answer.readline() == word.upper() + b"\n"
+            assert response.readline() == word.upper() + b"\n"
         return True
 
 

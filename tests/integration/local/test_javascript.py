@@ -33,11 +33,11 @@ def with_node(machine):
 
 
 def _write(machine, name: str, **files: str) -> Path:
-    place: Path = machine.sources / name
-    place.mkdir()
+    directory: Path = machine.sources / name
+    directory.mkdir()
     for file, text in files.items():
-        (place / file.replace("_", ".")).write_text(text)
-    return place
+        (directory / file.replace("_", ".")).write_text(text)
+    return directory
 
 
 @pytest.mark.smoke
@@ -105,7 +105,7 @@ def test_without_node_on_path_the_one_of_images_is_installed(machine) -> None:
     (programs / "sh").symlink_to("/bin/sh")
     backend = Local({**machine.environ, "PATH": str(programs)})
     source = _write(machine, "add", handler_js="exports.handle = () => 1\n")
-    told: list[str] = []
-    with progress_handler(told.append):
+    progress: list[str] = []
+    with progress_handler(progress.append):
         backend.prepare(read_source(source, name="add"))
-    assert any("PATH has no Node.js 18" in line for line in told)
+    assert any("PATH has no Node.js 18" in line for line in progress)

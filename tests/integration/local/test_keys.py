@@ -31,16 +31,18 @@ def running_machine(shared_machine):
 class KeyHolder:
     """A process with only a key file."""
 
-    def __init__(self, place: Path, file: str) -> None:
-        self.file = place / "owner.key"
+    def __init__(self, directory: Path, file: str) -> None:
+        self.file = directory / "owner.key"
         self.file.write_text(file)
 
     def call(self, function: str) -> tuple[str, str]:
         """Return the answer, and the last line of the error."""
-        kept = {name: text for name, text in os.environ.items() if not name.startswith("FUNKER_")}
+        inherited = {
+            name: text for name, text in os.environ.items() if not name.startswith("FUNKER_")
+        }
         done = subprocess.run(
             [sys.executable, "-c", CALL, function],
-            env={**kept, "FUNKER_KEY_FILE": str(self.file)},
+            env={**inherited, "FUNKER_KEY_FILE": str(self.file)},
             capture_output=True,
             text=True,
             check=False,
@@ -53,8 +55,8 @@ def test_a_key_works_at_once_for_what_it_may_and_no_more_when_it_is_removed(
 ) -> None:
     running_machine.deploy(ADD)
     running_machine.deploy(ADD, "mail")
-    made = create_key(running_machine.backend, "shop", call=["add"], serve=[])
-    shop = KeyHolder(tmp_path, made.file)
+    created = create_key(running_machine.backend, "shop", call=["add"], serve=[])
+    shop = KeyHolder(tmp_path, created.file)
     assert shop.call("add") == ("3", "")
     assert "the key shop may not call mail" in shop.call("mail")[1]
     remove_key(running_machine.backend, "shop")
@@ -68,9 +70,9 @@ def test_the_command_line_calls_with_the_key_that_it_is_given(
     running_machine.deploy(ADD, "mail")
     file = tmp_path / "shop.key"
     file.write_text(create_key(running_machine.backend, "shop", call=["add"], serve=[]).file)
-    given = {"FUNKER_KEY_FILE": str(file)}
-    assert running_machine.funker("call", "add", "x=1", "y=2", env=given).stdout == "3\n"
-    refused = running_machine.funker("call", "mail", "x=1", "y=2", env=given)
+    variables = {"FUNKER_KEY_FILE": str(file)}
+    assert running_machine.funker("call", "add", "x=1", "y=2", env=variables).stdout == "3\n"
+    refused = running_machine.funker("call", "mail", "x=1", "y=2", env=variables)
     assert (refused.code, "the key shop may not call mail" in refused.stderr) == (4, True)
     missing = running_machine.funker(
         "call", "add", "x=1", "y=2", env={"FUNKER_KEY_FILE": str(tmp_path / "no")}
@@ -85,11 +87,14 @@ def test_the_history_says_which_right_a_key_lacks(running_machine, tmp_path: Pat
         running_machine.call(name, x=1, y=2)
     file = tmp_path / "shop.key"
     file.write_text(create_key(running_machine.backend, "shop", call=["add"], serve=[]).file)
-    given = {"FUNKER_KEY_FILE": str(file), "FUNKER_ROUTER": running_machine.state.router_endpoint}
-    listed = running_machine.funker("calls", "-o", "json", env=given)
-    assert {each["function"] for each in listed.json} == {"add"}
+    variables = {
+        "FUNKER_KEY_FILE": str(file),
+        "FUNKER_ROUTER": running_machine.state.router_endpoint,
+    }
+    listed = running_machine.funker("calls", "-o", "json", env=variables)
+    assert {record["function"] for record in listed.json} == {"add"}
     assert "the key shop may not call funker.jobs" in listed.stderr
-    counted = running_machine.funker("calls", "add", "--by-minute", env=given)
+    counted = running_machine.funker("calls", "add", "--by-minute", env=variables)
     assert (counted.code, counted.stderr) == (0, "")
 
 
@@ -110,11 +115,11 @@ def test_keys_survive_the_controller(running_machine, tmp_path: Path) -> None:
 
 def test_a_key_that_has_expired_is_refused(running_machine, tmp_path: Path) -> None:
     running_machine.deploy(ADD)
-    made = create_key(running_machine.backend, "shop", call=["add"], serve=[], ttl_s=2)
+    created = create_key(running_machine.backend, "shop", call=["add"], serve=[], ttl_s=2)
     with running_machine.backend.controller() as controller:
-        until(lambda: not controller.query("key", id=made.key.public), "the end of the key")
-    assert time.time() >= made.key.expires
-    assert "Unauthorized" in KeyHolder(tmp_path, made.file).call("add")[1]
+        until(lambda: not controller.query("key", id=created.key.public), "the end of the key")
+    assert time.time() >= created.key.expires
+    assert "Unauthorized" in KeyHolder(tmp_path, created.file).call("add")[1]
 
 
 def test_taken_and_misspelled_names_are_errors(running_machine) -> None:
@@ -161,29 +166,29 @@ def test_rotating_a_functions_key_loses_no_call(running_machine, isolation: str)
     old = read(str(running_machine.state.function_key("add")))["CLIENT_PUBLIC"]
     before = running_machine.replicas()[0]["revision"]
     long = running_machine.call_in_background(x="long", seconds=1)
-    done, answers = threading.Event(), []
+    done, results = threading.Event(), []
 
     def call() -> None:
         while not done.is_set():
-            answers.append(running_machine.call(x="short"))
+            results.append(running_machine.call(x="short"))
 
     with ThreadPoolExecutor() as threads, running_machine.backend.controller() as controller:
         until(lambda: controller.query("status")["functions"]["add"]["busy"], "the long call")
         calling = [threads.submit(call) for _ in range(3)]
-        until(lambda: len(answers) > 3, "answers before it")
+        until(lambda: len(results) > 3, "answers before it")
         try:
             rotate_key(running_machine.backend, "add")
             assert not controller.query("key", id=old)
-            seen = len(answers)
-            until(lambda: len(answers) > seen + 3, "answers after it")
+            seen = len(results)
+            until(lambda: len(results) > seen + 3, "answers after it")
         finally:
             done.set()
-        for one in calling:
-            one.result()  # raises the error of a failed call
+        for future in calling:
+            future.result()  # raises the error of a failed call
         new = read(str(running_machine.state.function_key("add")))["CLIENT_PUBLIC"]
         assert new != old
         assert controller.query("key", id=new)
-    assert set(answers) == {"short"}
+    assert set(results) == {"short"}
     assert long() == "long"
     assert before not in {replica["revision"] for replica in running_machine.replicas()}
 

@@ -82,8 +82,8 @@ def function(machine: Machine, request: pytest.FixtureRequest) -> Iterator[str]:
 
 def _invoke(machine: Machine, kind: str, body: bytes, **limits: float) -> tuple[str, bytes]:
     with machine.backend.transport() as transport:
-        answer = invoke(transport, "act", body, kind, **{"deadline": 60.0, **limits})
-    return answer.content_type, answer.body or b""
+        result = invoke(transport, "act", body, kind, **{"deadline": 60.0, **limits})
+    return result.content_type, result.body or b""
 
 
 def test_json(machine: Machine, function: str) -> None:

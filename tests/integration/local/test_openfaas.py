@@ -33,8 +33,8 @@ def shared() -> Iterator[tuple[Machine, int, str]]:
     with TemporaryMachine() as machine:
         port = free_port()
         machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_REMOTE_DEPLOY": "1"})
-        made = create_key(machine.backend, "admin", call=["*", "funker.fleet"], serve=[])
-        yield machine, port, base64.b64encode(f"admin:{made.token}".encode()).decode()
+        key = create_key(machine.backend, "admin", call=["*", "funker.fleet"], serve=[])
+        yield machine, port, base64.b64encode(f"admin:{key.token}".encode()).decode()
 
 
 @pytest.fixture
@@ -80,9 +80,9 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
     machine.deploy(ADD)
     image = machine.backend.find("add").image
     labels = {"team": "shop", "com.openfaas.scale.min": "2"}
-    wish = {"service": "plus", "image": image, "labels": labels, "annotations": {}}
-    assert send_request("PUT", "/system/functions", wish)[0] == 404
-    assert send_request("POST", "/system/functions", wish)[0] == 202
+    deployment = {"service": "plus", "image": image, "labels": labels, "annotations": {}}
+    assert send_request("PUT", "/system/functions", deployment)[0] == 404
+    assert send_request("POST", "/system/functions", deployment)[0] == 202
     status, function = send_request("GET", "/system/function/plus?namespace=openfaas-fn")
     assert (status, function["name"], function["image"]) == (200, "plus", image)
     assert function["labels"] == {**labels, "faas_function": "plus"}
@@ -96,7 +96,7 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
         3,
     )
     labels = {"com.openfaas.scale.zero": "true"}
-    assert send_request("PUT", "/system/functions", {**wish, "labels": labels})[0] == 202
+    assert send_request("PUT", "/system/functions", {**deployment, "labels": labels})[0] == 202
     status, log = send_request("GET", "/system/logs?name=plus&tail=-1&follow=false")
     assert [json.loads(line)["text"] for line in log.splitlines()] == ["adding"]
 
@@ -116,7 +116,7 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "body", "status", "says"),
+    ("method", "path", "body", "status", "message"),
     [
         ("GET", "/system/function/ad", None, 404, "Did you mean add?"),
         ("POST", "/system/functions", {"image": "add"}, 400, "service: Field required"),
@@ -133,29 +133,29 @@ def test_what_can_t_be_done_is_told_in_words(
     path: str,
     body,
     status: int,
-    says: str,
+    message: str,
 ) -> None:
     machine.deploy(ADD)
-    answered, text = send_request(method, path, body)
-    assert (answered, says in text) == (status, True), text
+    actual_status, text = send_request(method, path, body)
+    assert (actual_status, message in text) == (status, True), text
 
 
 def test_another_namespace_than_ours_is_refused_everywhere(
     machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     machine.deploy(ADD)
-    there = {"namespace": "staging"}
-    wish = {"service": "add", "image": machine.backend.find("add").image, **there}
+    other_namespace = {"namespace": "staging"}
+    deployment = {"service": "add", "image": machine.backend.find("add").image, **other_namespace}
     for method, path, body in (
         ("GET", "/system/functions?namespace=staging", None),
-        ("POST", "/system/functions", wish),
-        ("PUT", "/system/functions", wish),
-        ("DELETE", "/system/functions", {"functionName": "add", **there}),
+        ("POST", "/system/functions", deployment),
+        ("PUT", "/system/functions", deployment),
+        ("DELETE", "/system/functions", {"functionName": "add", **other_namespace}),
         ("GET", "/system/function/add?namespace=staging", None),
-        ("POST", "/system/scale-function/add", {"replicas": 2, **there}),
+        ("POST", "/system/scale-function/add", {"replicas": 2, **other_namespace}),
         ("GET", "/system/secrets?namespace=staging", None),
-        ("POST", "/system/secrets", {"name": "key", "value": "x", **there}),
-        ("DELETE", "/system/secrets", {"name": "key", **there}),
+        ("POST", "/system/secrets", {"name": "key", "value": "x", **other_namespace}),
+        ("DELETE", "/system/secrets", {"name": "key", **other_namespace}),
         ("GET", "/system/logs?name=add&namespace=staging", None),
     ):
         status, text = send_request(method, path, body)
@@ -185,8 +185,8 @@ def test_nobody_is_given_the_router_s_secret(
     config = {"name": "thief", "image": image, "secrets": [secret]}
     with pytest.raises(CallError, match=f"the secret {secret} isn't available to this key"):
         machine.call("funker.fleet", do="deploy", config=config)
-    wish = {"service": "thief", "image": image, "secrets": [secret]}
-    status, text = send_request("POST", "/system/functions", wish)
+    deployment = {"service": "thief", "image": image, "secrets": [secret]}
+    status, text = send_request("POST", "/system/functions", deployment)
     assert (status, f"the secret {secret} isn't available to this key" in text) == (400, True)
     assert machine.state.records().keys() == {"add"}
 
@@ -198,12 +198,14 @@ def test_names_that_are_paths_lead_nowhere(
     machine.deploy(ADD)
     image = machine.backend.find("add").image
     state = machine.state
-    places = (state.root, state.functions, state.keys)
+    directories = (state.root, state.functions, state.keys)
 
     def files() -> list[Path]:
         """Return all files except the jobs' database, which appears during the test."""
-        found = [file for place in places if place.exists() for file in place.iterdir()]
-        return sorted(file for file in found if not file.name.startswith("jobs.db"))
+        paths = [
+            file for directory in directories if directory.exists() for file in directory.iterdir()
+        ]
+        return sorted(file for file in paths if not file.name.startswith("jobs.db"))
 
     before = files()
 
@@ -221,15 +223,15 @@ def test_names_that_are_paths_lead_nowhere(
             machine.call("funker.fleet", fields)
 
     quoted = quote(name, safe="")
-    wish = {"service": name, "image": image}
+    deployment = {"service": name, "image": image}
     for method, path, body in (
         ("GET", f"/function/{quoted}", None),
         ("GET", f"/function/{name}", None),
         ("GET", f"/system/function/{quoted}", None),
         ("GET", f"/system/logs?name={quoted}", None),
         ("POST", f"/system/scale-function/{quoted}", {"replicas": 1}),
-        ("POST", "/system/functions", wish),
-        ("PUT", "/system/functions", wish),
+        ("POST", "/system/functions", deployment),
+        ("PUT", "/system/functions", deployment),
         ("DELETE", "/system/functions", {"functionName": name}),
         ("POST", "/system/secrets", {"name": name, "value": "x"}),
         ("DELETE", "/system/secrets", {"name": name}),

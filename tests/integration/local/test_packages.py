@@ -44,15 +44,15 @@ def running_machine(shared_machine, tmp_path: Path):
     return shared_machine
 
 
-def write(place: Path, files: dict[str, Any]) -> None:
+def write(root: Path, files: dict[str, Any]) -> None:
     for path, content in files.items():
-        file = place / path
+        file = root / path
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(content if isinstance(content, str) else json.dumps(content))
 
 
 @pytest.mark.parametrize(
-    ("tool", "answer"),
+    ("tool", "expected"),
     [
         ("npm", "2.1.2"),
         ("yarn", "2.1.2"),
@@ -64,11 +64,11 @@ def write(place: Path, files: dict[str, Any]) -> None:
         pytest.param("pipenv", ["12,345", "4.9.0"], marks=pytest.mark.release),
     ],
 )
-def test_a_function_has_the_versions_of_its_lock_file(running_machine, tool: str, answer) -> None:
+def test_a_function_has_the_versions_of_its_lock_file(running_machine, tool: str, expected) -> None:
     source = running_machine.sources / "locked"
     shutil.copytree(PACKAGES / tool, source)
     running_machine.deploy_source(source, "locked")
-    assert running_machine.call("locked", n=12345) == answer
+    assert running_machine.call("locked", n=12345) == expected
 
 
 def test_a_pyproject_without_a_lock_file_installs_what_it_names(running_machine) -> None:
@@ -97,8 +97,8 @@ def index(tmp_path: Path) -> Iterator[str]:
     """The address of a private index with its own package `acme-money`, and an old `six`."""
     for name, version in (("acme-money", "1.0"), ("six", "1.0")):
         stem = f"{name.replace('-', '_')}-{version}"
-        place = tmp_path / "index" / name / f"{stem}-py3-none-any.whl"
-        place.parent.mkdir(parents=True)
+        wheel_file = tmp_path / "index" / name / f"{stem}-py3-none-any.whl"
+        wheel_file.parent.mkdir(parents=True)
         fields = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
         files = {
             f"{name.replace('-', '_')}.py": f"__version__ = '{version}'\n",
@@ -107,7 +107,7 @@ def index(tmp_path: Path) -> Iterator[str]:
             "Generator: test\nTag: py3-none-any\n",
             f"{stem}.dist-info/RECORD": "",
         }
-        with zipfile.ZipFile(place, "w") as wheel:
+        with zipfile.ZipFile(wheel_file, "w") as wheel:
             for path, content in files.items():
                 wheel.writestr(path, content)
     handler = partial(Index, directory=str(tmp_path / "index"))

@@ -56,43 +56,43 @@ def running_machine(shared_machine):
 
 
 def _source(machine, word: str = "Hello") -> Path:
-    place: Path = machine.write(HANDLER, requirements_txt="./greeting\n")
-    package = place / "greeting"
+    source: Path = machine.write(HANDLER, requirements_txt="./greeting\n")
+    package = source / "greeting"
     package.mkdir(exist_ok=True)
     (package / "pyproject.toml").write_text(PROJECT)
     (package / "backend.py").write_text(BUILD)
     (package / "greeting.py").write_text(f"def of(name): return '{word} ' + name\n")
-    return place
+    return source
 
 
 def test_requirements_are_installed_once_for_their_content(running_machine) -> None:
-    place = _source(running_machine)
-    running_machine.deploy_source(place)
+    source = _source(running_machine)
+    running_machine.deploy_source(source)
     greeting, prefix = running_machine.call(name="you")
     assert greeting == "Hello you"
     assert (
         Path(prefix).parent == Path(running_machine.environ["XDG_CACHE_HOME"]) / "funker" / "envs"
     )
-    running_machine.deploy_source(place, "other")
+    running_machine.deploy_source(source, "other")
     assert running_machine.call("other", name="all") == ["Hello all", prefix]
 
 
 def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(
     running_machine,
 ) -> None:
-    place = _source(running_machine)
-    (place / "requirements.txt").write_bytes("-e greeting/\r\n".encode("utf-16"))
-    running_machine.deploy_source(place)
+    source = _source(running_machine)
+    (source / "requirements.txt").write_bytes("-e greeting/\r\n".encode("utf-16"))
+    running_machine.deploy_source(source)
     assert running_machine.call(name="you")[0] == "Hello you"
 
 
 @pytest.mark.release
 def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(running_machine) -> None:
-    place = _source(running_machine)
-    (place / "requirements.txt").write_text("-r lists/more.txt\n")
-    (place / "lists").mkdir()
-    (place / "lists/more.txt").write_text("--editable=./greeting\n")
-    package = place / "greeting"
+    source = _source(running_machine)
+    (source / "requirements.txt").write_text("-r lists/more.txt\n")
+    (source / "lists").mkdir()
+    (source / "lists/more.txt").write_text("--editable=./greeting\n")
+    package = source / "greeting"
     (package / "words.txt").write_text("-e stays")
     (package / "backend.py").write_text(
         BUILD.replace(
@@ -103,7 +103,7 @@ def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(running_
         "from pathlib import Path\n"
         "def of(name): return Path(__file__).with_name('words.txt').read_text()\n"
     )
-    running_machine.deploy_source(place)
+    running_machine.deploy_source(source)
     assert running_machine.call(name="you")[0] == "-e stays"
 
 
@@ -131,12 +131,12 @@ def test_a_changed_requirement_is_installed_again(running_machine) -> None:
 
 @pytest.mark.release
 def test_two_deploys_at_once_install_once(running_machine) -> None:
-    place = _source(running_machine, "Hello both")
+    source = _source(running_machine, "Hello both")
     errors: list[BaseException] = []
 
     def deploy(name: str) -> None:
         try:
-            running_machine.deploy_source(place, name)
+            running_machine.deploy_source(source, name)
         except BaseException as error:  # noqa: BLE001 - told below
             errors.append(error)
 
@@ -150,30 +150,30 @@ def test_two_deploys_at_once_install_once(running_machine) -> None:
 
 
 def test_the_error_of_a_failed_installation_has_pips_output(machine) -> None:
-    place = machine.write(HANDLER, requirements_txt="./nowhere\n")
+    source = machine.write(HANDLER, requirements_txt="./nowhere\n")
     with pytest.raises(RequirementsFailed, match="nowhere") as failed:
-        machine.deploy_source(place)
+        machine.deploy_source(source)
     assert "nowhere" in failed.value.output
     machine.write(HANDLER, requirements_txt="")
 
 
 @pytest.mark.release
 def test_an_incomplete_environment_is_created_again(running_machine) -> None:
-    place = _source(running_machine)
-    running_machine.deploy_source(place)
+    source = _source(running_machine)
+    running_machine.deploy_source(source)
     prefix = Path(running_machine.call(name="you")[1])
     (prefix / ".complete").unlink()
     (prefix / "bin" / "python3").unlink()
-    running_machine.deploy_source(place, "other")
+    running_machine.deploy_source(source, "other")
     assert running_machine.call("other", name="all")[0] == "Hello all"
 
 
 def test_a_running_replica_is_replaced_when_its_packages_are_deleted(running_machine) -> None:
     code = "import sys\ndef handle(late=False):\n"
     code += "    return __import__('greeting').of('you') if late else sys.prefix\n"
-    place = _source(running_machine, "Welcome")
-    (place / "handler.py").write_text(code)
-    running_machine.deploy_source(place, isolation="process")
+    source = _source(running_machine, "Welcome")
+    (source / "handler.py").write_text(code)
+    running_machine.deploy_source(source, isolation="process")
     shutil.rmtree(running_machine.call())
 
     def late_import_works() -> bool:

@@ -46,7 +46,9 @@ class Callers:
         self._ended = threading.Event()
         #: A file for each thread, which grows by one byte with each answer.
         self.counters = [str(machine.sources / f"answers-{number}") for number in range(threads)]
-        self._threads = [threading.Thread(target=self._call, args=[each]) for each in self.counters]
+        self._threads = [
+            threading.Thread(target=self._call, args=[counter]) for counter in self.counters
+        ]
         self.results: list[Any] = []
 
     def _call(self, counter: str) -> None:
@@ -112,7 +114,7 @@ def test_a_long_call_doesnt_hold_up_a_deploy(shared_machine) -> None:
     sleeps = "import time\ndef handle(seconds=0):\n    time.sleep(seconds)\n    return {}\n"
     shared_machine.deploy(sleeps.format(1))
     (old,) = shared_machine.replicas()
-    answer = shared_machine.call_in_background(seconds=10)
+    wait_for_result = shared_machine.call_in_background(seconds=10)
 
     def runs() -> bool:
         with shared_machine.backend.controller() as router:
@@ -122,12 +124,12 @@ def test_a_long_call_doesnt_hold_up_a_deploy(shared_machine) -> None:
     shared_machine.deploy(sleeps.format(2))
     assert shared_machine.call() == 2
     assert is_stopping(shared_machine, old), "the long call still runs"
-    assert answer() == 1
+    assert wait_for_result() == 1
 
 
 def is_stopping(machine, replica) -> bool:
     return (replica["replica"], "stopping") in [
-        (each["replica"], each["state"]) for each in machine.replicas()
+        (current["replica"], current["state"]) for current in machine.replicas()
     ]
 
 

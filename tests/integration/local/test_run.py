@@ -126,9 +126,9 @@ def test_a_directory_of_a_repository_runs_at_a_ref_with_its_requirements(command
 def test_without_r_it_serves_one_call_and_ends(command):
     process = command.start("run", command.write(ADD))
 
-    answer = command.call("add", "x=1", "y=2")
+    called = command.call("add", "x=1", "y=2")
 
-    assert (answer.code, answer.stdout) == (0, "3\n"), answer.stderr
+    assert (called.code, called.stdout) == (0, "3\n"), called.stderr
     assert command.wait_for_exit(process) == 0
     assert command.stdout == "adding 1\n"  # separate streams, like `docker run`
     assert "aside\n" in command.stderr
@@ -157,7 +157,10 @@ def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
     "number",
     [
         signal.SIGTERM,
-        *(pytest.param(one, marks=pytest.mark.release) for one in (signal.SIGINT, signal.SIGHUP)),
+        *(
+            pytest.param(other, marks=pytest.mark.release)
+            for other in (signal.SIGINT, signal.SIGHUP)
+        ),
     ],
 )
 def test_with_r_it_serves_calls_until_it_is_stopped(command, number):

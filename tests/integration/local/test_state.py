@@ -128,10 +128,10 @@ def test_a_directory_of_sockets_that_others_can_enter_is_an_error(machine) -> No
         state.sockets.rmdir()
 
 
-@pytest.mark.parametrize("place", ["/proc/funker", "/dev/null/funker"])
-def test_a_read_only_directory_is_an_error(place: str) -> None:
-    state = StateDirectory(Path(place))
-    with pytest.raises(StateUnusable, match=place) as refused:
+@pytest.mark.parametrize("path", ["/proc/funker", "/dev/null/funker"])
+def test_a_read_only_directory_is_an_error(path: str) -> None:
+    state = StateDirectory(Path(path))
+    with pytest.raises(StateUnusable, match=path) as refused:
         state.create()
     assert "FUNKER_STATE_DIR" in refused.value.hint
     assert isinstance(refused.value, BackendError)

@@ -49,8 +49,8 @@ class Monitor(NamedTuple):
     def metrics(self, name: str = "funker_problem") -> str:
         headers = {"authorization": f"Bearer {self.token}"}
         address = f"http://127.0.0.1:{self.port}/metrics"
-        with urlopen(Request(address, headers=headers)) as answer:
-            text: str = answer.read().decode()
+        with urlopen(Request(address, headers=headers)) as response:
+            text: str = response.read().decode()
         return "".join(line for line in text.splitlines(True) if line.startswith(name + "{"))
 
 
@@ -59,8 +59,8 @@ def monitor() -> Iterator[Monitor]:
     with TemporaryMachine() as machine:
         port = free_port()
         machine.backend.up({"FUNKER_HTTP": str(port)})
-        made = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
-        yield Monitor(machine, port, made["token"])
+        key = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
+        yield Monitor(machine, port, key["token"])
 
 
 @pytest.mark.release
@@ -69,11 +69,11 @@ def test_a_full_disk_is_told_of(monitor: Monitor) -> None:
     machine.deploy(ADD, isolation="process")
     with full_disk(machine):
         until(lambda: "jobs aren't stored, and don't run: " in monitor.ls(), "the words")
-        said = monitor.metrics()
-        assert 'kind="store"' in said
-        assert "jobs aren't stored, and don't run: " in said
+        metrics = monitor.metrics()
+        assert 'kind="store"' in metrics
+        assert "jobs aren't stored, and don't run: " in metrics
         (item,) = machine.funker.ok("ls", "--json").json
-        assert [each["kind"] for each in item["controller"]] == ["store"]
+        assert [condition["kind"] for condition in item["controller"]] == ["store"]
     until(lambda: "jobs aren't stored" not in monitor.ls(), "the end")
     assert monitor.metrics() == ""
 
@@ -82,7 +82,7 @@ def test_a_full_disk_is_told_of(monitor: Monitor) -> None:
 def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_path: Path) -> None:
     if os.geteuid() != 0:
         pytest.skip("only root may mount")
-    words = "the disk of the job store is nearly full"
+    message = "the disk of the job store is nearly full"
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=50m", "tmpfs", tmp_path], check=True)
     try:
         with TemporaryMachine() as machine:
@@ -90,16 +90,16 @@ def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_pa
             machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_STORE": f"{tmp_path}/jobs.db"})
             key = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
             monitor = Monitor(machine, port, key["token"])
-            assert words not in monitor.ls()
+            assert message not in monitor.ls()
             (tmp_path / "filler").write_bytes(bytes(46 * 2**20))
-            until(lambda: words in monitor.ls(), "the words")
-            assert f'kind="disk",says="{words}"' in monitor.metrics()
+            until(lambda: message in monitor.ls(), "the words")
+            assert f'kind="disk",says="{message}"' in monitor.metrics()
             headers = {"authorization": f"Bearer {monitor.token}"}
             dashboard = Request(f"http://127.0.0.1:{port}/page/controller", headers=headers)
-            with urlopen(dashboard) as answer:
-                assert [condition["says"] for condition in json.load(answer)] == [words]
+            with urlopen(dashboard) as response:
+                assert [condition["says"] for condition in json.load(response)] == [message]
             (tmp_path / "filler").unlink()
-            until(lambda: words not in monitor.ls(), "the end")
+            until(lambda: message not in monitor.ls(), "the end")
     finally:
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
@@ -109,12 +109,12 @@ def test_the_schedule_of_a_stopped_function_is_told_of(monitor: Monitor) -> None
     machine = monitor.machine
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
     machine.funker.ok("scale", "add=0")
-    words = "Can't run its schedule: add is stopped"
-    until(lambda: words in monitor.ls(), "the words")
+    message = "Can't run its schedule: add is stopped"
+    until(lambda: message in monitor.ls(), "the words")
     assert "`funker scale add=1` starts one" in monitor.ls()
-    assert f'function="add",kind="schedule",says="{words}"' in monitor.metrics()
+    assert f'function="add",kind="schedule",says="{message}"' in monitor.metrics()
     machine.funker.ok("scale", "add=1")
-    until(lambda: words not in monitor.ls(), "the end")
+    until(lambda: message not in monitor.ls(), "the end")
 
 
 @pytest.mark.release
@@ -129,11 +129,11 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(monitor: Monitor) -> None
             decode_result(transport.run(build_jobs_call(fields)))["id"]
             for _ in range(RESERVED_BYTES // LARGE + 1)
         ]
-    words = "Due jobs don't start, because 8 others run or wait"
-    until(lambda: words in monitor.ls(), "the words")
-    assert f'function="slow",kind="due",says="{words}"' in monitor.metrics()
+    message = "Due jobs don't start, because 8 others run or wait"
+    until(lambda: message in monitor.ls(), "the words")
+    assert f'function="slow",kind="due",says="{message}"' in monitor.metrics()
     machine.funker.ok("jobs", "cancel", ids[-1])
-    until(lambda: words not in monitor.ls(), "the end")
+    until(lambda: message not in monitor.ls(), "the end")
     machine.backend.remove("slow")
 
 
@@ -150,8 +150,8 @@ def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(monitor: Monito
     with machine.backend.controller() as router:
         request = dashboard_api.failed_jobs()
         assert [*request.result(router.run(request.call()))["failed"]] == ["nightly"]
-    answer = until(lambda: failed_jobs_for(monitor.port, other["token"]), "the key")
-    assert answer == {"failed": {}, "unauthorized": {}}
+    response = until(lambda: failed_jobs_for(monitor.port, other["token"]), "the key")
+    assert response == {"failed": {}, "unauthorized": {}}
 
     machine.funker.ok("jobs", "rm", job)
     assert f"{series} 0.0" in monitor.metrics("funker_failed_jobs")
@@ -163,8 +163,8 @@ def failed_jobs_for(port: int, token: str) -> object:
     headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
     address = f"http://127.0.0.1:{port}/function/funker.page"
     try:
-        with urlopen(Request(address, b'{"do": "failed_jobs"}', headers)) as answer:
-            return json.load(answer)
+        with urlopen(Request(address, b'{"do": "failed_jobs"}', headers)) as response:
+            return json.load(response)
     except HTTPError as error:
         error.close()
         if error.code not in (401, 403):
@@ -177,12 +177,12 @@ def test_functions_that_wait_for_each_other_are_told_of(monitor: Monitor) -> Non
     for name, other in (("order", "price"), ("price", "order")):
         machine.deploy(CALLS % other, name, isolation="process")
         machine.until_free(name)
-    answers = [machine.call_in_background(name, n=2) for name in ("order", "price")]
-    words = "order and price wait for each other (deadlock)"
-    until(lambda: words in monitor.ls(), "the words")
+    waits = [machine.call_in_background(name, n=2) for name in ("order", "price")]
+    message = "order and price wait for each other (deadlock)"
+    until(lambda: message in monitor.ls(), "the words")
     assert "more replicas only postpone that" in monitor.ls()
-    assert f'function="order",kind="circle",says="{words}"' in monitor.metrics()
-    for wait in answers:
+    assert f'function="order",kind="circle",says="{message}"' in monitor.metrics()
+    for wait in waits:
         wait()
     for name in ("order", "price"):
         machine.backend.remove(name)
@@ -197,9 +197,9 @@ def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(monitor: Monitor)
     jobs = machine.controller()["jobs"]
     os.kill(jobs, signal.SIGSTOP)
     try:
-        words = "the job service isn't responding, so jobs and schedules don't run"
-        until(lambda: words in monitor.metrics(), "the words")
-        assert words in monitor.ls()
+        message = "the job service isn't responding, so jobs and schedules don't run"
+        until(lambda: message in monitor.metrics(), "the words")
+        assert message in monitor.ls()
     finally:
         os.kill(jobs, signal.SIGCONT)
     until(lambda: monitor.metrics() == "", "the end")
@@ -213,8 +213,8 @@ def test_why_the_jobs_process_can_t_start_is_told(monitor: Monitor) -> None:
         file.unlink()
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
-    words = "the job service can't start: "
-    until(lambda: words in monitor.metrics(), "the words")
-    assert words in monitor.ls()
+    message = "the job service can't start: "
+    until(lambda: message in monitor.metrics(), "the words")
+    assert message in monitor.ls()
     machine.state.jobs.unlink()
     until(lambda: monitor.metrics() == "", "the end")

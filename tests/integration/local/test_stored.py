@@ -38,13 +38,18 @@ SPEC = {
 def _store(machine, name: str, file: str, code: str, **manifest) -> None:
     """Store a function as that release did, with a missing interpreter."""
     digits = name.encode().hex().ljust(64, "0")
-    place = machine.state.code / digits
-    place.mkdir()
-    (place / file).write_text(code)
-    (place / file).chmod(0o555)
-    place.chmod(0o555)
-    said = {"handler": "handler:handle", "interpreter": GONE, "arguments": SERVE, "packages": []}
-    (machine.state.code / f"{digits}.json").write_text(json.dumps(said | manifest))
+    directory = machine.state.code / digits
+    directory.mkdir()
+    (directory / file).write_text(code)
+    (directory / file).chmod(0o555)
+    directory.chmod(0o555)
+    defaults = {
+        "handler": "handler:handle",
+        "interpreter": GONE,
+        "arguments": SERVE,
+        "packages": [],
+    }
+    (machine.state.code / f"{digits}.json").write_text(json.dumps(defaults | manifest))
     spec = SPEC | {"name": name, "image": f"sha256:{digits}", "image_name": f"{name}:{digits[:12]}"}
     fields = {"created": 1e9, "updated": 1e9, "pinned": False, "spec": spec}
     (machine.state.functions / f"{name}.json").write_text(json.dumps(fields))
@@ -86,9 +91,9 @@ def test_a_missing_environment_is_installed_again(running_machine, tmp_path: Pat
 def test_a_failed_reinstallation_is_reported(machine) -> None:
     machine.state.create()
     _store(machine, "add", "handler.py", ADD)
-    (place,) = (path for path in machine.state.code.iterdir() if path.is_dir())
-    place.chmod(0o755)
-    (place / "requirements.txt").write_text("not a requirement\n")
+    (directory,) = (path for path in machine.state.code.iterdir() if path.is_dir())
+    directory.chmod(0o755)
+    (directory / "requirements.txt").write_text("not a requirement\n")
     machine.up()
     until(lambda: machine.backend.find("add").problem, "a problem")
     assert "requirements can't be installed" in machine.backend.find("add").problem

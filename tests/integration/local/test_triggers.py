@@ -43,13 +43,13 @@ def call_job_service(machine: Machine, do: str, **fields):
     """Ask `funker.jobs`, and ask again if the jobs' process is killed meanwhile."""
     content_type, body = encode_value({"do": do, **fields})
     with machine.backend.transport() as transport:
-        answer = invoke(transport, "funker.jobs", body, content_type, deadline=90, idempotent=True)
-    return decode_value(answer.content_type, answer.body or b"")
+        result = invoke(transport, "funker.jobs", body, content_type, deadline=90, idempotent=True)
+    return decode_value(result.content_type, result.body or b"")
 
 
 def jobs_of(machine: Machine, function: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = call_job_service(machine, "ls", function=function)
-    return found
+    jobs: list[dict[str, Any]] = call_job_service(machine, "ls", function=function)
+    return jobs
 
 
 def funker(machine: Machine, *words: str | Path) -> str:
@@ -67,7 +67,7 @@ def test_each_subscriber_has_a_job_for_each_event(running_machine: Machine) -> N
     )
     running_machine.deploy(SHOP, "shop")
 
-    def told() -> dict[str, str]:
+    def publish() -> dict[str, str]:
         """Publish the same event again, and return the job of each subscriber."""
         assert running_machine.call("shop", order=17) == "order-17"
         return {
@@ -76,12 +76,12 @@ def test_each_subscriber_has_a_job_for_each_event(running_machine: Machine) -> N
             for job in jobs_of(running_machine, name)
         }
 
-    until(lambda: len(told()) == 2, "both subscribers")
-    answers = {
+    until(lambda: len(publish()) == 2, "both subscribers")
+    results = {
         name: call_job_service(running_machine, "result", id=id, wait=60)["value"]
-        for name, id in told().items()
+        for name, id in publish().items()
     }
-    assert answers == {"bill": 17, "note": ["orders.created", "eu", 17]}
+    assert results == {"bill": 17, "note": ["orders.created", "eu", 17]}
     assert [len(jobs_of(running_machine, name)) for name in ("bill", "note", "other")] == [1, 1, 0]
 
 
@@ -100,9 +100,9 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
     assert post(token="other")["error"] == "unauthorized"
     once = ("-H", "ce-id: 1", "-H", "content-type: application/json")
     until(lambda: len(post(*once, token=token)[0]["jobs"]) == 2, "both subscribers")
-    (told,) = post(*once, token=token)
-    assert call_job_service(machine, "result", id=told["jobs"]["bill"], wait=60)["value"] == 1
-    refused = call_job_service(machine, "result", id=told["jobs"]["secret"], wait=60)
+    (published,) = post(*once, token=token)
+    assert call_job_service(machine, "result", id=published["jobs"]["bill"], wait=60)["value"] == 1
+    refused = call_job_service(machine, "result", id=published["jobs"]["secret"], wait=60)
     assert (refused["state"], refused["failure"]["code"]) == ("dead", "unauthorized")
 
 

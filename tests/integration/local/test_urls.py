@@ -56,10 +56,10 @@ def test_a_function_that_isn_t_public_is_called_with_the_token_of_a_key(machine:
     up_with_http(machine, str(port))
     machine.deploy(ADD)
     assert json.loads(curl_add(port))["error"] == "unauthorized"
-    made = create_key(machine.backend, "shop", call=["add"], serve=[])
-    assert curl_add(port, "-H", f"Authorization: Bearer {made.token}") == b"3"
+    key = create_key(machine.backend, "shop", call=["add"], serve=[])
+    assert curl_add(port, "-H", f"Authorization: Bearer {key.token}") == b"3"
     remove_key(machine.backend, "shop")
-    refused = curl_add(port, "-H", f"Authorization: Bearer {made.token}")
+    refused = curl_add(port, "-H", f"Authorization: Bearer {key.token}")
     assert json.loads(refused)["error"] == "unauthorized"
 
 
@@ -235,11 +235,11 @@ def test_a_function_s_host_name_comes_from_its_spec(machine: Machine) -> None:
     up_with_http(machine, str(port))
     machine.deploy("def handle(): return 'mine'", "shop", http_host="shop.localhost", public=True)
 
-    def answer() -> bytes:
+    def get_body() -> bytes:
         request = urllib.request.Request(f"http://127.0.0.1:{port}/healthz")
         request.add_header("Host", "shop.localhost")
         with urllib.request.urlopen(request) as response:
             body: bytes = response.read()
             return body
 
-    until(lambda: answer() == b"mine", "its own host name")
+    until(lambda: get_body() == b"mine", "its own host name")

@@ -50,11 +50,11 @@ def test_a_removed_key_ends_the_wait(machine: Machine) -> None:
 
 @pytest.mark.release
 def test_two_hundred_sleeping_functions_cost_next_to_nothing(machine: Machine) -> None:
-    one = machine.state.record("add")
-    assert one is not None
+    template = machine.state.record("add")
+    assert template is not None
     for number in range(IDLE_FUNCTIONS):
-        spec = one.spec.changed(name=f"add-{number}", replicas=0)
-        machine.state.put(dataclasses.replace(one, spec=spec))
+        spec = template.spec.changed(name=f"add-{number}", replicas=0)
+        machine.state.put(dataclasses.replace(template, spec=spec))
     notify_agent(machine.state)
     with machine.backend.controller() as controller:
         until(
@@ -74,10 +74,10 @@ def test_two_hundred_sleeping_functions_cost_next_to_nothing(machine: Machine) -
 
 def _cpu_seconds(machine: Machine) -> dict[str, float]:
     """Return the CPU seconds of each process of the controller."""
-    found = {}
+    seconds_by_name = {}
     for name, pid in machine.controller().items():
         if pid is None:  # the gateway: it serves no address here
             continue
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        found[name] = sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
-    return found
+        seconds_by_name[name] = sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
+    return seconds_by_name

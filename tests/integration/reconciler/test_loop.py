@@ -42,10 +42,10 @@ from tests.warm_python import Popen
 class Router:
     """A router's process with its keys, and a client's connection to it."""
 
-    def __init__(self, place, environment):
+    def __init__(self, directory, environment):
         self.address, self.control = (f"127.0.0.1:{free_port()}" for _ in range(2))
         router, client = make_keys()
-        self.key_file = place / "router-key"
+        self.key_file = directory / "router-key"
         self.key_file.write_text(router)
         self._own, self._client = parse(router), parse(client)
         self._environment = {
@@ -115,13 +115,13 @@ class Router:
 
     async def wait_for_status(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
-        found = None
+        status = None
         for _ in range(int(SHORT_TIMEOUT_S / 0.05)):
-            found = (await self.status())["functions"].get(function)
-            if found and {key: found[key] for key in expected} == expected:
-                return found
+            status = (await self.status())["functions"].get(function)
+            if status and {key: status[key] for key in expected} == expected:
+                return status
             await asyncio.sleep(0.05)
-        raise TimeoutError(f"{function} is {found}, not {expected}")
+        raise TimeoutError(f"{function} is {status}, not {expected}")
 
     def close(self):
         self._process.send_signal(signal.SIGTERM)
@@ -220,13 +220,13 @@ class LogCollector(logging.Handler):
         yield self
         logger.removeHandler(self)
 
-    async def wait_for_line(self, words):
+    async def wait_for_line(self, text):
         """Return the first line with these words."""
         async with asyncio.timeout(SHORT_TIMEOUT_S):
-            while not (found := [line for line in self.lines if words in line]):
+            while not (matches := [line for line in self.lines if text in line]):
                 self._has_new_line.clear()
                 await self._has_new_line.wait()
-        return found[0]
+        return matches[0]
 
 
 @pytest.fixture
@@ -287,25 +287,27 @@ async def test_a_watcher_follows_changes_across_a_failover(
     async with LoopTransport(router.address, keys=router.keys()) as watcher:
         statuses = watcher.statuses()
 
-        async def sees(**images):
+        async def wait_for_images(**images):
             async with asyncio.timeout(SHORT_TIMEOUT_S):
                 async for status in statuses:
-                    if {name: each.image for name, each in status.functions.items()} == images:
+                    if {
+                        name: function.image for name, function in status.functions.items()
+                    } == images:
                         return status
             raise AssertionError("the connection was closed")
 
-        await sees(shop_add="add:1", mul="mul:1")
+        await wait_for_images(shop_add="add:1", mul="mul:1")
         fleet.put(fleet.functions["mul"], image="mul:2")
-        assert (await sees(shop_add="add:1", mul="mul:2")).changed == ["mul"]
+        assert (await wait_for_images(shop_add="add:1", mul="mul:2")).changed == ["mul"]
         router.kill()
         if release:
             router.use(unpacked(release, tmp_path_factory.mktemp("release")))
         router.start()
         fleet.put(fleet.functions["mul"], image="mul:3")
-        await sees(shop_add="add:1", mul="mul:3")
+        await wait_for_images(shop_add="add:1", mul="mul:3")
         del fleet.functions["mul"]
         fleet.wake()
-        await sees(shop_add="add:1")
+        await wait_for_images(shop_add="add:1")
     assert not [line for line in reconciler_log.lines if "refuses" in line]
 
 
@@ -357,11 +359,11 @@ async def test_a_call_without_a_replica_starts_one_without_a_poll(
     async with router.caller() as call:
         observation_count = fleet.observation_count
         await call("mul")
-        found = await router.wait_for_status("mul", wanted=1)
+        status = await router.wait_for_status("mul", wanted=1)
         assert fleet.scaled[0] == ("mul", 1)
         assert fleet.observation_count <= observation_count + 2
-        assert found["scaling"]["reason"] == "1 call waits"
-        assert found["scaling"]["wanted"] == 1
+        assert status["scaling"]["reason"] == "1 call waits"
+        assert status["scaling"]["wanted"] == 1
         # More calls come while it starts: more replicas start, with a single message.
         for _ in range(4):
             await call("mul")
@@ -534,7 +536,7 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start_reconciler):
 
 
 @pytest.mark.parametrize(
-    ("variables", "words"),
+    ("variables", "text"),
     [
         ({"FUNKER_ROUTER_KEY_FILE": "/nowhere/key"}, "no router key in /nowhere/key"),
         ({"FUNKER_BACKEND": "carrier-pigeon"}, "unknown backend 'carrier-pigeon'"),
@@ -542,10 +544,10 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start_reconciler):
         ({"FUNKER_CONTROL": "tcp://nowhere"}, "tcp://nowhere isn't the address of a router"),
     ],
 )
-def test_an_unusable_setting_is_reported_in_a_single_line(start_reconciler, variables, words):
+def test_an_unusable_setting_is_reported_in_a_single_line(start_reconciler, variables, text):
     process = start_reconciler(**variables)
     stderr = process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert process.returncode == 1
     assert stderr.startswith("funker-reconciler: ")
-    assert words in stderr
+    assert text in stderr
     assert stderr.count("\n") == 1

@@ -52,22 +52,22 @@ WORK = """
 class RouterProcess:
     """A router's process with its keys, and everything that a client needs."""
 
-    def __init__(self, place, environment, **variables):
+    def __init__(self, directory, environment, **variables):
         self.address = f"127.0.0.1:{free_port()}"
         self.context = zmq.Context()
         self.context.set(zmq.MAX_SOCKETS, 4096)
         router, client = zmq.curve_keypair(), zmq.curve_keypair()
         self.keys = Keys(router[0], *client)
         self.own_keys = Keys(router[0], *router)
-        self.control = f"ipc://{place}/control"
+        self.control = f"ipc://{directory}/control"
         self.client_file = key_file(
-            place / "client-key",
+            directory / "client-key",
             ROUTER_PUBLIC=router[0],
             CLIENT_PUBLIC=client[0],
             CLIENT_SECRET=client[1],
         )
         router_file = key_file(
-            place / "router-key",
+            directory / "router-key",
             ROUTER_PUBLIC=router[0],
             ROUTER_SECRET=router[1],
             CLIENT_PUBLIC=client[0],
@@ -78,7 +78,7 @@ class RouterProcess:
             "FUNKER_LISTEN": f"tcp://{self.address}",
             "FUNKER_CONTROL": self.control,
             "FUNKER_ROUTER_KEY_FILE": str(router_file),
-            "FUNKER_HANDOUTS": str(place / "handouts"),
+            "FUNKER_HANDOUTS": str(directory / "handouts"),
             **variables,
         }
         self._peers = []
@@ -124,9 +124,9 @@ class RouterProcess:
 
     def wait_for_status(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
-        give_up = time.monotonic() + SHORT_TIMEOUT_S
+        deadline = time.monotonic() + SHORT_TIMEOUT_S
         status = None
-        while time.monotonic() < give_up:
+        while time.monotonic() < deadline:
             status = self.query("status")["functions"].get(function)
             if status and {key: status[key] for key in expected} == expected:
                 return status
@@ -164,8 +164,8 @@ class RawPeer:
                 self.send(message)
 
     def receive(self, *kinds):
-        give_up = time.monotonic() + SHORT_TIMEOUT_S
-        while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
+        deadline = time.monotonic() + SHORT_TIMEOUT_S
+        while self.socket.poll(max(0, int((deadline - time.monotonic()) * 1000))):
             message = decode(self.socket.recv_multipart())
             if not kinds or isinstance(message, kinds):
                 return message

@@ -146,8 +146,8 @@ def test_a_call_belongs_to_its_callers_key(router, key_owners):
     ann.attach()
     ann.send(new_call())
     replica.receive(Call)
-    for said in (new_call(), new_call(resend=True), Cancel(id=ID), Ack(id=ID)):
-        eve.send(said)
+    for sent in (new_call(), new_call(resend=True), Cancel(id=ID), Ack(id=ID)):
+        eve.send(sent)
     assert [eve.receive(Error).code for _ in range(2)] == ["unauthorized"] * 2
     eve.attach()
     assert replica.gets_nothing(100)  # neither a question nor a CANCEL, nor an ACK
@@ -196,20 +196,20 @@ def test_a_gateway_has_the_rights_of_the_tokens_owner_or_of_the_public(router, k
     key_owners.send_catalogue(mail={"names": [], "http": {"public": True}})
     gateway.attach()
     gateway.send(new_call(credential=token))
-    said = add.handle_call()
-    assert (said.caller, said.credential) == ("shop", "")
+    sent = add.handle_call()
+    assert (sent.caller, sent.credential) == ("shop", "")
     gateway.send(new_call(OTHER_ID, "mail"))
     assert mail.handle_call().caller == ""
     gateway.send_call("mail", credential="00" * 32)  # a token for the function itself
     mail.handle_call()
     key_owners("other", call=["mail"], token="0f" * 32)
-    for credential, says in (
+    for credential, message in (
         ("", "isn't public"),
         ("0f" * 32, "other may not call add"),
         ("00" * 32, "no longer valid"),
     ):
         gateway.send_call("add", credential=credential)
-        assert says in gateway.receive(Error).message
+        assert message in gateway.receive(Error).message
 
 
 def test_the_jobs_process_calls_with_the_rights_of_the_submitter(router, key_owners):
@@ -355,11 +355,11 @@ def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functio
     router, key_owners
 ):
     shop, all = key_owners("shop", call=["add"]), key_owners("all", call=["*"])
-    facts = [HealthReport("due", name, age_s=40.0) for name in ("add", "mail")]
-    facts.append(HealthReport("store", why="the disk is full", age_s=40.0))
-    told = json.dumps([each.to_json() for each in facts])
+    health_reports = [HealthReport("due", name, age_s=40.0) for name in ("add", "mail")]
+    health_reports.append(HealthReport("store", why="the disk is full", age_s=40.0))
+    reports_json = json.dumps([report.to_json() for report in health_reports])
     for liar in (all, router.connect()):
-        liar.send(Query(number=1, what="controller", facts=told))
+        liar.send(Query(number=1, what="controller", facts=reports_json))
         assert liar.receive(Error).code == "unauthorized"
     assert router.query("controller")["jobs_age_s"] is None
 
@@ -367,12 +367,12 @@ def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functio
     jobs.send(Query(number=1, what="controller", facts="no list"))
     assert jobs.receive(Error).code == "protocol_error"
     started = time.monotonic()
-    jobs.query("controller", facts=told)
+    jobs.query("controller", facts=reports_json)
 
     def seen(peer):
         status = RouterStatus.from_json(peer.query("status"))
         assert status.jobs_age_s <= time.monotonic() - started + ROUNDING_S
-        return [(each.kind, each.function) for each in status.facts if each.age_s >= 40]
+        return [(report.kind, report.function) for report in status.facts if report.age_s >= 40]
 
     assert seen(shop) == [("due", "add")]
     assert seen(all) == [("due", "add"), ("due", "mail"), ("store", "")]

@@ -49,13 +49,13 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
 def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
     first = DispatchLogFile(tmp_path / "one", FIRST)
     first.append(ID, REPLICA, 1)
-    loans = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
-    second = DispatchLogFile(tmp_path / "two", SECOND, loans)
-    asked_at = time.monotonic()
-    given = until(lambda: second.find({FIRST: 1}, ID, asked_at))
-    assert given.peer == REPLICA
-    assert abs(given.at - asked_at) < SHORT_TIMEOUT_S
-    assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_DISPATCHED
+    fetcher = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
+    second = DispatchLogFile(tmp_path / "two", SECOND, fetcher)
+    requested_at = time.monotonic()
+    dispatch = until(lambda: second.find({FIRST: 1}, ID, requested_at))
+    assert dispatch.peer == REPLICA
+    assert abs(dispatch.at - requested_at) < SHORT_TIMEOUT_S
+    assert second.find({FIRST: 1}, OTHER_ID, requested_at) == NOT_DISPATCHED
 
     first.append(OTHER_ID, REPLICA, 1)
     now = time.monotonic()
@@ -68,9 +68,9 @@ def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> 
     (tmp_path / "wrong").write_text(make_keys()[0])
     wrong = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
     right = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
-    give_up = time.monotonic() + SHORT_TIMEOUT_S
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     while right.fetch(FIRST, 0.0) is None:
         assert wrong.fetch(FIRST, 0.0) is None
-        assert time.monotonic() < give_up
+        assert time.monotonic() < deadline
         time.sleep(0.01)
     assert wrong.fetch(FIRST, 0.0) is None

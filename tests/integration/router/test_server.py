@@ -105,9 +105,9 @@ def test_a_replica_with_slots_runs_as_many_calls_at_once_and_stays(
     code = "import os, time\ndef handle(n): time.sleep(0.01); return [n, os.getpid(), time.time()]"
     slots = {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "3", "FUNKER_WRITABLE": str(tmp_path)}
     replica = start_replica(code, name="work", **slots, **router.variables)
-    answers = list(threads.map(lambda n: work()(n=n), range(100)))
-    assert [n for n, _, _ in answers] == list(range(100))
-    assert len({pid for _, pid, _ in answers}) == 100
+    results = list(threads.map(lambda n: work()(n=n), range(100)))
+    assert [n for n, _, _ in results] == list(range(100))
+    assert len({pid for _, pid, _ in results}) == 100
     status = router.wait_for_status("work", queued=0, busy=0, free=1)
     assert (status["calls"], status["errors"]) == (100, 0)
     (replica_status,) = status["replicas"]
@@ -151,20 +151,20 @@ def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(start_repli
     code = f"import time\ndef handle(n):\n    time.sleep({run_s})\n    return n"
     start_replica(code, name="work", FUNKER_ISOLATION="none", FUNKER_SLOTS="1", **router.variables)
     router.wait_for_status("work", free=1)
-    call, answered_at = funker.function("work", deadline=deadline), []
+    call, completed_at = funker.function("work", deadline=deadline), []
 
-    async def one(n):
+    async def call_once(n):
         with contextlib.suppress(funker.QueueFull):
             assert await call.aio(n=n) == n
-            answered_at.append(time.monotonic())
+            completed_at.append(time.monotonic())
 
     async def all_at_once():
-        await asyncio.gather(*map(one, range(2000)))
+        await asyncio.gather(*map(call_once, range(2000)))
 
     started = time.monotonic()
     asyncio.run(all_at_once())
     # How many calls fit depends on the machine. The scheduler's unit test counts them.
-    assert answered_at[-1] - started > 0.5 * deadline, "the replica had calls most of the time"
+    assert completed_at[-1] - started > 0.5 * deadline, "the replica had calls most of the time"
     assert call(n=1) == 1
 
 
@@ -278,10 +278,10 @@ def test_a_router_that_dies_costs_its_callers_nothing_but_time(
 def test_a_router_that_dies_again_and_again_loses_no_call(start_replicas, router, threads):
     replicas = start_replicas(3)
     calls = [threads.submit(work(), n=n) for n in range(30)]
-    answered = as_completed(calls, SHORT_TIMEOUT_S)
+    completed = as_completed(calls, SHORT_TIMEOUT_S)
     for _ in range(3):
         for _ in range(5):
-            next(answered)
+            next(completed)
         router.stop(signal.SIGKILL)
         router.start()
     assert [call.result(SHORT_TIMEOUT_S) for call in calls] == list(range(30))
@@ -345,12 +345,12 @@ def test_a_replica_that_is_killed_with_its_call_is_lost(
     replicas = start_replicas(2, code=WORK.replace('f"started {n}"', "os.getppid()"))
     router.wait_for_status("work", free=2)
     calling = threads.submit(work(idempotent=idempotent), n=1, wait_for="go")
-    front = int(reports.wait())
-    (replica,) = [candidate for candidate in replicas if candidate.main_pid == front]
+    main_pid = int(reports.wait())
+    (replica,) = [candidate for candidate in replicas if candidate.main_pid == main_pid]
     replica.restarts = False
     os.kill(replica.main_pid, signal.SIGKILL)
     if idempotent:
-        assert int(reports.wait()) != front
+        assert int(reports.wait()) != main_pid
         open_gate(replicas)
         assert calling.result() == 1
         assert run_counts(replicas) == {1: 2}
@@ -412,8 +412,8 @@ def test_two_callers_take_turns_at_a_replica(router):
         caller = (ann, bob)[n % 2]
         caller.attach()
         assert replica.handle_call(id.encode()).id == id
-        answer = caller.receive(Result)
-        assert (answer.id, answer.body.decode()) == (id, id)
+        result = caller.receive(Result)
+        assert (result.id, result.body.decode()) == (id, id)
 
 
 def test_a_call_that_is_sent_again_and_again_runs_once(router):
@@ -424,8 +424,8 @@ def test_a_call_that_is_sent_again_and_again_runs_once(router):
     assert not replica.receive(Call).resend
     for _ in range(3):
         caller.send_call("work", id=id, resend=True)
-        question = replica.receive(Call)
-        assert (question.id, question.resend, question.body) == (id, True, None)
+        resent = replica.receive(Call)
+        assert (resent.id, resent.resend, resent.body) == (id, True, None)
     replica.send(Accept(id=id))
     replica.send(Result(id=id, body=b"1"))
     assert caller.receive(Result).id == id
@@ -448,7 +448,7 @@ def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(router):
 
 
 @pytest.mark.parametrize(
-    "nonsense",
+    "frames",
     [
         [b"RESULT", b'{"id":"ID"}', b"1"],
         [b"RESULT", b'{"id":"%s"', b"1"],
@@ -460,13 +460,13 @@ def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(router):
         [b"ACCEPT", b'{"id":"%s"}', b"body"],
     ],
 )
-def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(router, nonsense):
+def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(router, frames):
     caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
     replica.send_ready("work")
     id = caller.send_call("work")
     assert replica.receive(Call).id == id
-    replica.socket.send_multipart([frame.replace(b"%s", id.encode()) for frame in nonsense])
+    replica.socket.send_multipart([frame.replace(b"%s", id.encode()) for frame in frames])
     assert replica.receive(Error).code == "protocol_error"
     replica.send(Result(id=id, body=b"right"))
     assert caller.receive(Accept, Result, Error) == Result(id=id, body=b"right")
@@ -616,9 +616,9 @@ def test_the_status_shows_replicas_and_their_calls(start_replicas, router, repor
     assert router.query("calls") == []
     open_gate(replicas)
     calling.result()
-    whole = router.query("status")
-    assert len(whole["epoch"]) == 32
-    assert whole["uptime_s"] >= 0
+    router_status = router.query("status")
+    assert len(router_status["epoch"]) == 32
+    assert router_status["uptime_s"] >= 0
 
 
 def test_the_router_remembers_a_calls_outcome_and_output(start_replicas, router, threads):
@@ -656,16 +656,22 @@ def test_a_snapshot_tells_names_and_is_answered_with_the_status(router, threads)
     peer.send_ready("shop_work", version="abc")
     router.wait_for_status("shop_work", free=1)
     assert router.query("status")["snapshot_age_s"] is None
-    told = {"wanted": 3, "running": 2, "image": "shop/work:1", "routed": True, "problem": "slow"}
+    settings = {
+        "wanted": 3,
+        "running": 2,
+        "image": "shop/work:1",
+        "routed": True,
+        "problem": "slow",
+    }
     other = {"names": ["works"], "from": "a newer reconciler"}
     started = time.monotonic()
-    answer = router.send_catalogue(shop_work={"names": ["work"], **told}, shop_works=other)
-    assert answer["functions"]["shop_work"]["free"] == 1
-    assert "image" not in answer["functions"]["shop_work"], "who has told it knows it"
+    reply = router.send_catalogue(shop_work={"names": ["work"], **settings}, shop_works=other)
+    assert reply["functions"]["shop_work"]["free"] == 1
+    assert "image" not in reply["functions"]["shop_work"], "who has told it knows it"
     status = router.query("status")
     assert 0 <= status["snapshot_age_s"] <= time.monotonic() - started + ROUNDING_S
     work_status, other_status = (status["functions"][n] for n in ("shop_work", "shop_works"))
-    assert {key: work_status[key] for key in told} == told
+    assert {key: work_status[key] for key in settings} == settings
     (replica,) = work_status["replicas"]
     assert (replica["version"], replica["protocol"]) == ("abc", PROTOCOL)
     assert (other_status["replicas"], other_status["wanted"], other_status["routed"]) == (
@@ -696,12 +702,12 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(router):
     called_at = time.monotonic()
     for _ in range(20):
         caller.send_call("work")
-    told = []
-    while not told or told[-1]["queued"] < 20:
-        told.append(json.loads(reconciler.receive(Demand).body)["functions"]["work"])
-    assert len(told) <= 1 + (time.monotonic() - called_at) / MIN_DEMAND_INTERVAL_S
-    assert (told[0]["starting"], told[0]["free"]) == (0, 0)
-    assert told[-1]["arrivals_fast"] > 0
+    demands = []
+    while not demands or demands[-1]["queued"] < 20:
+        demands.append(json.loads(reconciler.receive(Demand).body)["functions"]["work"])
+    assert len(demands) <= 1 + (time.monotonic() - called_at) / MIN_DEMAND_INTERVAL_S
+    assert (demands[0]["starting"], demands[0]["free"]) == (0, 0)
+    assert demands[-1]["arrivals_fast"] > 0
     assert earlier.gets_nothing(), "who has spoken last is told"
 
 
@@ -870,8 +876,8 @@ def test_open_calls_end_when_the_client_is_closed(router, threads):
 
     calling = threads.submit(work(), n=1)
     router.wait_for_status("work", queued=1)
-    for made in shared_transports._instances.values():
-        made.close()
+    for transport in shared_transports._instances.values():
+        transport.close()
     shared_transports._instances.clear()
     with pytest.raises(funker.RouterUnavailable, match="closed"):
         calling.result()

@@ -49,15 +49,15 @@ ON_STANDBY, SERVING = "this one is on standby", "serving"
 class Routers:
     """Starts routers, and reads their output."""
 
-    def __init__(self, place: Path, environment: Mapping[str, str]) -> None:
+    def __init__(self, directory: Path, environment: Mapping[str, str]) -> None:
         router, client = zmq.curve_keypair(), zmq.curve_keypair()
         keys = key_file(
-            place / "router-key",
+            directory / "router-key",
             ROUTER_PUBLIC=router[0],
             ROUTER_SECRET=router[1],
             CLIENT_PUBLIC=client[0],
         )
-        self._place = place
+        self._directory = directory
         self._environment = {
             **environment,
             "FUNKER_ROUTERS": "3",
@@ -68,7 +68,7 @@ class Routers:
         self._started: list[subprocess.Popen[str]] = []
 
     def start(self, number: int, **variables: str) -> Router:
-        own = {"OWN": f"127.0.0.{number}", "FUNKER_HANDOUTS": str(self._place / str(number))}
+        own = {"OWN": f"127.0.0.{number}", "FUNKER_HANDOUTS": str(self._directory / str(number))}
         process = Popen(
             [sys.executable, "-c", PROGRAM],
             env=self._environment | own | variables,
@@ -92,8 +92,8 @@ class Router:
 
     def _read(self) -> None:
         assert self.process.stderr is not None
-        with self.process.stderr as said:
-            for line in said:
+        with self.process.stderr as stderr:
+            for line in stderr:
                 self._lines.put(line)
 
     def logs(self, text: str, within: float = SHORT_TIMEOUT_S) -> bool:
@@ -132,8 +132,8 @@ def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, second
     standby = routers.start(3)
     assert standby.logs(ON_STANDBY)
     with busy_cores():
-        give_up = time.monotonic() + seconds
-        while time.monotonic() < give_up:  # each deploy starts a fresh one
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:  # each deploy starts a fresh one
             fresh = routers.start(4)
             assert fresh.logs(ON_STANDBY)
             assert not fresh.logs("", within=1)

@@ -38,7 +38,7 @@ def returns(start_module_replica):
 
 
 @pytest.mark.parametrize(
-    ("given", "seen"),
+    ("argument", "expected"),
     [
         ({"x": 1, "y": [None, True]}, "() {'x': 1, 'y': [None, True]}"),
         ({}, "() {}"),
@@ -50,8 +50,10 @@ def returns(start_module_replica):
         (b"", "(b'',) {}"),
     ],
 )
-def test_objects_become_keywords_other_json_one_argument_and_bytes_bytes(repeats, given, seen):
-    assert repeats.function()(given) == seen
+def test_objects_become_keywords_other_json_one_argument_and_bytes_bytes(
+    repeats, argument, expected
+):
+    assert repeats.function()(argument) == expected
 
 
 def test_null_is_an_argument_too(repeats):
@@ -69,7 +71,7 @@ def test_keywords_that_the_client_itself_might_want_go_to_the_handler(start_repl
 
 
 @pytest.mark.parametrize(
-    ("content_type", "body", "seen"),
+    ("content_type", "body", "expected"),
     [
         ("application/json; charset=utf-8", b'{"x": 1}', "() {'x': 1}"),
         (JSON, b"", "() {}"),
@@ -78,11 +80,11 @@ def test_keywords_that_the_client_itself_might_want_go_to_the_handler(start_repl
         (BYTES, None, "(b'',) {}"),
     ],
 )
-def test_the_content_type_decides(repeats, connect_peer, content_type, body, seen):
+def test_the_content_type_decides(repeats, connect_peer, content_type, body, expected):
     caller = connect_peer(repeats)
     call = caller.call(body, content_type=content_type)
-    answer = caller.receive(Result, Error)
-    assert (answer.content_type, answer.body) == (TEXT, seen.encode())
+    outcome = caller.receive(Result, Error)
+    assert (outcome.content_type, outcome.body) == (TEXT, expected.encode())
     caller.send(Ack(id=call.id))
 
 
@@ -96,7 +98,7 @@ def test_invalid_json_is_the_function_s_error(repeats, connect_peer):
 
 
 @pytest.mark.parametrize(
-    ("returned", "answer"),
+    ("returned", "expected"),
     [
         ("None", None),
         ("{'a': [1, 2.5, 'ä', None]}", {"a": [1, 2.5, "ä", None]}),
@@ -109,8 +111,8 @@ def test_invalid_json_is_the_function_s_error(repeats, connect_peer):
         ("(1, 2)", [1, 2]),
     ],
 )
-def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, answer):
-    assert returns(expression=returned) == answer
+def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, expected):
+    assert returns(expression=returned) == expected
 
 
 @pytest.mark.parametrize(

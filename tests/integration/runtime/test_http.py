@@ -84,9 +84,9 @@ def replica(request, isolation):
 
 def outcome(caller, **fields):
     call = caller.call(**fields)
-    answer = caller.receive(Result, Error)
+    message = caller.receive(Result, Error)
     caller.send(Ack(id=call.id))
-    return answer
+    return message
 
 
 def test_a_handler_sees_the_request_and_answers_with_status_and_headers(replica, connect_peer):
@@ -101,16 +101,16 @@ def test_callers_without_http_get_the_body_of_a_response(replica):
 
 
 @pytest.mark.parametrize(
-    ("given", "why"),
+    ("arguments", "why"),
     [
         ({"status": 42}, "200 to 599"),
         ({"value": "a\nb"}, "(?i)header"),
         ({"value": "a" * 40_000}, r"headers have 400\d\d bytes, the limit is 32768"),
     ],
 )
-def test_a_response_that_can_t_be_sent_is_the_function_s_error(replica, given, why):
+def test_a_response_that_can_t_be_sent_is_the_function_s_error(replica, arguments, why):
     with pytest.raises(funker.FunctionError, match=why):
-        replica(**given)
+        replica(**arguments)
 
 
 def test_a_response_fetched_by_javascript_is_sent_unpacked(javascript, connect_peer):
@@ -173,11 +173,11 @@ def test_a_form_is_an_object_in_javascript_and_its_files_are_buffers(javascript,
     replica = javascript(SEES_FILES, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
     caller = connect_peer(replica)
 
-    def answer(body, content_type):
+    def post(body, content_type):
         return json.loads(outcome(caller, body=body, content_type=content_type).body)
 
     binary = "application/octet-stream"
-    assert answer(FORM, "multipart/form-data; boundary=b") == [
+    assert post(FORM, "multipart/form-data; boundary=b") == [
         5,
         None,
         ["ff", "é.png", binary],
@@ -185,11 +185,11 @@ def test_a_form_is_an_object_in_javascript_and_its_files_are_buffers(javascript,
         ["6263", "2", "text/plain"],
     ]
     form = "application/x-www-form-urlencoded"
-    assert answer(b"id=12345678901234567890", form)[1] == "12345678901234567890"
-    assert answer(b"hello world", form) == ["POST", 11, None]
-    assert answer(b"verbose", form) == ["POST", 7, ""]
-    assert answer(b'\xef\xbb\xbf{"id": 1}', "application/problem+json")[1] == 1
-    assert answer(b"\x1f\x8b", "application/json") == ["POST", 2, None], "it sees the request"
+    assert post(b"id=12345678901234567890", form)[1] == "12345678901234567890"
+    assert post(b"hello world", form) == ["POST", 11, None]
+    assert post(b"verbose", form) == ["POST", 7, ""]
+    assert post(b'\xef\xbb\xbf{"id": 1}', "application/problem+json")[1] == 1
+    assert post(b"\x1f\x8b", "application/json") == ["POST", 2, None], "it sees the request"
 
 
 @pytest.mark.parametrize(
@@ -201,7 +201,7 @@ def test_a_handler_that_takes_the_request_gets_a_form_as_it_was_sent(
     javascript, connect_peer, takes, is_as_sent
 ):
     code = f"export const handle = ({takes}) => [Buffer.isBuffer(given), given.length, given.n]"
-    made = outcome(
+    result = outcome(
         connect_peer(javascript(code)), body=FORM, content_type="multipart/form-data; boundary=b"
     )
-    assert json.loads(made.body) == [is_as_sent, len(FORM) if is_as_sent else None, 5]
+    assert json.loads(result.body) == [is_as_sent, len(FORM) if is_as_sent else None, 5]

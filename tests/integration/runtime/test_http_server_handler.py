@@ -83,7 +83,7 @@ def test_a_request_goes_to_the_server_and_its_response_back(server, connect_peer
     assert json.loads(result.body) == ["PATCH", url, name, "body", 2]
     assert result.content_type == "application/json"
     assert result.http["status"] == 201
-    assert [each for each in result.http["headers"] if each[0] != "server"] == [
+    assert [header for header in result.http["headers"] if header[0] != "server"] == [
         ["set-cookie", "a=1"],
         ["set-cookie", "b=2"],
     ]
@@ -111,8 +111,8 @@ def test_replicas_that_start_together_have_a_port_each(server):
     late = f"import time; time.sleep(0.5)\n{SERVER}"
     replicas = [server(late, FUNKER_SERVER_PORT=port) for _ in range(3)]
     with ThreadPoolExecutor(3) as threads:
-        answers = [answer[0] for answer in threads.map(lambda replica: replica(x=1), replicas)]
-    assert answers == ["POST"] * 3
+        methods = [result[0] for result in threads.map(lambda replica: replica(x=1), replicas)]
+    assert methods == ["POST"] * 3
     assert not any("in use" in replica.stderr() for replica in replicas)
 
 

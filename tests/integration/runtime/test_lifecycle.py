@@ -48,10 +48,10 @@ ADD = """
 def test_each_answer_comes_from_another_process_which_then_exits_with_0(start_replica):
     replica = start_replica(PID)
     workers = [replica() for _ in range(5)]
-    lives = [replica.next_exit() for _ in range(5)]
+    exits = [replica.next_exit() for _ in range(5)]
     assert len(set(workers)) == 5
-    assert len({life.pid for life in lives}) == 5
-    assert {life.status for life in lives} == {0}
+    assert len({ended.pid for ended in exits}) == 5
+    assert {ended.status for ended in exits} == {0}
 
 
 def test_a_program_with_handle_is_a_replica_named_after_its_callable(start_replica):
@@ -90,13 +90,13 @@ def test_a_repeated_call_repeats_the_outcome_and_runs_nothing(start_replica, con
     caller.send(call.replace(resend=True))
     assert caller.receive(Accept).id == call.id
     (replica.directory / "go").touch()
-    answer = caller.receive(Result)
-    assert answer.body == b"done"
+    outcome = caller.receive(Result)
+    assert outcome.body == b"done"
     caller.send(call.replace(resend=True, body=None))
-    assert caller.receive(Result) == answer
+    assert caller.receive(Result) == outcome
     other = connect_peer(replica)
     other.send(call.replace(resend=True, body=None))
-    assert other.receive(Result) == answer
+    assert other.receive(Result) == outcome
     other.send(Ack(id=call.id))
     assert replica.next_exit().status == 0
     assert (replica.directory / "ledger").read_text() == "ran\n"
@@ -160,10 +160,10 @@ def test_a_caller_that_never_acknowledges_and_goes_frees_the_replica(start_repli
     replica = start_replica(PID)
     caller = connect_peer(replica)
     caller.call()
-    answer = caller.receive(Result)
+    outcome = caller.receive(Result)
     caller.close()
     assert replica.next_exit().status == 0  # HOLD_S is longer than the patience
-    assert replica() != int(answer.body)
+    assert replica() != int(outcome.body)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -203,8 +203,8 @@ def test_sigterm_lets_a_call_end_and_its_answer_arrive(start_replica, connect_pe
     os.kill(replica.main_pid, signal.SIGTERM)
     # By this answer, the replica has seen the signal, and still knows the call.
     caller.send(call.replace(resend=True))
-    answer = caller.receive(Accept if state == "running" else Result)
-    assert answer.id == call.id
+    outcome = caller.receive(Accept if state == "running" else Result)
+    assert outcome.id == call.id
     if state == "running":
         (replica.directory / "go").touch()
         assert caller.receive(Result).body == b"done"

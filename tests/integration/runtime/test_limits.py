@@ -29,13 +29,13 @@ PROCESSES = 4
 
 def descendants(pid: int) -> list[int]:
     """Return all descendants of a process, without zombies."""
-    found = []
+    pids = []
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # ended meanwhile
             stat = (entry / "stat").read_text().rpartition(")")[2].split()
             if int(stat[1]) == pid and stat[0] != "Z":
-                found += [int(entry.name), *descendants(int(entry.name))]
-    return found
+                pids += [int(entry.name), *descendants(int(entry.name))]
+    return pids
 
 
 class Function:
@@ -48,9 +48,9 @@ class Function:
         self._wait_for_cleanup()
 
     def _wait_for_cleanup(self) -> None:
-        give_up = time.monotonic() + SHORT_TIMEOUT_S
+        deadline = time.monotonic() + SHORT_TIMEOUT_S
         while (processes := len(descendants(self._main_pid))) != PROCESSES:
-            assert time.monotonic() < give_up, f"{processes} processes"
+            assert time.monotonic() < deadline, f"{processes} processes"
             time.sleep(0.02)
 
     def call(self, act: str, *, timeout: float | None = None, **values):
@@ -133,13 +133,13 @@ def test_a_worker_that_ignores_its_end_is_killed(function: Function, act: str) -
 
 
 @pytest.mark.parametrize(
-    ("act", "said"), [("close_everything", {}), ("babble", {}), ("babble", {"first": "[]"})]
+    ("act", "arguments"), [("close_everything", {}), ("babble", {}), ("babble", {"first": "[]"})]
 )
 def test_a_call_that_spoils_its_link_has_one_outcome(
-    function: Function, act: str, said: dict[str, str]
+    function: Function, act: str, arguments: dict[str, str]
 ) -> None:
     with pytest.raises(funker.CallError):
-        function.call(act, timeout=TIMEOUT_S, **said)
+        function.call(act, timeout=TIMEOUT_S, **arguments)
 
 
 def test_many_files_are_gone_with_their_call(function: Function) -> None:
@@ -147,7 +147,7 @@ def test_many_files_are_gone_with_their_call(function: Function) -> None:
 
 
 @pytest.mark.parametrize(
-    ("act", "answer"),
+    ("act", "expected"),
     [
         ("close_output", "said nothing"),
         ("daemon", "daemon started"),
@@ -155,9 +155,9 @@ def test_many_files_are_gone_with_their_call(function: Function) -> None:
     ],
 )
 def test_an_answer_survives_the_process_closing_its_descriptors(
-    function: Function, act: str, answer: str
+    function: Function, act: str, expected: str
 ) -> None:
-    assert function.call(act) == answer
+    assert function.call(act) == expected
 
 
 def test_a_flood_of_lines_is_cut_off_and_holds_up_nobody(function: Function) -> None:

@@ -82,12 +82,12 @@ def test_a_gigabyte_of_output_is_counted_and_cut_off(start_replica, isolation):
     assert newlines < 200
     logged = sum(len(line["text"]) for line in kept)
     assert 90_000 < logged <= 100_000
-    (told,) = [
-        found
+    (notice,) = [
+        match
         for line in lines(replica.stderr())
-        if (found := re.match(r"funker: (\d+) ", line["text"]))
+        if (match := re.match(r"funker: (\d+) ", line["text"]))
     ]
-    assert int(told[1]) == chunks * size + len("the end\n") - 100_000
+    assert int(notice[1]) == chunks * size + len("the end\n") - 100_000
 
 
 def test_no_line_is_longer_than_a_log_driver_takes(start_replica):

@@ -80,9 +80,9 @@ def handle(do="count", **given):
 def call_concurrently(replica, *calls, **options):
     """Make calls together, and return their answers and errors."""
 
-    def call(given):
+    def call(arguments):
         try:
-            return replica.function(**options)(**given)
+            return replica.function(**options)(**arguments)
         except funker.CallError as error:
             return error
 
@@ -92,9 +92,9 @@ def call_concurrently(replica, *calls, **options):
 
 def wait_for_log_lines(replica, number):
     """Wait for this number of lines in the log: the answer doesn't wait for the log."""
-    give_up = time.monotonic() + SHORT_TIMEOUT_S
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     while (text := replica.stdout()).count("\n") < number:
-        assert time.monotonic() < give_up, text
+        assert time.monotonic() < deadline, text
         time.sleep(0.01)
     return [json.loads(line) for line in text.splitlines()]
 
@@ -256,12 +256,12 @@ def test_a_process_is_replaced_if_its_call_can_t_be_stopped(start_unisolated):
 
 def test_each_call_s_output_is_kept_apart(start_unisolated):
     replica = start_unisolated(HANDLER, FUNKER_SLOTS="3", TOGETHER="3", FUNKER_LOG="json")
-    given = [{"do": "print", "name": name, "fail": True} for name in ("Ann", "Bob", "Eve")]
-    for error, each in zip(call_concurrently(replica, *given), given, strict=True):
+    calls = [{"do": "print", "name": name, "fail": True} for name in ("Ann", "Bob", "Eve")]
+    for error, arguments in zip(call_concurrently(replica, *calls), calls, strict=True):
         assert isinstance(error, funker.FunctionError)
-        assert error.output_tail == f"one of {each['name']}\ntwo of {each['name']}\n"
+        assert error.output_tail == f"one of {arguments['name']}\ntwo of {arguments['name']}\n"
         (line,) = [line for line in wait_for_log_lines(replica, 3) if line["call"] == error.id]
-        assert line["text"] == f"one of {each['name']}"
+        assert line["text"] == f"one of {arguments['name']}"
 
 
 def test_with_one_slot_the_output_of_programs_belongs_to_the_call(start_unisolated):
@@ -399,13 +399,13 @@ export async function handle({n, all, hang}, {signal}) {
     node = str(Path(sys.executable).with_name("node"))
     replica = start_replica("", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json")
     (replica.directory / "handler.mjs").write_text(code)
-    answers = call_concurrently(replica, *[{"n": n, "all": 20} for n in range(20)])
-    assert [n for n, _ in answers] == [*range(20)]
-    assert len({pid for _, pid in answers}) == 1
+    results = call_concurrently(replica, *[{"n": n, "all": 20} for n in range(20)])
+    assert [n for n, _ in results] == [*range(20)]
+    assert len({pid for _, pid in results}) == 1
     assert len({line["call"] for line in wait_for_log_lines(replica, 20) if line["call"]}) == 20
     with pytest.raises(funker.FunctionTimeout):
         replica.function(timeout=0.3)(hang=True)
-    assert replica(n=1, all=1)[1] == answers[0][1]
+    assert replica(n=1, all=1)[1] == results[0][1]
 
 
 def test_a_program_that_ends_with_each_call_is_refused(start_replica, connect_peer):
@@ -467,9 +467,9 @@ def test_a_server_stays_and_has_many_requests_at_once(server):
     replica = server()
     function = replica.function()
     with ThreadPoolExecutor(8) as threads:
-        answers = [answer.split() for answer in threads.map(function, ["meet"] * 8)]
-        again = [answer.split() for answer in threads.map(function, ["count"] * 40)]
-    assert len({pid for pid, _ in answers + again}) == 1
+        results = [response.split() for response in threads.map(function, ["meet"] * 8)]
+        again = [response.split() for response in threads.map(function, ["count"] * 40)]
+    assert len({pid for pid, _ in results + again}) == 1
     assert max(int(number) for _, number in again) <= 9  # which keeps connections open
 
 
@@ -492,18 +492,18 @@ def test_a_server_that_answers_nobody_any_more_is_replaced(start_unisolated, tmp
     pid = replica("count").split()[0]
     with pytest.raises(funker.FunctionTimeout):
         replica.function(timeout=0.3)("hang")
-    give_up = time.monotonic() + SHORT_TIMEOUT_S
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     with ThreadPoolExecutor(8) as threads:  # so some calls wait during the replacement
 
         def call(_):
-            while time.monotonic() < give_up:
+            while time.monotonic() < deadline:
                 with contextlib.suppress(funker.FunctionTimeout):
                     return replica.function(timeout=0.7)("count").split()[0]
             return None
 
-        answered = set(threads.map(call, range(8)))
-    assert len(answered) == 1
-    assert answered.isdisjoint({pid, None})
+        pids = set(threads.map(call, range(8)))
+    assert len(pids) == 1
+    assert pids.isdisjoint({pid, None})
 
 
 def test_a_server_that_dies_is_started_again(server):
@@ -529,5 +529,5 @@ def test_a_server_is_renewed_though_it_has_a_port(server):
     replica = server(FUNKER_MAX_CALLS="20")
     function = replica.function()
     with ThreadPoolExecutor(4) as threads:
-        pids = {answer.split()[0] for answer in threads.map(function, ["count"] * 100)}
+        pids = {response.split()[0] for response in threads.map(function, ["count"] * 100)}
     assert 3 <= len(pids) <= 8

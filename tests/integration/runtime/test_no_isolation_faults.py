@@ -17,10 +17,10 @@ from funker.protocol.messages import Busy, Call, Cancel, Error, Result
 from tests.waiting import until
 
 
-def result_or_error(replica, given=None, **options):
+def result_or_error(replica, arguments=None, **options):
     """Return the answer, or the error in words."""
     try:
-        return replica.function(**options)(**(given or {}))
+        return replica.function(**options)(**(arguments or {}))
     except funker.CallError as error:
         return f"{type(error).__name__}: {error.message}"
 
@@ -29,8 +29,8 @@ def sender(caller):
     """Return a function that sends a call without waiting, and returns the id."""
     session = caller.wait_for_state("idle").session
 
-    def send(timeout_ms=None, **given):
-        body = json.dumps(given).encode()
+    def send(timeout_ms=None, **arguments):
+        body = json.dumps(arguments).encode()
         id = secrets.token_hex(16)
         caller.send(Call(id=id, session=session, function="echo", body=body, timeout_ms=timeout_ms))
         return id

@@ -51,9 +51,9 @@ while True:
 """
 
 
-def result_or_error(replica, given, **options):
+def result_or_error(replica, argument, **options):
     try:
-        return replica.function(**options)(given)
+        return replica.function(**options)(argument)
     except funker.CallError as error:
         return f"{type(error).__name__}: {error.message}"
 
@@ -82,9 +82,9 @@ def javascript(start_unisolated):
 
 def test_early_hints_are_no_answer(server):
     replica = server()
-    given = ["early" if n % 3 == 0 else f"call {n}" for n in range(40)]
+    bodies = ["early" if n % 3 == 0 else f"call {n}" for n in range(40)]
     with ThreadPoolExecutor(3) as threads:
-        assert list(threads.map(lambda one: result_or_error(replica, one), given)) == given
+        assert list(threads.map(lambda body: result_or_error(replica, body), bodies)) == bodies
 
 
 def test_an_answer_that_is_cut_off_is_an_error(server):
@@ -116,17 +116,17 @@ def test_a_process_too_large_from_the_start_isn_t_replaced_all_the_time(server):
 
 
 @pytest.mark.parametrize(
-    "odd",
+    "statement",
     [
         "return new Response('', {headers: {x: 'a'.repeat(1_200_000)}})",
         "throw new Error('    at a place\\n'.repeat(100_000))",
         "throw Object.assign(new Error('x'), {name: Object.create(null)})",
     ],
 )
-def test_an_unusual_end_affects_only_one_call(javascript, odd):
+def test_an_unusual_end_affects_only_one_call(javascript, statement):
     replica = javascript(f"""
 export async function handle(odd) {{
-  if (odd) {{ {odd} }}
+  if (odd) {{ {statement} }}
   await new Promise((done) => setTimeout(done, 1000))
   return 'fine'
 }}""")

@@ -68,12 +68,12 @@ class Tree:
         return _children(self.zygote)
 
     def all(self):
-        found, parents = [], [self.main_pid]
+        pids, parents = [], [self.main_pid]
         while parents:
             parent = parents.pop()
-            found.append(parent)
+            pids.append(parent)
             parents += _children(parent)
-        return found
+        return pids
 
     def descriptors_at_rest(self):
         """Return the number of descriptors of the front, the zygote and the supervisors at rest.
@@ -81,7 +81,7 @@ class Tree:
         An answer comes before the cleanup. At rest each supervisor has a waiting worker and the
         next one, and all processes sleep.
         """
-        give_up = time.monotonic() + SHORT_TIMEOUT_S
+        deadline = time.monotonic() + SHORT_TIMEOUT_S
         while True:
             supervisors = self.supervisors
             workers = [worker for supervisor in supervisors for worker in _children(supervisor)]
@@ -89,13 +89,13 @@ class Tree:
             states = [_stat(pid)[0] for pid in (*everyone, *workers)]
             if len(workers) == 2 * len(supervisors) == 4 and set(states) == {"S"}:
                 return [len([*Path(f"/proc/{pid}/fd").iterdir()]) for pid in everyone]
-            assert time.monotonic() < give_up, states
+            assert time.monotonic() < deadline, states
             time.sleep(0.01)
 
 
 def _children(pid):
-    found = [int(directory.name) for directory in Path("/proc").glob("[0-9]*")]
-    return sorted(child for child in found if _stat(child)[1] == str(pid))
+    pids = [int(directory.name) for directory in Path("/proc").glob("[0-9]*")]
+    return sorted(child for child in pids if _stat(child)[1] == str(pid))
 
 
 def _stat(pid):
@@ -131,12 +131,12 @@ def test_many_calls_at_once_run_in_a_process_each_as_many_as_there_are_slots(
     start_ready_replica, threads
 ):
     replica = start_ready_replica()
-    answers = list(threads.map(lambda n: replica(n=n, sleep=0.01), range(120)))
-    assert [answer["n"] for answer in answers] == list(range(120))
-    assert {answer["calls"] for answer in answers} == {1}
-    assert len({answer["pid"] for answer in answers}) == 120
-    assert len({answer["random"] for answer in answers}) == 120
-    spans = [answer["ran"] for answer in answers]
+    results = list(threads.map(lambda n: replica(n=n, sleep=0.01), range(120)))
+    assert [result["n"] for result in results] == list(range(120))
+    assert {result["calls"] for result in results} == {1}
+    assert len({result["pid"] for result in results}) == 120
+    assert len({result["random"] for result in results}) == 120
+    spans = [result["ran"] for result in results]
     at_once = [sum(start <= at < end for start, end in spans) for at, _ in spans]
     assert max(at_once) == 2
     assert replica.exits.empty()
@@ -227,10 +227,10 @@ def test_a_replica_holds_an_outcome_beside_other_calls(start_ready_replica, conn
     replica = start_ready_replica(FUNKER_SLOTS="1")
     caller, other = connect_peer(replica), connect_peer(replica)
     call = caller.call()
-    answer = caller.receive(Result)
+    result = caller.receive(Result)
     assert replica()["n"] == 0
     other.send(call.replace(resend=True, body=None))
-    assert other.receive(Result) == answer
+    assert other.receive(Result) == result
     other.send(Ack(id=call.id))
     other.send(call.replace(resend=True, body=None))
     assert other.receive(Error).code == "replica_lost"
@@ -272,8 +272,8 @@ def test_sigterm_lets_calls_end_and_takes_no_more(
     (tmp_path / "go").touch()
     assert caller.receive(Result).body == b"waited"
     caller.send(Ack(id=call.id))
-    life = replica.next_exit()
-    assert (life.pid, life.status) == (tree.main_pid, 0)
+    ended = replica.next_exit()
+    assert (ended.pid, ended.status) == (tree.main_pid, 0)
     assert is_gone(tree.zygote)
     assert replica()["n"] == 0  # by the next call
 
@@ -289,17 +289,21 @@ def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(
     )
     replica = start_ready_replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
     processes = Tree(replica).all()
-    places = {str(Path(f"/proc/{pid}/cwd").readlink()) for pid in processes}
+    directories = {str(Path(f"/proc/{pid}/cwd").readlink()) for pid in processes}
     assert len(processes) == 2 + 4 + 8
     os.kill(replica.main_pid, signal.SIGTERM)
     assert replica.next_exit().status == 0
     assert all(is_gone(pid) for pid in processes)
-    assert [place for place in places if "/funker-" in place and Path(place).exists()] == []
+    assert [
+        directory
+        for directory in directories
+        if "/funker-" in directory and Path(directory).exists()
+    ] == []
 
 
-@pytest.mark.parametrize("whom", ["worker", "supervisor", "zygote", "front"])
+@pytest.mark.parametrize("victim_name", ["worker", "supervisor", "zygote", "front"])
 def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
-    start_ready_replica, connect_peer, reports, is_gone, whom
+    start_ready_replica, connect_peer, reports, is_gone, victim_name
 ):
     replica = start_ready_replica(FUNKER_SLOTS="1")
     tree = Tree(replica)
@@ -315,22 +319,22 @@ def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
         "supervisor": supervisor,
         "zygote": tree.zygote,
         "front": tree.main_pid,
-    }[whom]
+    }[victim_name]
     os.kill(victim, signal.SIGKILL)
     assert is_gone(daemon)
     assert is_gone(worker)
-    if whom == "front":
+    if victim_name == "front":
         assert replica.next_exit().status == -signal.SIGKILL
     else:
         error = caller.receive(Error)
         assert (error.id, error.code) == (call.id, "function_crashed")
         caller.send(Ack(id=call.id))
-    if whom == "zygote":
+    if victim_name == "zygote":
         assert replica.next_exit().status == 1
-    if whom in ("zygote", "front"):
+    if victim_name in ("zygote", "front"):
         assert all(is_gone(pid) for pid in processes)
     assert replica()["n"] == 0
-    if whom in ("worker", "supervisor"):
+    if victim_name in ("worker", "supervisor"):
         assert replica.main_pid == tree.main_pid
 
 
@@ -367,10 +371,10 @@ def test_many_calls_leave_no_descriptors_and_processes(start_ready_replica, thre
     tree = Tree(replica := start_ready_replica())
     before = tree.descriptors_at_rest()
     assert len(list(threads.map(lambda n: replica(n=n), range(100)))) == 100
-    give_up = time.monotonic() + SHORT_TIMEOUT_S
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     # The front notices a disconnected caller a moment later.
     while any(now > then for now, then in zip(tree.descriptors_at_rest(), before, strict=True)):
-        assert time.monotonic() < give_up, f"{tree.descriptors_at_rest()} instead of {before}"
+        assert time.monotonic() < deadline, f"{tree.descriptors_at_rest()} instead of {before}"
 
 
 def test_the_caller_hears_signs_of_life_of_a_call_in_a_slot(

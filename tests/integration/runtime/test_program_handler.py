@@ -50,7 +50,7 @@ def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, wait_fo
 
 
 @pytest.mark.parametrize(
-    ("script", "variables", "answer"),
+    ("script", "variables", "expected"),
     [
         ("cat", {}, {"x": 1}),
         ("echo hello", {}, "hello\n"),
@@ -61,8 +61,8 @@ def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, wait_fo
         ("cat", {"FUNKER_CONTENT_TYPE": "application/octet-stream"}, b'{"x":1}'),
     ],
 )
-def test_an_answer_is_json_or_text_or_bytes(program, script, variables, answer):
-    assert program(script, **variables)(x=1) == answer
+def test_an_answer_is_json_or_text_or_bytes(program, script, variables, expected):
+    assert program(script, **variables)(x=1) == expected
 
 
 def test_a_program_has_the_call_s_header_in_its_environment(program, connect_peer):
@@ -128,7 +128,7 @@ def http(method="GET", query="", headers=()):
 
 
 @pytest.mark.parametrize(
-    ("kind", "body", "query", "told"),
+    ("kind", "body", "query", "expected"),
     [
         ("application/x-www-form-urlencoded", b"x=1&name=Ada", "", {"x": 1, "name": "Ada"}),
         ("application/octet-stream", b"", "x=1&x=2", {"x": [1, 2]}),
@@ -145,14 +145,16 @@ def http(method="GET", query="", headers=()):
     ],
 )
 def test_forms_and_queries_come_as_json_if_asked_for(
-    program, connect_peer, kind, body, query, told
+    program, connect_peer, kind, body, query, expected
 ):
     replica = program("cat", FUNKER_STDIN="json")
     caller = connect_peer(replica)
     call = caller.call(body, content_type=kind, http=http(query=query))
     result = caller.receive(Result)
     caller.send(Ack(id=call.id))
-    assert (json.loads(result.body) if isinstance(told, dict) else result.body.decode()) == told
+    assert (
+        json.loads(result.body) if isinstance(expected, dict) else result.body.decode()
+    ) == expected
 
 
 CGI = r"""printf 'Status: 404 No such page\r\nContent-Type: text/html\r\nX-A: 1\r\nX-A: 2\r\n\r\n'
@@ -234,7 +236,7 @@ def test_a_large_body_need_not_be_read(program):
 
 
 @pytest.mark.parametrize(
-    ("command", "told"),
+    ("command", "expected"),
     [
         (["./nothing"], "there is no file "),
         (["nothing-of-that-name"], "there is no such program on PATH"),
@@ -244,11 +246,11 @@ def test_a_large_body_need_not_be_read(program):
         (["./"], "is not executable"),
     ],
 )
-def test_callers_learn_why_a_program_can_t_run(start_replica, command, told):
+def test_callers_learn_why_a_program_can_t_run(start_replica, command, expected):
     replica = start_replica("", command=[*RUN, *command])
     with pytest.raises(funker.InitFailed) as caught:
         replica()
-    assert told in caught.value.message
+    assert expected in caught.value.message
 
 
 def test_the_command_may_be_a_variable(start_replica):

@@ -16,7 +16,7 @@ HANDLER = ROOT / "tests" / "residue" / "handler.py"
 GUIDE = ROOT / "docs" / "security.md"
 
 CHANNELS = re.findall(r'^@finds\("(.+)"\)|^file_channel\("(.+?)"', HANDLER.read_text(), re.M)
-NAMES = [one or other for one, other in CHANNELS]
+NAMES = [finder or file_channel for finder, file_channel in CHANNELS]
 
 
 def documented() -> set[str]:

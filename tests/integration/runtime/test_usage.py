@@ -44,9 +44,9 @@ def isolation(request):
 def outcome(connect_peer, replica, body):
     caller = connect_peer(replica)
     call = caller.call(body)
-    found = caller.receive(Result, Error)
+    message = caller.receive(Result, Error)
     caller.send(Ack(id=call.id))
-    return found
+    return message
 
 
 @pytest.mark.parametrize(

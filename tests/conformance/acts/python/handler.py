@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-seen = 0
+call_count = 0
 
 
 def report(text: str) -> None:
@@ -22,7 +22,7 @@ def report(text: str) -> None:
         sock.sendto(text.encode(), ("127.0.0.1", int(os.environ["REPORT_PORT"])))
 
 
-def parts(count: int, file: str = "", *, fail: bool = False) -> Iterator[str]:
+def stream_chunks(count: int, file: str = "", *, fail: bool = False) -> Iterator[str]:
     """Yield text; the second part waits for the test."""
     for n in range(count):
         while n and file and not Path(file).exists():
@@ -32,21 +32,21 @@ def parts(count: int, file: str = "", *, fail: bool = False) -> Iterator[str]:
         raise LookupError("no more")
 
 
-def handle(do: Any = "echo", **given: Any) -> Any:
-    global seen
+def handle(do: Any = "echo", **arguments: Any) -> Any:
+    global call_count
     if not isinstance(do, str):
         return do
     report(f"ran {do}")
     match do:
         case "text":
-            return given["text"]
+            return arguments["text"]
         case "bytes":
-            return b"x" * given["count"]
+            return b"x" * arguments["count"]
         case "null":
             return None
         case "count":
-            seen += 1
-            return seen
+            call_count += 1
+            return call_count
         case "pid":
             return os.getpid()
         case "raise":
@@ -55,7 +55,7 @@ def handle(do: Any = "echo", **given: Any) -> Any:
             return {"x": float("nan")}
         case "exit":
             print("about to leave", file=sys.stderr)
-            os._exit(given["status"])
+            os._exit(arguments["status"])
         case "abort":
             print("on stdout", flush=True)
             print("on stderr", file=sys.stderr, flush=True)
@@ -65,15 +65,15 @@ def handle(do: Any = "echo", **given: Any) -> Any:
             while True:
                 pass
         case "sleep":
-            time.sleep(given["seconds"])
+            time.sleep(arguments["seconds"])
         case "wait":  # until the test continues
-            while not Path(given["file"]).exists():
+            while not Path(arguments["file"]).exists():
                 time.sleep(0.01)
             report("waited")
             return "waited"
         case "child":
             child = subprocess.Popen(["sleep", "60"])
-            if given.get("hang"):
+            if arguments.get("hang"):
                 report(f"child {child.pid}")
                 time.sleep(60)
             return child.pid
@@ -86,10 +86,10 @@ def handle(do: Any = "echo", **given: Any) -> Any:
             Path("made").write_text("here")
             return f"{tempfile.gettempdir()}\n{Path.cwd()}"
         case "parts":
-            return parts(**given)
+            return stream_chunks(**arguments)
         case "items":
-            return ({"n": n} for n in range(given["count"]))
+            return ({"n": n} for n in range(arguments["count"]))
         case "print":
-            print(given["text"], flush=True)
+            print(arguments["text"], flush=True)
             return "printed"
-    return given
+    return arguments

@@ -14,20 +14,20 @@ from funker.protocol.messages import Call
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 
 
-async def answer(call: Call) -> object:
+async def handle_call(call: Call) -> object:
     return await asyncio.to_thread(handler.handle, **json.loads(call.body or b"{}"))
 
 
 async def main() -> None:
-    leaving = asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leaving.set)
+    stop_requested = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop_requested.set)
     slots = int(os.environ.get("FUNKER_SLOTS", "1"))
     service = BuiltinServer(
-        [BuiltinFunction(os.environ["FUNKER_FUNCTION"], answer, slots)],
+        [BuiltinFunction(os.environ["FUNKER_FUNCTION"], handle_call, slots)],
         router=os.environ["FUNKER_ROUTER"],
         keys=client_keys(os.environ),
     )
-    await leaving.wait()
+    await stop_requested.wait()
     await service.close(10)
 
 
