@@ -131,11 +131,11 @@ def _example() -> Runtime:
             {
                 "test_other_bodies_than_json_reach_the_handler_unchanged",
                 "test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits",
-                "test_a_large_body_and_a_large_answer",
+                "test_a_body_and_a_result_of_64_mib_arrive_unchanged",
                 "test_a_signal_ends_an_idle_replica_with_a_bye",
                 "test_an_outcome_is_held_until_it_is_acknowledged",
-                "test_a_replica_names_itself_and_refuses_calls_for_others",
-                "test_peers_with_an_idle_get_a_bye",
+                "test_a_replica_reports_its_names_and_refuses_stale_misdirected_and_expired_calls",
+                "test_other_peers_that_saw_the_replica_idle_get_a_bye_when_it_takes_a_call",
             }
         ),
     )
@@ -150,12 +150,12 @@ def _service() -> Runtime:
         handler_dirs=("python", "service"),
         required_tests=frozenset(
             {
-                "test_a_router_that_falls_silent_is_dialled_anew",
-                "test_a_router_that_refuses_the_key_is_dialled_anew",
-                "test_a_forgetful_router_learns_which_calls_the_replica_holds",
+                "test_a_replica_reconnects_to_a_router_that_stops_responding",
+                "test_a_replica_retries_a_router_that_refused_its_key",
+                "test_a_replica_registers_again_with_its_open_calls_if_the_router_does_not_know_it",
                 "test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage",
-                "test_pings_echo_the_stamp_that_came_last",
-                "test_sigterm_says_bye_to_the_router",
+                "test_pings_echo_the_stamp_of_the_last_pong",
+                "test_sigterm_sends_bye_to_the_router",
             }
         ),
     )

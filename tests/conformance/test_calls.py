@@ -28,7 +28,7 @@ from tests.ports import free_port
 MIB = 1024 * 1024
 
 
-def test_a_call_is_accepted_answered_and_acknowledged(
+def test_a_call_gets_accept_and_result_and_its_ack_frees_the_replica(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
     before = caller.wait_for_state("idle")
@@ -56,7 +56,7 @@ def test_a_call_is_accepted_answered_and_acknowledged(
         ("null", {}, JSON, b"null"),
     ],
 )
-def test_answers_are_json_text_or_bytes(
+def test_results_are_json_text_or_bytes(
     caller: Caller,
     runtime: Runtime,
     do: str,
@@ -89,7 +89,7 @@ def test_other_bodies_than_json_reach_the_handler_unchanged(
     assert (outcome.body or b"") == body
 
 
-def test_json_that_is_empty_is_an_empty_object(caller: Caller) -> None:
+def test_an_empty_json_body_is_an_empty_object(caller: Caller) -> None:
     outcome = caller.outcome(
         caller.call(_body=b"", _content_type="Application/JSON; charset=utf-8")
     )
@@ -103,7 +103,9 @@ def test_invalid_json_is_an_error_of_the_function(caller: Caller) -> None:
     assert error.code == "function_error"
 
 
-def test_a_large_body_and_a_large_answer(start_replica: StartReplica, connect: Connect) -> None:
+def test_a_body_and_a_result_of_64_mib_arrive_unchanged(
+    start_replica: StartReplica, connect: Connect
+) -> None:
     listen = f"tcp://127.0.0.1:{free_port()}"
     caller = connect(start_replica(FUNKER_LISTEN=listen, FUNKER_MAX_BODY=str(64 * MIB)))
     body = secrets.token_bytes(MIB) * 64
@@ -124,7 +126,7 @@ def test_bodies_above_the_limit_are_refused(start_replica: StartReplica, connect
     assert (error.code, error.retry_safe) == ("payload_too_large", False)
 
 
-def test_a_replica_names_itself_and_refuses_calls_for_others(
+def test_a_replica_reports_its_names_and_refuses_stale_misdirected_and_expired_calls(
     start_replica: StartReplica, connect: Connect
 ) -> None:
     replica = start_replica(FUNKER_FUNCTION="shop_act", FUNKER_ALIASES="deed, do")
@@ -155,7 +157,7 @@ def test_a_replica_names_itself_and_refuses_calls_for_others(
     assert isinstance(caller.outcome(call), Result)
 
 
-def test_a_repeated_call_repeats_what_was_said_and_runs_nothing(
+def test_a_resent_call_gets_the_same_replies_and_does_not_run_again(
     replica: Replica, caller: Caller, connect: Connect, runtime: Runtime
 ) -> None:
     gate = replica.directory / "go"
@@ -199,7 +201,7 @@ def test_an_outcome_is_held_until_it_is_acknowledged(
     assert replica.wait_for_exit() == 0 if runtime.is_single_use else caller.wait_for_state("idle")
 
 
-def test_a_busy_replica_answers_other_callers_with_busy(
+def test_a_busy_replica_sends_busy_to_other_callers(
     start_replica: StartReplica, connect: Connect, runtime: Runtime
 ) -> None:
     replica = start_replica(FUNKER_SLOTS="1")
@@ -221,7 +223,7 @@ def test_a_busy_replica_answers_other_callers_with_busy(
     assert replica.actions_run()[0] == "wait"
 
 
-def test_the_caller_hears_signs_of_life(replica: Replica, caller: Caller) -> None:
+def test_the_caller_gets_heartbeats_while_its_call_runs(replica: Replica, caller: Caller) -> None:
     gate = replica.directory / "go"
     call = caller.call("wait", file=str(gate))
     caller.receive(Accept)

@@ -9,7 +9,9 @@ from tests.conformance.replica import Replica
 ISOLATION = "container"
 
 
-def test_peers_with_an_idle_get_a_bye(replica: Replica, connect: Connect) -> None:
+def test_other_peers_that_saw_the_replica_idle_get_a_bye_when_it_takes_a_call(
+    replica: Replica, connect: Connect
+) -> None:
     caller, other = connect(replica), connect(replica)
     session = other.wait_for_state("idle").session
     call = caller.call("null")

@@ -44,7 +44,7 @@ def test_the_caller_gets_an_exception_with_its_stack(
     assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_the_caller_hears_that_an_answer_can_never_be_sent(
+def test_a_result_that_cannot_be_serialized_is_a_permanent_error(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
     if not runtime.has_typed_results:
@@ -55,7 +55,7 @@ def test_the_caller_hears_that_an_answer_can_never_be_sent(
     assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_a_handler_that_ends_its_process_is_reported_with_its_last_words(
+def test_a_handler_that_exits_is_reported_with_its_status_and_last_output(
     replica: Replica, caller: Caller, runtime: Runtime
 ) -> None:
     error = assert_fails(caller, caller.call("exit", status=3), runtime.exit_error_code)
@@ -64,7 +64,9 @@ def test_a_handler_that_ends_its_process_is_reported_with_its_last_words(
     assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_ending_well_before_answering_is_no_answer(caller: Caller, runtime: Runtime) -> None:
+def test_exiting_with_status_0_without_a_result_is_a_crash(
+    caller: Caller, runtime: Runtime
+) -> None:
     if not runtime.early_exit_is_a_crash:
         pytest.skip("for a program, that is an empty answer")
     error = assert_fails(caller, caller.call("exit", status=0), "function_crashed")
@@ -87,7 +89,7 @@ def test_a_call_that_takes_too_long_is_killed(replica: Replica, caller: Caller, 
     assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_the_function_s_own_timeout_counts_if_it_is_shorter(
+def test_the_function_s_own_timeout_applies_if_it_is_shorter(
     start_replica: StartReplica, connect: Connect
 ) -> None:
     caller = connect(start_replica(FUNKER_TIMEOUT="200ms"))
@@ -114,7 +116,7 @@ def test_cancel_stops_the_call_and_what_it_started(replica: Replica, caller: Cal
     assert_exits_or_serves_next_call(replica, caller)
 
 
-def test_a_caller_that_goes_cancels_its_call(replica: Replica, connect: Connect) -> None:
+def test_a_caller_that_disconnects_cancels_its_call(replica: Replica, connect: Connect) -> None:
     caller, other = connect(replica), connect(replica)
     caller.call("child", hang=True)
     child = int(replica.wait_for_report("child"))
@@ -126,7 +128,7 @@ def test_a_caller_that_goes_cancels_its_call(replica: Replica, connect: Connect)
     assert_exits_or_serves_next_call(replica, other)
 
 
-def test_a_caller_that_comes_back_in_time_gets_its_answer(
+def test_a_caller_that_reconnects_in_time_gets_its_result(
     replica: Replica, connect: Connect
 ) -> None:
     gate = replica.directory / "go"
@@ -149,7 +151,7 @@ def test_processes_left_by_a_call_end_with_the_call(replica: Replica, caller: Ca
 
 
 @pytest.mark.parametrize("kind", ["broken", "absent"])
-def test_callers_learn_that_a_handler_can_t_be_loaded(
+def test_callers_get_init_failed_if_the_handler_cannot_be_loaded(
     start_replica: StartReplica, connect: Connect, runtime: Runtime, kind: str
 ) -> None:
     replica = start_replica(**{runtime.handler_variable: getattr(runtime, kind)})
@@ -168,7 +170,7 @@ def test_callers_learn_that_a_handler_can_t_be_loaded(
     assert replica.wait_for_exit() == 1
 
 
-def test_callers_learn_about_an_invalid_variable_as_well(
+def test_an_invalid_environment_variable_is_reported_to_callers(
     start_replica: StartReplica, connect: Connect
 ) -> None:
     replica = start_replica(FUNKER_TIMEOUT="soon")

@@ -32,7 +32,7 @@ def replies_to(caller: Caller, frames: list[bytes]) -> list[Any]:
 
 
 @pytest.mark.parametrize("valid", [True, False], ids=["valid", "invalid"])
-def test_every_vector_is_understood_or_refused(
+def test_valid_test_vectors_are_accepted_and_invalid_ones_get_a_protocol_error(
     replica: Replica, connect: Connect, valid: bool
 ) -> None:
     session = connect(replica).wait_for_state("idle").session
@@ -62,7 +62,7 @@ def test_an_invalid_message_gets_a_typed_error(caller: Caller, frames: list[byte
     assert error.message
 
 
-def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, connect: Connect) -> None:
+def test_a_flood_of_pings_does_not_block_a_call(replica: Replica, connect: Connect) -> None:
     """The flood only ends after the answer."""
     flooder, caller = connect(replica), connect(replica)
     flooder.wait_for_state("idle")

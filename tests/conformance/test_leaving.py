@@ -44,7 +44,7 @@ def test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits(
 
 
 @pytest.mark.parametrize("state", ["running", "holding"])
-def test_sigterm_lets_a_call_end_and_its_answer_arrive(
+def test_after_sigterm_an_open_call_finishes_and_delivers_its_result(
     replica: Replica, caller: Caller, state: str
 ) -> None:
     gate = replica.directory / "go"
@@ -73,7 +73,7 @@ def test_sigterm_lets_a_call_end_and_its_answer_arrive(
     assert replica.actions_run() == ["wait"]
 
 
-def test_the_lifeline_reports_the_replica_and_ends_it(
+def test_the_replica_reports_its_state_on_the_lifeline_socket_and_exits_when_it_closes(
     start_replica: StartReplica, connect: Connect
 ) -> None:
     ours, theirs = socket.socketpair()
@@ -90,7 +90,7 @@ def test_the_lifeline_reports_the_replica_and_ends_it(
         assert replica.wait_for_exit() == 0
 
 
-def test_no_process_of_a_replica_that_is_killed_lives_on(replica: Replica, caller: Caller) -> None:
+def test_a_killed_replica_leaves_no_process_behind(replica: Replica, caller: Caller) -> None:
     caller.call("sleep", seconds=60)
     caller.receive(Accept)
     os.kill(replica.process.pid, signal.SIGKILL)

@@ -22,7 +22,7 @@ def test_each_call_has_a_process_of_its_own(caller: Caller) -> None:
     assert all(is_gone(pid) for pid in pids)
 
 
-def test_nothing_is_remembered_from_call_to_call(caller: Caller) -> None:
+def test_global_state_does_not_persist_between_calls(caller: Caller) -> None:
     outcomes = [caller.outcome(caller.call("count")) for _ in range(3)]
     assert [outcome.body for outcome in outcomes if isinstance(outcome, Result)] == [b"1"] * 3
 
@@ -47,7 +47,9 @@ def test_concurrent_calls_are_limited_by_the_slots(
     assert replica.actions_run() == ["wait", "wait"]
 
 
-def test_ready_reports_free_slots_and_the_residue(start_with_router: StartWithRouter) -> None:
+def test_ready_reports_free_slots_and_the_sandbox_status(
+    start_with_router: StartWithRouter,
+) -> None:
     replica, router = start_with_router(FUNKER_SLOTS="3")
     ready = router.ready()
     assert (ready.free, ready.slots, ready.once) == (3, 3, False)
@@ -65,7 +67,9 @@ def test_ready_reports_free_slots_and_the_residue(start_with_router: StartWithRo
     assert isinstance(router.outcome(router.call(ready, "null")), Result)
 
 
-def test_a_call_s_files_are_gone_with_it(replica: Replica, caller: Caller) -> None:
+def test_a_call_s_scratch_directory_is_removed_after_the_call(
+    replica: Replica, caller: Caller
+) -> None:
     outcome = caller.outcome(caller.call("scratch"))
     assert isinstance(outcome, Result)
     scratch, working_dir = (outcome.body or b"").decode().split("\n")
@@ -73,7 +77,7 @@ def test_a_call_s_files_are_gone_with_it(replica: Replica, caller: Caller) -> No
     until(lambda: not Path(scratch).exists(), "the removal of the scratch directory")
 
 
-def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
+def test_a_daemon_started_by_a_call_is_killed_after_the_call(caller: Caller) -> None:
     outcome = caller.outcome(caller.call("daemon"))
     assert isinstance(outcome, Result), outcome
     daemon = int(outcome.body or b"")
@@ -81,7 +85,7 @@ def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
     assert is_gone(daemon)
 
 
-def test_a_burst_is_served_one_after_the_other(
+def test_one_slot_serves_ten_consecutive_calls(
     start_replica: StartReplica, connect: Connect
 ) -> None:
     replica = start_replica(FUNKER_SLOTS="1")

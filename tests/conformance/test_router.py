@@ -35,7 +35,7 @@ TESTS_MAIN_PROCESS = True
 
 
 @pytest.mark.parametrize("secure", [True, False], ids=["keys", "plain"])
-def test_a_replica_joins_and_takes_a_call(
+def test_a_replica_registers_with_the_router_and_handles_a_call(
     start_with_router: StartWithRouter, runtime: Runtime, secure: bool
 ) -> None:
     replica, router = start_with_router(
@@ -63,7 +63,7 @@ def test_a_replica_joins_and_takes_a_call(
         assert isinstance(router.outcome(again), Result)
 
 
-def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(
+def test_the_router_gets_accept_for_a_call_that_does_not_finish_immediately(
     start_with_router: StartWithRouter,
 ) -> None:
     replica, router = start_with_router()
@@ -77,7 +77,7 @@ def test_the_router_hears_that_a_call_runs_if_it_isn_t_over_at_once(
     assert isinstance(router.outcome(call), Result)
 
 
-def test_the_output_of_a_call_follows_the_answer(start_with_router: StartWithRouter) -> None:
+def test_the_output_of_a_call_follows_its_result(start_with_router: StartWithRouter) -> None:
     _, router = start_with_router()
     call = router.call(router.ready(), "print", text="fine words")
     assert isinstance(router.outcome(call), Result)
@@ -86,7 +86,7 @@ def test_the_output_of_a_call_follows_the_answer(start_with_router: StartWithRou
     assert "fine words" in output.text
 
 
-def test_the_router_learns_that_a_handler_can_t_be_loaded(
+def test_the_router_gets_failed_if_the_handler_cannot_be_loaded(
     start_with_router: StartWithRouter, runtime: Runtime
 ) -> None:
     _, router = start_with_router(**{runtime.handler_variable: runtime.broken})
@@ -109,7 +109,7 @@ def test_the_router_decides_when_a_failed_replica_exits(
     assert first.is_running()
 
 
-def test_pings_echo_the_stamp_that_came_last(start_with_router: StartWithRouter) -> None:
+def test_pings_echo_the_stamp_of_the_last_pong(start_with_router: StartWithRouter) -> None:
     _, router = start_with_router()
     router.ready()
 
@@ -121,7 +121,7 @@ def test_pings_echo_the_stamp_that_came_last(start_with_router: StartWithRouter)
     assert router.echoes == [0, *range(1, router.stamp)]
 
 
-def test_a_forgetful_router_learns_which_calls_the_replica_holds(
+def test_a_replica_registers_again_with_its_open_calls_if_the_router_does_not_know_it(
     start_with_router: StartWithRouter,
 ) -> None:
     replica, router = start_with_router(FUNKER_SLOTS="2")
@@ -164,7 +164,9 @@ def test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage(
     assert replica.actions_run() == ["wait"]
 
 
-def test_a_router_that_falls_silent_is_dialled_anew(start_with_router: StartWithRouter) -> None:
+def test_a_replica_reconnects_to_a_router_that_stops_responding(
+    start_with_router: StartWithRouter,
+) -> None:
     replica, router = start_with_router(secure=False)
     ready = router.ready()
     gate = replica.directory / "go"
@@ -180,7 +182,7 @@ def test_a_router_that_falls_silent_is_dialled_anew(start_with_router: StartWith
     assert isinstance(router.outcome(call), Result)
 
 
-def test_a_router_that_refuses_the_key_is_dialled_anew(
+def test_a_replica_retries_a_router_that_refused_its_key(
     start_replica: StartReplica, peers: Peers, tmp_path: Path
 ) -> None:
     """A router learns the keys of new functions a moment after they start."""
@@ -215,7 +217,7 @@ def test_the_router_s_cancel_stops_a_call(start_with_router: StartWithRouter) ->
     assert not replica.runtime.kills_child_processes or is_gone(child)
 
 
-def test_sigterm_says_bye_to_the_router(start_with_router: StartWithRouter) -> None:
+def test_sigterm_sends_bye_to_the_router(start_with_router: StartWithRouter) -> None:
     replica, router = start_with_router()
     ready = router.ready()
     replica.signal()

@@ -30,7 +30,7 @@ def receive_stream(
     return chunks, message
 
 
-def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller) -> None:
+def test_each_chunk_is_sent_as_soon_as_it_is_yielded(replica: Replica, caller: Caller) -> None:
     gate = replica.directory / "go"
     call = caller.call("parts", count=3, file=str(gate), _stream=WINDOW_BYTES)
     first = caller.receive(Part)
@@ -46,13 +46,13 @@ def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller)
     assert message.id == call.id
 
 
-def test_a_caller_without_streams_gets_the_parts_joined(caller: Caller) -> None:
+def test_a_caller_without_streams_gets_the_chunks_joined(caller: Caller) -> None:
     outcome = caller.outcome(caller.call("parts", count=3))
     assert isinstance(outcome, Result)
     assert (outcome.body, outcome.end) == (b"part 0\npart 1\npart 2\n", 0)
 
 
-def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) -> None:
+def test_a_replica_stops_streaming_when_the_caller_s_window_is_full(caller: Caller) -> None:
     caller.call("parts", count=1000, _stream=100)
     received = b""
     while len(received) < 100:
@@ -61,7 +61,7 @@ def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) ->
     assert not list(caller.receive_all(Part, within=0.2))
 
 
-def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
+def test_streamed_json_values_arrive_as_separate_chunks(caller: Caller, runtime: Runtime) -> None:
     if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
     caller.call("items", count=3, _stream=WINDOW_BYTES)
@@ -69,7 +69,9 @@ def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
     assert [json.loads(part) for part in chunks] == [{"n": 0}, {"n": 1}, {"n": 2}]
 
 
-def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> None:
+def test_a_caller_without_streams_gets_yielded_values_as_a_json_array(
+    caller: Caller, runtime: Runtime
+) -> None:
     if not runtime.has_typed_results:
         pytest.skip("a program's output is always bytes")
     outcome = caller.outcome(caller.call("items", count=2))
@@ -78,7 +80,7 @@ def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> N
     assert outcome.items
 
 
-def test_an_error_follows_the_parts_so_far(caller: Caller) -> None:
+def test_an_error_in_a_stream_arrives_after_the_earlier_chunks(caller: Caller) -> None:
     caller.call("parts", count=2, fail=True, _stream=WINDOW_BYTES)
     chunks, error = receive_stream(caller, final_type=Error)
     assert b"".join(chunks) == b"part 0\npart 1\n"
@@ -86,7 +88,7 @@ def test_an_error_follows_the_parts_so_far(caller: Caller) -> None:
     assert (error.code, error.retry_safe) == ("function_error", False)
 
 
-def test_a_caller_that_wants_no_more_stops_the_handler(caller: Caller, runtime: Runtime) -> None:
+def test_cancelling_a_stream_stops_the_handler(caller: Caller, runtime: Runtime) -> None:
     call = caller.call("parts", count=10**9, _stream=1000)
     caller.receive(Part)
     caller.send(Cancel(id=call.id))
@@ -97,7 +99,9 @@ def test_a_caller_that_wants_no_more_stops_the_handler(caller: Caller, runtime: 
         assert isinstance(caller.outcome(caller.call("null")), Result)
 
 
-def test_a_body_comes_in_parts(start_replica: StartReplica, connect: Connect) -> None:
+def test_a_request_body_can_be_uploaded_in_chunks(
+    start_replica: StartReplica, connect: Connect
+) -> None:
     """All handlers of the suite except programs read the whole body."""
     caller = connect(start_replica(FUNKER_MAX_BODY="1000000"))
     body = bytes(range(256)) * 2000

@@ -42,7 +42,9 @@ def test_the_log_of_a_call_is_bounded(start_replica: StartReplica, connect: Conn
     assert notice["call"] == call.id
 
 
-def test_limits_are_the_worker_s(start_replica: StartReplica, connect: Connect) -> None:
+def test_ulimits_apply_to_the_handler_s_process(
+    start_replica: StartReplica, connect: Connect
+) -> None:
     caller = connect(start_replica(FUNKER_ULIMITS="nofile=200, cpu=60"))
     outcome = caller.outcome(caller.call("descriptors"))
     assert isinstance(outcome, Result), outcome

@@ -32,7 +32,7 @@ def labels_by_service(text):
 
 
 @pytest.mark.parametrize("text", EXAMPLES)
-def test_an_example_lets_its_services_scale(text):
+def test_the_documented_labels_enable_autoscaling_without_warnings(text):
     services = [
         ServiceDescription(name=name, labels=labels, networks=("proxy",))
         for name, labels in labels_by_service(text).items()

@@ -23,7 +23,7 @@ def anchors(document: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
-def test_links_lead_to_headings_that_are_there(document: Path) -> None:
+def test_links_lead_to_existing_headings(document: Path) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)", document.read_text("utf-8"))
     targets = [(document.parent / to if to else document, anchor) for to, anchor in links]
     existing = [(to, anchor) for to, anchor in targets if to.exists()]

@@ -61,7 +61,9 @@ def page_dir(machine: Machine) -> Iterator[Path]:
     [pytest.param(page, marks=pytest.mark.smoke if page in FIRST_PAGES else ()) for page in PAGES],
     ids=name_of,
 )
-def test_a_page_works_as_it_is_written(page: Path, machine: Machine, page_dir: Path) -> None:
+def test_the_examples_of_a_manual_page_run_and_print_what_it_shows(
+    page: Path, machine: Machine, page_dir: Path
+) -> None:
     if "$ curl" in page.read_text("utf-8") and not shutil.which("curl"):
         pytest.skip("needs curl")
     page_sections = sections(page.read_text("utf-8"))
@@ -87,7 +89,7 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, page_dir: P
 
 
 @pytest.mark.release
-def test_the_page_for_events_shows_them_in_a_browser(
+def test_the_streams_guide_s_example_shows_events_in_a_browser(
     machine: Machine, page_dir: Path, page: Page
 ) -> None:
     machine.funker.ok("up", "--backend", "local")
@@ -102,7 +104,7 @@ def test_the_page_for_events_shows_them_in_a_browser(
     page.wait_for_function("() => events.readyState === EventSource.CLOSED")
 
 
-def test_troubleshooting_has_the_programs_own_messages() -> None:
+def test_each_message_in_the_troubleshooting_guide_exists_in_the_source() -> None:
     files = [file for part in SOURCE_DIRS for file in part.rglob("*.py")]
     # Join messages that the source splits into several strings.
     program = re.sub(r'"\n\s*f?"', "", "\n".join(file.read_text("utf-8") for file in files))
@@ -113,6 +115,6 @@ def test_troubleshooting_has_the_programs_own_messages() -> None:
     assert sorted(part for part in fragments if part not in program) == []
 
 
-def test_each_reason_not_to_run_a_block_is_needed() -> None:
+def test_each_reason_for_skipping_a_code_block_is_used_in_the_manual() -> None:
     text = "".join(page.read_text("utf-8") for page in PAGES)
     assert [need for need in NEEDS if f" needs={need}\n" not in text] == []

@@ -60,7 +60,9 @@ def _stack(service: docker.models.services.Service) -> str:
 
 @pytest.mark.usefixtures("_remove_stacks_and_functions")
 @pytest.mark.parametrize(("page", "section", "files"), [*_swarm_sections()])
-def test_a_section_works_as_it_is_written(page: Path, section: Section, files: list[Step]) -> None:
+def test_the_examples_of_a_swarm_section_run_and_print_what_it_shows(
+    page: Path, section: Section, files: list[Step]
+) -> None:
     commands = [step.command for step in section.steps if isinstance(step, Type)]
     if any("docker " in command for command in commands) and shutil.which("docker") is None:
         pytest.skip("needs the docker command")

@@ -70,7 +70,7 @@ def nginx(settings: str, port: int, directory: Path) -> list[str]:
 
 
 @pytest.mark.parametrize(("program", "path"), [(caddy, "./Caddyfile"), (nginx, "./funker.conf")])
-def test_a_proxy_passes_all_functions_below_a_domain_on(
+def test_the_documented_proxy_configuration_forwards_uploads_and_streams(
     machine: Machine, tmp_path: Path, program: Callable[[str, int, Path], list[str]], path: str
 ) -> None:
     if shutil.which(program.__name__) is None:

@@ -19,7 +19,7 @@ from tests.warm_python import Popen
         ("funker.controller.reconciler", "funker-reconciler: started"),
     ],
 )
-def test_a_process_of_the_control_plane_starts_by_its_first_name(
+def test_a_process_of_the_control_plane_starts_by_its_module_name_of_the_first_release(
     module: str, first_line: str, tmp_path: Path
 ) -> None:
     process = Popen(

@@ -165,7 +165,7 @@ def test_a_benchmark_leaves_a_swarm_with_a_controller_alone(engine: Engine) -> N
 
 
 @pytest.mark.parametrize("description", OBJECTS)
-def test_anything_of_funker_protects_a_named_engine(engine: Engine, description: str) -> None:
+def test_a_named_engine_with_any_funker_object_is_refused(engine: Engine, description: str) -> None:
     assert engine_guard.ownership.is_disposable(engine.address)
     path, response = OBJECTS[description]
     engine.responses[path] = response

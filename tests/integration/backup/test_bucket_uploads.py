@@ -64,7 +64,7 @@ def upload(server, query="?checksum=sha256", **options):
         file.write(b"archive")
 
 
-def test_a_locked_bucket_names_the_option_that_it_needs(server):
+def test_the_error_for_a_bucket_with_object_lock_suggests_the_checksum_option(server):
     with pytest.raises(BackupError, match=r"400 \(InvalidRequest\)") as refused:
         upload(server, query="")
     assert "?checksum=sha256" in refused.value.hint
@@ -72,7 +72,7 @@ def test_a_locked_bucket_names_the_option_that_it_needs(server):
     assert server.parts == [b"archive"]
 
 
-def test_the_test_of_up_doesn_t_wait_for_the_end_of_an_outage(server):
+def test_a_fail_fast_upload_does_not_wait_for_an_outage_to_end(server):
     server.failures_left = 4
     with pytest.raises(BackupError, match="503"):
         upload(server, fail_fast=True)

@@ -83,7 +83,7 @@ def wait_for_backups(machine: Machine, count: int) -> None:
 
 
 @pytest.mark.smoke
-def test_a_backup_goes_to_a_directory_and_is_found_there(
+def test_a_scheduled_backup_is_written_to_a_directory_and_can_be_verified(
     machine: Machine, directory: Path, key: Path
 ) -> None:
     assert f"backups go to {directory}\n" in local(machine).ok(*UP, "--backup", directory).stdout
@@ -93,7 +93,7 @@ def test_a_backup_goes_to_a_directory_and_is_found_there(
     assert [Path(verified["archive"])] == [*directory.iterdir()]
 
 
-def test_a_destination_that_fails_its_test_changes_nothing(
+def test_a_destination_that_fails_the_preflight_check_changes_nothing(
     machine: Machine, directory: Path, s3: S3Server, closed_port: int
 ) -> None:
     with TemporaryMachine() as keyless:
@@ -122,7 +122,7 @@ def test_a_destination_that_fails_its_test_changes_nothing(
     assert not machine.state.scheduled_backups.exists()
 
 
-def test_a_machine_comes_back_from_a_bucket_and_stays_silent_until_it_is_resumed(
+def test_a_restore_from_a_bucket_sends_no_backups_or_notifications_until_resumed(
     machine: Machine, key: Path, s3: S3Server
 ) -> None:
     funker, url, bucket = local(machine), s3.url("shop"), s3.bucket("shop")

@@ -69,7 +69,7 @@ def start_sleeping_call(replica, reports) -> Callable[..., subprocess.Popen[byte
     return start
 
 
-def test_a_call_prints_the_answer_and_nothing_else(call):
+def test_a_call_prints_the_result_and_nothing_else(call):
     finished = call("x=1", "y=2")
     assert (finished.code, finished.stdout, finished.stderr) == (0, "3\n", "")
 
@@ -91,13 +91,13 @@ def test_bytes_are_printed_as_they_are(call):
     assert call("act=bytes").stdout_bytes == bytes(range(256))
 
 
-def test_an_answer_has_the_form_that_was_asked_for(call):
+def test_the_result_is_printed_in_the_requested_format(call):
     assert json.loads(call("act=nested", "--json").stdout) == {"list": [1, None], "text": "ü"}
     assert call("act=nested", "-o", "yaml").stdout == "list:\n- 1\n- \ntext: ü\n"
     assert call("act=nested").stdout == '{"list":[1,null],"text":"\\u00fc"}\n'
 
 
-def test_a_terminal_gets_readable_json_and_is_spared_bytes(replica):
+def test_a_terminal_gets_indented_json_and_a_summary_of_binary_data(replica):
     def terminal_output(*words: str) -> str:
         ours, theirs = pty.openpty()
         command = [FUNKER, "call", "acts", "--address", replica.address, *words]
@@ -166,7 +166,7 @@ def test_an_interrupted_call_is_cancelled_and_ends_quietly(
     assert call("x=1", "y=2").stdout == "3\n"
 
 
-def test_many_calls_give_figures_and_succeed_only_together(call):
+def test_repeated_calls_print_statistics_and_exit_with_1_if_they_fail(call):
     finished = call("x=1", "y=2", "--repeat", "6", "-c", "3", "-o", "json")
     assert finished.code == 0
     stats = json.loads(finished.stdout)
@@ -192,7 +192,7 @@ def test_many_calls_give_figures_and_succeed_only_together(call):
     assert finished.stderr.count("error: function_error: ") == 1
 
 
-def test_an_interrupted_run_cancels_what_is_open_and_prints_what_it_has(
+def test_interrupting_repeated_calls_cancels_them_and_prints_the_statistics_so_far(
     replica, start_sleeping_call
 ):
     process = start_sleeping_call("--repeat", "5", "-o", "json")

@@ -67,7 +67,7 @@ def test_a_command_imports_no_heavy_module(
     assert not imported & (HEAVY | unneeded), "import it in the function that uses it"
 
 
-def test_the_summaries_are_those_of_the_complete_commands(
+def test_the_fast_help_matches_the_help_of_the_fully_loaded_commands(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main.run(["--help"]) == 0

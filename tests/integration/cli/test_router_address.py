@@ -94,7 +94,7 @@ def acts_replica(start_replica, router_variables, function_status):
     return replica
 
 
-def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(run_funker, acts_replica):
+def test_call_calls_and_logs_work_with_only_a_router_address(run_funker, acts_replica):
     called = run_funker("call", "acts", "x=1", "y=2", "-v")
     assert (called.code, called.stdout) == (0, "3\n")
     id = called.stderr.split()[1]
@@ -111,7 +111,7 @@ def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(run_funk
     assert summary.startswith(f"call {id} of acts: ok on ")
 
 
-def test_a_call_that_runs_is_told_as_such(
+def test_logs_shows_that_a_call_is_still_running(
     run_funker, acts_replica, router_variables, function_status, reports, environment
 ):
     with Popen(
@@ -130,7 +130,7 @@ def test_a_call_that_runs_is_told_as_such(
         caller.communicate(timeout=30)
 
 
-def test_a_flag_is_above_the_environment(funker, router_variables, acts_replica):
+def test_the_router_flag_overrides_the_environment_variable(funker, router_variables, acts_replica):
     elsewhere = {**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"}
     flag = ["--router", router_variables["FUNKER_ROUTER"]]
     called = funker("call", "acts", "x=1", "y=2", *flag, env=elsewhere)
@@ -146,14 +146,14 @@ def test_a_misspelled_name_gets_a_suggestion(run_funker, acts_replica):
         assert missed.stderr.splitlines()[-1] == "hint: Did you mean acts?"
 
 
-def test_a_key_that_is_none_is_told_and_not_authorised(funker, router_variables, tmp_path):
+def test_an_invalid_key_file_is_named_and_exits_as_unauthorized(funker, router_variables, tmp_path):
     (tmp_path / "wrong").write_text("ROUTER_PUBLIC=short\n")
     refused = funker("calls", env={**router_variables, "FUNKER_KEY_FILE": str(tmp_path / "wrong")})
     assert (refused.code, refused.stdout) == (4, "")
     assert f"{tmp_path}/wrong is not a key file" in refused.stderr.splitlines()[0]
 
 
-def test_where_no_router_is_one_line_says_so(funker, router_variables):
+def test_an_unreachable_router_gives_one_error_line_and_a_hint(funker, router_variables):
     failed = funker("calls", env={**router_variables, "FUNKER_ROUTER": "127.0.0.1:9"})
     assert (failed.code, failed.stdout) == (125, "")
     error, hint = failed.stderr.splitlines()

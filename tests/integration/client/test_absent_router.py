@@ -64,7 +64,7 @@ def router_address(request, router, tmp_path, monkeypatch):
     ],
     indirect=["router_address"],
 )
-def test_a_call_without_a_direct_way_waits_until_its_deadline(
+def test_a_call_without_a_direct_route_waits_for_a_router_until_its_deadline(
     router_address, function, upload, begin
 ):
     call = request(function, b"", deadline=DEADLINE_S).replace(upload=upload)

@@ -157,7 +157,7 @@ def test_without_a_router_calls_go_directly(start_replicas, router, monkeypatch)
         asyncio.run(own())
 
 
-def test_news_of_calls_comes_when_a_call_ends(start_replicas, router, monkeypatch):
+def test_watching_calls_yields_a_record_when_a_call_ends(start_replicas, router, monkeypatch):
     monkeypatch.setattr(event_loop, "LONG_POLL_S", NEVER_S)
     router.start(without=["funker.router.core.long_polls:MAX_LONG_POLL_S"])
     start_replicas(**EIGHT_SLOTS)
@@ -176,7 +176,7 @@ def test_news_of_calls_comes_when_a_call_ends(start_replicas, router, monkeypatc
     asyncio.run(main())
 
 
-def test_calls_outlive_their_router(start_replicas, router, reports):
+def test_calls_survive_a_router_restart(start_replicas, router, reports):
     router.start()
     start_replicas(**EIGHT_SLOTS)
 

@@ -107,7 +107,7 @@ def test_calls_that_outlast_the_window_of_their_batch_run_once(run_batch):
     assert outcomes == [*range(CALLS)]
 
 
-def test_a_call_that_is_skipped_after_it_counts_as_started_is_sent_again(run_batch):
+def test_a_call_that_the_worker_skips_after_it_was_marked_as_started_is_sent_again(run_batch):
     # The main process sees each outcome only after the worker has found that it is too late.
     code = (
         "os.kill(replica, signal.SIGSTOP); time.sleep(0.01); "

@@ -64,7 +64,7 @@ def open_gate(replicas, name):
 
 
 @pytest.mark.release
-def test_sixteen_callers_on_four_replicas_are_all_answered_once_each(start_replicas):
+def test_each_call_of_sixteen_callers_on_four_replicas_runs_once(start_replicas):
     replicas = start_replicas(4)
     function = funker.function("enter", deadline=90)
 
@@ -120,7 +120,7 @@ def test_a_replica_killed_during_a_call_is_reported_as_lost(start_replicas, repo
         assert replica(n=2)[0] == 2
 
 
-def test_an_idempotent_call_goes_to_the_next_replica(start_replicas, reports):
+def test_an_idempotent_call_is_retried_on_another_replica_after_a_kill(start_replicas, reports):
     replicas = start_replicas(2)
     function = funker.function("enter", deadline=30, idempotent=True)
     with ThreadPoolExecutor() as threads:
@@ -174,7 +174,7 @@ def test_another_function_at_the_address_is_never_called(start_replicas):
     assert not (replicas[0].directory.parent / "ledger").exists()
 
 
-async def test_coroutines_call_side_by_side(start_replicas):
+async def test_coroutines_can_call_concurrently(start_replicas):
     start_replicas(3)
     function = funker.function("enter", deadline=30)
     results = await asyncio.gather(*(function.aio(n=n) for n in range(6)))
@@ -216,9 +216,7 @@ def test_map_keeps_the_order_of_the_values(start_replicas):
     assert list(function.map([])) == []
 
 
-def test_map_raises_the_first_error_in_its_place_and_cancels_the_rest(
-    start_replicas, reports, is_gone
-):
+def test_map_raises_the_first_error_in_order_and_cancels_the_rest(start_replicas, reports, is_gone):
     replicas = start_replicas(4)
     values = [
         {"n": 0},

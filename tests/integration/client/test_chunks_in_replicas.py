@@ -30,7 +30,7 @@ def start_routed_replica(router, start_replicas):
     return start
 
 
-def test_whole_text_too_large_isnt_cut(start_routed_replica):
+def test_joined_chunks_above_the_limit_are_an_error_and_not_truncated(start_routed_replica):
     start_routed_replica(
         """
         def handle(n):
@@ -44,7 +44,7 @@ def test_whole_text_too_large_isnt_cut(start_routed_replica):
         function()(n=5000)
 
 
-def test_empty_file(start_routed_replica):
+def test_a_returned_empty_file_is_an_empty_result(start_routed_replica):
     start_routed_replica("""
         def handle(mode):
             open("empty", "w").close()
@@ -54,7 +54,7 @@ def test_empty_file(start_routed_replica):
     assert function()(mode="r") == ""
 
 
-def test_pipe_at_once(start_routed_replica):
+def test_a_returned_pipe_is_streamed_without_buffering(start_routed_replica):
     replica = start_routed_replica("""
         import subprocess
 
@@ -69,7 +69,7 @@ def test_pipe_at_once(start_routed_replica):
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
-def test_last_parts_before_a_crash(start_routed_replica, isolation):
+def test_all_chunks_yielded_before_a_crash_reach_the_caller(start_routed_replica, isolation):
     start_routed_replica(
         """
         import os
@@ -88,14 +88,14 @@ def test_last_parts_before_a_crash(start_routed_replica, isolation):
     assert len(chunks) == 50
 
 
-def test_program_text_cut_within_a_character(start_routed_replica):
+def test_a_program_s_text_may_be_split_within_a_multibyte_character(start_routed_replica):
     start_routed_replica(
         "", FUNKER_COMMAND='["python3", "-c", "print(chr(120) + chr(228) * 200000, end=str())"]'
     )
     assert "".join(function().stream()) == "x" + "ä" * 200000
 
 
-def test_program_small_limit(start_routed_replica):
+def test_a_program_may_stream_more_than_the_body_limit(start_routed_replica):
     start_routed_replica(
         "", FUNKER_COMMAND='["head", "-c", "100000", "/dev/zero"]', FUNKER_MAX_BODY="10000"
     )
@@ -105,7 +105,7 @@ def test_program_small_limit(start_routed_replica):
     )
 
 
-def test_file_small_limit(start_routed_replica):
+def test_a_returned_file_may_be_larger_than_the_body_limit(start_routed_replica):
     start_routed_replica(
         """
         def handle():
@@ -117,7 +117,7 @@ def test_file_small_limit(start_routed_replica):
     assert len(b"".join(function().stream())) == 100000
 
 
-def test_time_out_of_a_function_that_reads_no_body(start_routed_replica):
+def test_a_function_that_does_not_read_its_upload_times_out(start_routed_replica):
     start_routed_replica(
         """
         import time
@@ -158,7 +158,9 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Echo).se
 
 
 @pytest.mark.parametrize("isolation", ["container", "none"])
-def test_server_answers_while_it_reads(start_routed_replica, tmp_path, isolation):
+def test_a_web_server_may_respond_while_it_still_reads_the_upload(
+    start_routed_replica, tmp_path, isolation
+):
     (tmp_path / "server.py").write_text(SERVER)
     start_routed_replica(
         "",
@@ -171,7 +173,9 @@ def test_server_answers_while_it_reads(start_routed_replica, tmp_path, isolation
         assert sum(map(len, chunks)) == 30_000_000
 
 
-def test_server_says_no_type_of_bytes(start_routed_replica, tmp_path):
+def test_a_web_server_s_binary_response_without_a_content_type_is_unchanged(
+    start_routed_replica, tmp_path
+):
     (tmp_path / "server.py").write_text(SERVER)
     start_routed_replica(
         "",
@@ -182,7 +186,7 @@ def test_server_says_no_type_of_bytes(start_routed_replica, tmp_path):
     assert b"".join(function().stream(io.BytesIO(data))) == data
 
 
-def test_async_function_beside_a_slow_body(start_routed_replica):
+def test_an_async_function_serves_other_calls_during_a_slow_upload(start_routed_replica):
     """The function reads the body in a thread, so the event loop can serve other calls."""
     start_routed_replica(
         """
@@ -217,7 +221,7 @@ def test_async_function_beside_a_slow_body(start_routed_replica):
         assert slow.result() == 30_000_000
 
 
-def test_deadline_of_a_call_with_a_large_body(start_routed_replica):
+def test_the_deadline_applies_to_a_call_with_a_large_upload(start_routed_replica):
     start_routed_replica("""
         import time
         from typing import BinaryIO

@@ -10,7 +10,7 @@ from funker.protocol.messages import Bye, Ping, encode
 from tests.waiting import SHORT_TIMEOUT_S
 
 
-def test_the_last_messages_of_a_replica_are_read_after_its_end():
+def test_the_last_messages_of_a_replica_are_read_after_it_disconnects():
     """On a busy machine, a replica may say BYE and exit before the caller's thread runs again."""
     bye = Bye(replica="add.1", session="5e" * 16)
     with contextlib.ExitStack() as stack:

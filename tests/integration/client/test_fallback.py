@@ -81,7 +81,7 @@ def calls_run(replica):
 # Both ways
 
 
-def test_calls_and_questions_go_to_the_router_in_the_key_file(start_replicas, router):
+def test_calls_and_queries_go_to_the_router_in_the_key_file(start_replicas, router):
     router.start()
     (replica,) = start_replicas()
     assert [funker.call("work", n=n) for n in range(3)] == [0, 1, 2]
@@ -118,7 +118,9 @@ def test_a_router_that_starts_later_gets_the_next_calls(start_replicas, router):
 
 
 @pytest.mark.usefixtures("short_router_wait")
-def test_a_router_that_stops_between_calls_costs_no_call(start_replicas, router):
+def test_calls_fall_back_to_the_replicas_when_the_router_stops_between_calls(
+    start_replicas, router
+):
     router.start()
     (replica,) = start_replicas()
     assert funker.call("work", n=1) == 1
@@ -131,7 +133,9 @@ def test_a_router_that_stops_between_calls_costs_no_call(start_replicas, router)
     assert calls_run(replica) == [1, 2]
 
 
-def test_a_call_of_a_dead_router_is_not_made_again(start_replicas, router, reports):
+def test_a_running_call_is_not_repeated_directly_when_its_router_dies(
+    start_replicas, router, reports
+):
     router.start()
     (replica,) = start_replicas()
     wait_for_status("work", free=1)  # the start of the replica must not use up the deadline
@@ -155,7 +159,7 @@ def test_an_error_without_router_and_function_names_both(start_replicas, router)
 
 
 @pytest.mark.usefixtures("short_router_wait")
-def test_a_question_without_a_router_fails_after_the_router_wait(router, monkeypatch):
+def test_a_query_without_a_router_fails_after_the_router_wait(router, monkeypatch):
     monkeypatch.setattr(fallback, "ROUTER_WAIT_S", NEVER_S)  # the default
     monkeypatch.setattr(router_session, "QUERY_TIMEOUT_S", NEVER_S)
     transport = open_transport(os.environ)
@@ -164,7 +168,7 @@ def test_a_question_without_a_router_fails_after_the_router_wait(router, monkeyp
     transport.close()
 
 
-def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(
+def test_a_call_with_a_short_deadline_leaves_time_for_a_direct_call(
     start_replicas, router, connect_peer, monkeypatch
 ):
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(NEVER_S))
@@ -282,7 +286,7 @@ def test_clients_rarely_retry_a_router_with_another_key(router, monkeypatch):
     transport.close()
 
 
-def test_a_replica_with_an_invalid_key_file_tells_its_callers(start_replicas, router, tmp_path):
+def test_a_replica_with_an_invalid_key_file_reports_it_to_callers(start_replicas, router, tmp_path):
     (tmp_path / "broken").write_text("no key\n")
     (replica,) = start_replicas(FUNKER_KEY_FILE=str(tmp_path / "broken"))
     with pytest.raises(funker.InitFailed, match="broken is not a key file"):
@@ -301,7 +305,7 @@ def test_an_invalid_endpoint_is_an_error(router, monkeypatch, endpoint):
 
 @pytest.mark.usefixtures("short_router_wait")
 @pytest.mark.parametrize("route", ["router", "direct"])
-def test_cancelling_a_coroutine_and_leaving_a_map_cancel_their_calls(
+def test_cancelling_a_coroutine_and_closing_a_map_cancel_their_calls(
     start_replicas, router, reports, is_gone, route
 ):
     if route == "router":
@@ -406,7 +410,7 @@ def test_a_forked_program_can_call_in_both_processes(start_replicas, router, sta
     assert calls_run(replica) == sorted(numbers)
 
 
-def test_a_connection_that_fails_for_good_ends_its_calls(router, monkeypatch):
+def test_a_connection_that_fails_permanently_ends_its_calls(router, monkeypatch):
     transport = open_transport(os.environ)
     routed = transport._routed
     failing = zmq.ZMQError(errno.EMFILE)
@@ -486,7 +490,7 @@ def new_call(**fields):
     )
 
 
-def test_a_relay_carries_calls_cancellations_and_questions_to_the_router(
+def test_a_relay_carries_calls_cancellations_and_queries_to_the_router(
     start_replicas, router, reports, start_relay
 ):
     router.start()
@@ -525,7 +529,7 @@ def test_a_relay_probes_replicas_and_works_without_a_router(
     assert relay.end() == (0, b"")
 
 
-def test_a_question_that_waits_for_news_doesnt_hold_up_the_relays_end(start_relay, router):
+def test_a_pending_long_poll_does_not_delay_the_relay_s_exit(start_relay, router):
     router.start()
     relay = start_relay()
     query = Query(number=1, what="calls", wait_ms=60_000)
@@ -536,7 +540,9 @@ def test_a_question_that_waits_for_news_doesnt_hold_up_the_relays_end(start_rela
     assert (relay.process.returncode, err) == (0, b"")
 
 
-def test_a_relay_without_a_key_says_so(start_replicas, start_relay, tmp_path):
+def test_a_relay_without_a_key_reports_that_no_router_is_known(
+    start_replicas, start_relay, tmp_path
+):
     relay = start_relay(FUNKER_KEY_FILE=str(tmp_path / "none"))
     reply = relay.exchange(Query(number=4, what="status"))
     assert "no router is known" in reply.error

@@ -42,7 +42,9 @@ def older_environment(request, tmp_path_factory, environment):
     return environment | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}  # not from this directory
 
 
-def test_an_older_router_passes_the_whole_answer_on(router, start_replicas, older_environment):
+def test_an_older_router_delivers_a_stream_as_one_result_and_refuses_uploads(
+    router, start_replicas, older_environment
+):
     router.environment |= {
         name: older_environment[name] for name in ("PYTHONPATH", "PYTHONSAFEPATH")
     }
@@ -56,7 +58,7 @@ def test_an_older_router_passes_the_whole_answer_on(router, start_replicas, olde
         funker.function("size")(large)
 
 
-def test_an_older_caller_gets_the_whole_answer(router, start_replicas, older_environment):
+def test_an_older_caller_gets_a_stream_as_one_result(router, start_replicas, older_environment):
     router.start()
     start_replicas(2, COUNT, name="count")
     code = "import funker, json; print(json.dumps(funker.call('count')))"

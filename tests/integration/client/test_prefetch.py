@@ -97,7 +97,7 @@ def test_calls_that_wait_in_a_killed_replica_are_lost_and_never_repeated(
     assert sorted(runs) == sorted([1, *others])
 
 
-def test_waiting_calls_move_to_another_replica_if_the_starter_dies_between_calls(
+def test_waiting_calls_move_to_another_replica_if_the_worker_s_parent_dies_between_calls(
     fail_with_prefetched_calls,
 ):
     replica, outcomes, runs = fail_with_prefetched_calls(KILLS_STARTER)

@@ -113,7 +113,7 @@ def start_relay(environment):
             stream.close()
 
 
-def test_the_module_is_a_program_that_ends_with_its_input(start_relay):
+def test_the_relay_runs_as_a_module_and_exits_at_the_end_of_its_input(start_relay):
     relay = start_relay(command=(sys.executable, "-m", "funker.rpc.relay"))
     relay.send(Ping(number=5, function="localhost"))
     pong = relay.receive()
@@ -187,7 +187,7 @@ def test_cancel_stops_one_call_and_no_other(start_relay, start_replica, reports,
     assert relay.end() == 0
 
 
-def test_ping_tells_the_state_of_a_function(start_relay, start_replica, connect_peer, reports):
+def test_ping_returns_the_state_of_a_function(start_relay, start_replica, connect_peer, reports):
     echo, broken = start_replica(ECHO), start_replica("raise OSError('no database')", name="broken")
     connect_peer(echo).wait_for_state("idle")
     connect_peer(broken).wait_for_state("failed")

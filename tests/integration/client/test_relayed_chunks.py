@@ -101,7 +101,7 @@ def read(reader):
     return [chunk for data in reader for chunk in decoder.feed(data)]
 
 
-def test_parts_cross_the_relay_as_the_caller_reads_them(relay, start_replicas):
+def test_chunks_cross_the_relay_as_the_caller_reads_them(relay, start_replicas):
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
     slow = start_stream(relay, "count", to=100, size=50_000)
     assert [len(chunk) for chunk in read(start_stream(relay, "count", to=3, size=9))] == [9, 9, 9]

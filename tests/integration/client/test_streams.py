@@ -77,7 +77,7 @@ async def read(stream):
 
 
 @ISOLATIONS
-def test_parts_arrive_while_the_function_works(start_replicas, router, tmp_path, isolation):
+def test_chunks_arrive_while_the_function_still_runs(start_replicas, router, tmp_path, isolation):
     router.start()
     start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation)
     go = tmp_path / "go"
@@ -94,7 +94,7 @@ def test_parts_arrive_while_the_function_works(start_replicas, router, tmp_path,
 
 
 @ISOLATIONS
-def test_leaving_the_loop_ends_the_handler(start_replicas, router, reports, isolation):
+def test_breaking_out_of_a_stream_ends_the_handler(start_replicas, router, reports, isolation):
     router.start()
     start_replicas(2, COUNT, name="count", FUNKER_ISOLATION=isolation, FUNKER_SLOTS="2")
     for chunk in funker.stream("count", to=10**9):
@@ -114,7 +114,7 @@ asyncio.run(main())"""
 @pytest.mark.parametrize(
     "code", [f"{LOOP_HEADER} break", f"{LOOP_HEADER} os.kill(os.getpid(), signal.SIGINT)", ASYNC]
 )
-def test_a_program_that_leaves_the_loop_and_exits_cancels_the_call(start_replicas, router, code):
+def test_a_program_that_abandons_a_stream_and_exits_cancels_the_call(start_replicas, router, code):
     router.start()
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="none")
     command = [sys.executable, "-c", f"import asyncio, funker, os, signal\n{code}"]
@@ -246,7 +246,7 @@ def test_a_closed_connection_stops_reading_bodies(start_replicas, router, report
 
 
 @ISOLATIONS
-def test_a_function_never_mistakes_part_of_a_body_for_the_whole(
+def test_a_function_never_gets_a_truncated_upload_as_complete(
     start_replicas, router, reports, isolation
 ):
     """The caller is killed during the upload."""
@@ -284,7 +284,7 @@ def test_a_caller_s_deadline_covers_the_whole_stream(start_replicas, router, tmp
         result_of(lambda: next(chunks))
 
 
-def test_another_thread_can_read_the_parts(start_replicas, router):
+def test_another_thread_can_read_the_chunks(start_replicas, router):
     router.start()
     start_replicas(1, COUNT, name="count")
     chunks = iter(funker.stream("count"))

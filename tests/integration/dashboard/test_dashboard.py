@@ -24,7 +24,7 @@ def row(page: Page, name: str) -> str:
     return page.get_by_role("row").filter(has=page.get_by_role("link", name=name)).inner_text()
 
 
-def test_why_checkout_is_slow_takes_two_clicks(
+def test_the_cause_of_a_slow_function_is_found_in_two_clicks(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token)
@@ -43,7 +43,7 @@ def test_why_checkout_is_slow_takes_two_clicks(
     assert [item["says"] for item in listed["price"]["troubles"]] == ["Slow since version 3"]
 
 
-def test_a_call_shows_what_it_called_and_what_went_in_and_out(
+def test_a_call_s_page_shows_its_nested_calls_input_and_error(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token, "function/checkout")
@@ -64,7 +64,7 @@ def test_a_call_shows_what_it_called_and_what_went_in_and_out(
 
 
 @pytest.mark.release
-def test_a_store_that_fails_is_told_above_the_list(
+def test_a_failing_job_store_is_shown_as_an_alert_above_the_list(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token)
@@ -78,7 +78,9 @@ def test_a_store_that_fails_is_told_above_the_list(
     expect(page.get_by_role("alert")).to_have_count(0, timeout=90_000)
 
 
-def test_a_failed_job_is_tried_again(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+def test_failed_jobs_can_be_retried_and_a_schedule_run_now(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     page = open_dashboard(shop, token, "jobs")
     expect(page.get_by_role("heading", level=1)).to_have_text("2 jobs failed permanently")
     shop.deploy("invoice", INVOICE % "'me'")
@@ -95,7 +97,7 @@ def test_a_failed_job_is_tried_again(shop: Shop, open_dashboard: OpenDashboard, 
     expect(page.locator(".jobs").get_by_role("link", name="report")).to_have_count(1)
 
 
-def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
+def test_a_restricted_key_sees_only_its_functions_and_permitted_actions(
     shop: Shop, open_dashboard: OpenDashboard, console: Console
 ) -> None:
     page = open_dashboard(shop, shop.token("joe", "checkout"))
@@ -133,7 +135,7 @@ def test_a_key_runs_only_schedules_of_its_functions(
     expect(page.get_by_role("button", name="Run now")).to_have_count(0)
 
 
-def test_text_of_functions_stays_text(
+def test_html_from_functions_is_escaped(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     evil = "<img src=x onerror=alert(1)>"
@@ -150,7 +152,9 @@ def test_text_of_functions_stays_text(
     assert page.locator("img").count() == 0
 
 
-def test_the_page_works_by_keyboard(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+def test_the_dashboard_works_by_keyboard(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     page = open_dashboard(shop, token)
     page.get_by_role("table").wait_for()
     page.keyboard.press("Tab")
@@ -176,7 +180,7 @@ def test_the_page_works_by_keyboard(shop: Shop, open_dashboard: OpenDashboard, t
         pytest.param("light", 1440, marks=pytest.mark.release),
     ],
 )
-def test_axe_finds_nothing(
+def test_no_page_has_accessibility_violations_or_horizontal_overflow(
     shop: Shop,
     open_dashboard: OpenDashboard,
     token: str,
@@ -203,7 +207,7 @@ def test_axe_finds_nothing(
         assert page.evaluate("document.documentElement.scrollWidth") <= width, route
 
 
-def test_a_code_signs_in_once(
+def test_a_sign_in_link_works_only_once(
     shop: Shop, open_url: OpenUrl, axe: Callable[[Page], list[str]], console: Console
 ) -> None:
     address = shop.machine.funker.ok("open").stdout.strip()
@@ -285,7 +289,9 @@ def test_a_form_sends_what_was_typed(shop: Shop, open_dashboard: OpenDashboard, 
 
 
 @pytest.mark.release
-def test_going_back_a_version(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
+def test_a_rollback_needs_remote_deploy_and_otherwise_its_command_is_shown(
+    shop: Shop, open_dashboard: OpenDashboard, token: str
+) -> None:
     page = open_dashboard(shop, token, "function/price")
     page.get_by_role("button", name="Roll back to version 2").click()
     page.get_by_text("Roll back to version 2? Calls wait until it is ready.").wait_for()

@@ -22,7 +22,7 @@ def token(shop: Shop) -> str:
     return shop.token("ann", *ALL_RIGHTS)
 
 
-def test_the_list_names_causes(shop: Shop) -> None:
+def test_ls_names_the_cause_of_each_problem(shop: Shop) -> None:
     listed = shop.machine.funker.ok("ls").stdout
     statuses = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
     assert statuses["checkout"] == "Slow because of price"
@@ -53,7 +53,7 @@ def test_the_tree_of_a_call_leads_to_the_slow_function(shop: Shop) -> None:
         assert text in drawn
 
 
-def test_minutes_are_counted(shop: Shop) -> None:
+def test_calls_by_minute_lists_per_minute_statistics(shop: Shop) -> None:
     funker = shop.machine.funker
     minutes = funker.ok("calls", "price", "--by-minute", "--json", "-n", "60").json
     assert len(minutes) >= 50
@@ -67,7 +67,7 @@ def test_minutes_are_counted(shop: Shop) -> None:
     assert 'no function "nix"' in funker("calls", "nix", "--by-minute").stderr
 
 
-def test_the_parameters_of_a_handler_are_known(shop: Shop) -> None:
+def test_inspect_shows_the_signature_of_a_handler(shop: Shop) -> None:
     (details,) = shop.machine.funker.ok("inspect", "checkout", "--json").json
     signature = details["signature"]
     assert signature["doc"] == "Turn a cart into an order, and say what it costs."
@@ -138,7 +138,7 @@ DRAW_CHART = """async (values) => {
 }"""  # noqa: E501
 
 
-def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
+def test_a_graph_shows_a_short_incident_and_clips_a_single_outlier(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token)
@@ -149,7 +149,7 @@ def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
         assert {"v2", "v3"} <= {*words}
 
 
-def test_the_page_says_when_the_slow_checkout_is_over(
+def test_after_a_rollback_slow_functions_are_shown_as_recovering(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token, "function/checkout", timezone_id="Asia/Kolkata")
@@ -170,7 +170,7 @@ def test_the_page_says_when_the_slow_checkout_is_over(
     assert re.search(message, shop.machine.funker.ok("ls", "-o", "wide").stdout)
 
 
-def test_a_schedule_says_that_its_function_is_stopped(
+def test_a_schedule_shows_that_its_function_is_stopped(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     shop.deploy("nightly", "def handle(): pass", "--schedule", "@every 2s")
@@ -188,7 +188,7 @@ def test_a_schedule_says_that_its_function_is_stopped(
     shop.machine.funker.ok("rm", "-y", "nightly")
 
 
-def test_a_customers_job_is_found_by_its_order_and_tried_again(
+def test_a_customers_job_is_found_by_its_order_and_retried(
     shop: Shop, open_dashboard: OpenDashboard, token: str, axe: Callable[[Page], list[str]]
 ) -> None:
     for number in range(40):  # more than a page of later jobs
@@ -212,7 +212,7 @@ def test_a_customers_job_is_found_by_its_order_and_tried_again(
     expect(page.get_by_role("link", name="Attempt 2")).to_be_visible()
 
 
-def test_a_job_that_waits_gets_its_answer(
+def test_a_waiting_job_can_be_sent_its_signal(
     shop: Shop, open_dashboard: OpenDashboard, token: str, axe: Callable[[Page], list[str]]
 ) -> None:
     shop.deploy("order", ORDER)
@@ -244,7 +244,7 @@ def cold_app_route(shop: Shop) -> str:
     return "function/till"
 
 
-def test_a_slow_start_is_not_the_apps_own_work(
+def test_a_cold_start_is_not_counted_as_the_app_s_run_time(
     shop: Shop, open_dashboard: OpenDashboard, token: str, cold_app_route: str
 ) -> None:
     page = open_dashboard(shop, token, cold_app_route)
@@ -255,7 +255,7 @@ def test_a_slow_start_is_not_the_apps_own_work(
 
 
 @pytest.mark.release  # waits for the end of the minute
-def test_the_time_of_an_app_goes_into_its_start(
+def test_the_time_breakdown_shows_cold_starts_and_suggests_a_minimum(
     shop: Shop, open_dashboard: OpenDashboard, token: str, cold_app_route: str
 ) -> None:
     page = open_dashboard(shop, token, cold_app_route)
@@ -263,7 +263,7 @@ def test_the_time_of_an_app_goes_into_its_start(
     expect(page.locator(".spent")).to_contain_text("--min 1 keeps one replica awake")
 
 
-def test_a_preview_is_one_line_that_opens(
+def test_a_preview_environment_is_one_expandable_row(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     optional = ", ".join(f"{letter}=0" for letter in "abcde")
@@ -286,7 +286,7 @@ def test_a_preview_is_one_line_that_opens(
     expect(page.get_by_text("abab")).to_be_visible()
 
 
-def test_functions_that_nobody_calls_are_found(
+def test_unused_functions_can_be_filtered(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
     page = open_dashboard(shop, token, "?show=quiet")
@@ -304,7 +304,7 @@ def test_functions_that_nobody_calls_are_found(
         ("function/%E0%A4%A", "there is no function"),
     ],
 )
-def test_a_broken_link_says_so(
+def test_a_broken_link_shows_an_error(
     shop: Shop,
     open_dashboard: OpenDashboard,
     token: str,

@@ -23,7 +23,7 @@ def shop():
         yield shop
 
 
-def test_the_confirmation_of_a_rollback_says_what_becomes_public(shop, open_dashboard, axe):
+def test_the_confirmation_of_a_rollback_shows_what_becomes_public(shop, open_dashboard, axe):
     page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "function/wiki")
     expect(page.locator(".rollout")).to_have_text(re.compile(r"^Version 3 is being watched until "))
     private, public = (page.locator(".versions li").nth(index) for index in (1, 2))

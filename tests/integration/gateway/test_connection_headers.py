@@ -106,7 +106,7 @@ def test_users_of_a_proxy_s_connection_share_no_login(intranet):
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_all_connection_lines_count_and_an_asterisk_passes(
+def test_headers_named_in_any_connection_line_are_stripped_and_options_asterisk_passes(
     router, start_web_app, start_gateway, route
 ):
     send_catalogue(router, web=ROUTES[route])
@@ -128,7 +128,7 @@ def test_all_connection_lines_count_and_an_asterisk_passes(
     assert [headers[name] for name in ("x-one", "x-two", "x-three")] == [None, None, "3"]
 
 
-def test_a_handler_s_connection_header_counts(start_function, gateway):
+def test_headers_named_in_a_handler_s_connection_header_are_stripped(start_function, gateway):
     start_function("""
         import funker
         def handle():

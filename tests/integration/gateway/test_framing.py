@@ -156,7 +156,7 @@ def request(
     ],
     ids=lambda value: value if isinstance(value, str) and ": " in value else "",
 )
-def test_an_answer_is_framed_for_its_client(
+def test_a_response_is_framed_for_its_client(
     gateway, path, rule, first, upstream_response, expected
 ):
     lines = ["Connection: close"]
@@ -169,12 +169,12 @@ def test_an_answer_is_framed_for_its_client(
     assert data.startswith(BAD_GATEWAY) if expected is BAD_GATEWAY else data == expected, data
 
 
-def test_an_error_says_what_is_wrong_with_an_answer(gateway):
+def test_the_error_names_what_is_invalid_in_an_upstream_response(gateway):
     failed = gateway("/function/web/raw?" + quote(OK + b"content-length: 2\r\n" * 2 + b"\r\nok"))
     assert "not valid HTTP: Duplicate Content-Length" in failed.json()["message"]
 
 
-def test_an_answer_that_ends_with_a_reset_never_looks_complete(gateway):
+def test_a_response_that_ends_with_a_reset_never_looks_complete(gateway):
     """RFC 9112, 8."""
     with connect(gateway) as client:
         client.sendall(request(OK + b"\r\nok", "GET %s HTTP/1.1", "X-Then: reset"))
@@ -185,7 +185,7 @@ def test_an_answer_that_ends_with_a_reset_never_looks_complete(gateway):
             received(client)
 
 
-def test_every_answer_has_one_date(gateway):
+def test_every_response_has_one_date(gateway):
     """RFC 9110, 6.6.1."""
     dated = "/function/web/raw?" + quote(OK + b"date: then\r\n" + TWO_BYTE_RESPONSE[len(OK) :])
     assert gateway(dated).headers.get_all("date") == ["then"]
@@ -194,7 +194,7 @@ def test_every_answer_has_one_date(gateway):
 
 
 @pytest.mark.smoke
-def test_requests_in_a_row_are_answered_in_order_until_an_invalid_one(gateway):
+def test_pipelined_requests_get_responses_in_order_until_an_invalid_one(gateway):
     """RFC 9112, 9.3.2, with both ways of answering."""
     own = b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"
     with connect(gateway) as client:
@@ -209,7 +209,7 @@ def test_requests_in_a_row_are_answered_in_order_until_an_invalid_one(gateway):
 
 
 @pytest.mark.parametrize("path", ["web/sleep?0.2", "parts"])
-def test_a_client_that_has_ended_its_half_gets_its_answer(gateway, path):
+def test_a_client_that_half_closes_its_connection_gets_its_response(gateway, path):
     """RFC 9112, 9.6."""
     with connect(gateway) as client:
         client.sendall(f"GET /function/{path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())

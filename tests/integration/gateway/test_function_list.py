@@ -45,7 +45,7 @@ def assert_settings_apply(response):
     assert response.headers["access-control-allow-origin"] == "https://site.example"
 
 
-def test_requests_wait_for_the_first_list(router, start_web_app, start_gateway):
+def test_requests_wait_until_the_function_cache_is_loaded(router, start_web_app, start_gateway):
     start_web_app()
     router.restart_without_state()
     gateway = start_gateway()
@@ -66,7 +66,7 @@ def test_requests_wait_for_the_first_list(router, start_web_app, start_gateway):
 
 
 @pytest.mark.parametrize("router_state", ["down", "without a catalogue"])
-def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(
+def test_with_an_empty_function_cache_only_health_checks_and_the_dashboard_are_served(
     router, start_web_app, start_gateway, router_state
 ):
     start_web_app()
@@ -88,7 +88,9 @@ def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(
     assert gateway("/", host="admin.example").status == 200
 
 
-def test_a_gateway_keeps_its_list_while_a_new_router_has_none(router, start_web_app, start_gateway):
+def test_a_gateway_keeps_its_function_cache_while_a_new_router_has_no_catalogue(
+    router, start_web_app, start_gateway
+):
     start_web_app()
     send_catalogue(router, web={"http": {"host": "web.example"}, "wanted": 1})
     gateway = start_gateway()

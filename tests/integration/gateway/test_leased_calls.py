@@ -276,7 +276,7 @@ def test_a_leased_call_is_stopped_at_its_deadline_without_router_and_gateway(
         )  # the function's own timeout is longer than this waits
 
 
-def test_a_slow_call_is_handed_over_and_others_go_to_another_replica(
+def test_a_slow_call_is_transferred_to_the_router_and_others_go_to_another_replica(
     work, start_work_replica, tmp_path
 ):
     start_work_replica()
@@ -391,7 +391,9 @@ def test_no_call_fails_or_runs_twice_while_a_replica_drains(work, start_work_rep
     [{"calls": {"max_inflight": 1}}, {"calls": {"retries": 1}}, None],
     ids=["a concurrency limit", "retries", "the key's removal"],
 )
-def test_a_lease_is_recalled_by(work, start_work_replica, router, keys, change):
+def test_a_change_of_policy_or_keys_recalls_the_lease(
+    work, start_work_replica, router, keys, change
+):
     start_work_replica()
     work.get_lease()
 

@@ -46,5 +46,7 @@ def test_host_names_of_functions_get_certificates(
 
 
 @pytest.mark.parametrize("line", ["GET /", "GET /function/add", "POST /?domain=localhost", "x"])
-def test_the_port_answers_nothing_else(request_status: Callable[[str], int], line: str) -> None:
+def test_the_port_refuses_all_other_requests(
+    request_status: Callable[[str], int], line: str
+) -> None:
     assert request_status(line) == 400

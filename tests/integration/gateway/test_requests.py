@@ -35,7 +35,7 @@ SLOW = """
 """
 
 
-def test_a_request_is_a_call(
+def test_an_http_request_calls_the_function_and_returns_its_result(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function(ADD, **EIGHT_SLOTS)
@@ -92,7 +92,7 @@ def test_a_function_s_page_has_its_own_origin(
         assert "allow-same-origin" not in policies[-1]
 
 
-def test_a_function_s_cookies_return_to_it_alone(
+def test_a_function_s_cookies_are_scoped_to_its_path(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     code = """
@@ -241,7 +241,7 @@ def test_clients_can_shorten_the_timeout(
 
 
 @pytest.mark.release
-def test_a_request_outlives_its_router(
+def test_a_request_survives_a_router_restart(
     router: RouterProcess,
     gateway: Gateway,
     start_function: Callable[..., SupervisedReplica],
@@ -392,7 +392,7 @@ def test_urls_and_headers_may_contain_more_than_ascii(
 
 
 @pytest.mark.release
-def test_an_unread_answer_is_abandoned(
+def test_a_connection_is_closed_if_its_client_does_not_read_the_response(
     start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function("def handle(): return b'x' * 15_000_000", **EIGHT_SLOTS)

@@ -78,7 +78,9 @@ def test_the_client_chooses_the_format_of_a_stream(
     assert (response.headers["content-type"], received) == (kind, body)
 
 
-def test_status_and_headers_go_first(gateway: Gateway, parts: SupervisedReplica) -> None:
+def test_a_stream_has_the_handler_s_status_and_headers(
+    gateway: Gateway, parts: SupervisedReplica
+) -> None:
     response = gateway("/function/parts?status=202")
     assert (response.status, response.headers["x-a"], response.body) == (
         202,
@@ -114,7 +116,7 @@ def test_a_download_has_a_content_length(
 
 
 @pytest.mark.parametrize("announced", [5, 20])
-def test_a_stream_must_match_its_announced_length(
+def test_a_stream_must_match_its_content_length(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica], announced: int
 ) -> None:
     code = """
@@ -163,7 +165,7 @@ def test_comments_keep_a_quiet_event_stream_open(
     connection.close()
 
 
-def test_a_too_large_answer_suggests_streaming(
+def test_a_too_large_result_suggests_streaming(
     gateway: Gateway, start_function: Callable[..., SupervisedReplica]
 ) -> None:
     start_function("def handle(): return 'x' * 2000", name="large", FUNKER_MAX_BODY="1000")
@@ -172,7 +174,7 @@ def test_a_too_large_answer_suggests_streaming(
     assert "FUNKER_STREAM=1" in response["hint"], "the client may be curl"
 
 
-def test_a_late_failure_differs_from_a_normal_end(
+def test_a_failure_in_mid_stream_is_distinguishable_from_a_normal_end(
     gateway: Gateway, parts: SupervisedReplica
 ) -> None:
     connection = gateway.connect()

@@ -59,7 +59,7 @@ def test_requests_share_connections_to_the_server(gateway: Gateway) -> None:
     assert len({gateway("/function/web/").json()["port"] for _ in range(20)}) < 20
 
 
-def test_a_chunked_body_arrives_whole(gateway: Gateway) -> None:
+def test_a_chunked_body_arrives_complete(gateway: Gateway) -> None:
     chunks = iter([b"a" * 70_000, b"b" * 300_000, b"c"])
     received = gateway("/function/web/", chunks, "POST").json()
     assert received["size"] == 370_001
@@ -77,7 +77,7 @@ def test_an_early_refusal_of_a_large_body_reaches_the_client(gateway: Gateway) -
             assert client.recv(65536).startswith(b"HTTP/1.1 413 ")
 
 
-def test_a_client_that_only_sends_is_held_back(gateway: Gateway) -> None:
+def test_a_client_that_sends_but_never_reads_gets_backpressure(gateway: Gateway) -> None:
     head = b"PUT /function/web/flood HTTP/1.1\r\nhost: a\r\ncontent-length: 1000000000\r\n\r\n"
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=1) as client:
         client.sendall(head)
@@ -89,7 +89,7 @@ def test_a_client_that_only_sends_is_held_back(gateway: Gateway) -> None:
     assert sent < 50_000_000
 
 
-def test_a_slow_download_holds_up_nobody_after_it(gateway: Gateway) -> None:
+def test_a_slow_download_does_not_block_the_next_request(gateway: Gateway) -> None:
     last = 70_000  # more than the gateway writes ahead, so its end is where the gateway waits
     for first in range(3_000_000, 6_000_000, 60_000):  # for one of them, only the end waits
         with socket.create_connection(
@@ -116,13 +116,15 @@ def test_a_slow_download_holds_up_nobody_after_it(gateway: Gateway) -> None:
         ("HTTP/1.1 200 OK\r\nconnection: content-length\r\ncontent-length: 1\r\n\r\na", 200, b"a"),
     ],
 )  # fmt: skip
-def test_an_answer_passes_unchanged(gateway: Gateway, raw: str, status: int, body: bytes) -> None:
+def test_a_response_passes_unchanged(gateway: Gateway, raw: str, status: int, body: bytes) -> None:
     for _ in range(2):  # the next request gets an answer of its own
         response = gateway(f"/function/web/raw?{quote(raw)}")
         assert (response.status, response.body) == (status, body)
 
 
-def test_cookies_return_to_their_function_alone(router: RouterProcess, gateway: Gateway) -> None:
+def test_cookies_are_scoped_to_the_function_s_path_unless_it_has_its_own_host(
+    router: RouterProcess, gateway: Gateway
+) -> None:
     cookie = "Set-Cookie: a=1; Path=/; HttpOnly\r\n\r\n"
     raw = quote(f"HTTP/1.1 103 Hints\r\n{cookie}HTTP/1.1 204 No\r\n{cookie}")
     request = f"GET /function/web/raw?{raw} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"
@@ -135,7 +137,7 @@ def test_cookies_return_to_their_function_alone(router: RouterProcess, gateway: 
     assert response.headers["set-cookie"] == "a=1; Path=/; HttpOnly"
 
 
-def test_early_hints_come_before_the_answer(gateway: Gateway) -> None:
+def test_early_hints_come_before_the_final_response(gateway: Gateway) -> None:
     hints, end = (
         "HTTP/1.1 103 Hints\r\nlink: a\r\n\r\n",
         "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\na",
@@ -145,14 +147,14 @@ def test_early_hints_come_before_the_answer(gateway: Gateway) -> None:
     assert received.startswith(f"{hints}HTTP/1.1 200 OK\r\n".encode())
 
 
-def test_an_answer_without_a_length_ends_with_the_connection(gateway: Gateway) -> None:
+def test_a_response_without_a_length_ends_with_the_connection(gateway: Gateway) -> None:
     raw = quote("HTTP/1.1 200 OK\r\n\r\nabc")
     response = gateway(f"/function/web/raw?{raw}", x_then="close")
     assert (response.status, response.body) == (200, b"abc")
 
 
 @pytest.mark.parametrize("length", ["1234", "0"])
-def test_head_has_the_length_of_the_answer(gateway: Gateway, length: str) -> None:
+def test_a_head_response_keeps_its_content_length(gateway: Gateway, length: str) -> None:
     raw = quote(f"HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n")
     response = gateway(f"/function/web/raw?{raw}", method="HEAD")
     assert (response.status, response.headers["content-length"], response.body) == (
@@ -163,7 +165,7 @@ def test_head_has_the_length_of_the_answer(gateway: Gateway, length: str) -> Non
     assert gateway("/function/web/next").json()["target"] == "/next"
 
 
-def test_an_answer_that_breaks_off_never_looks_complete(gateway: Gateway) -> None:
+def test_a_truncated_response_never_looks_complete(gateway: Gateway) -> None:
     for framing in (
         "content-length: 9\r\n\r\nabc",
         "transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n",
@@ -182,7 +184,7 @@ def test_an_answer_that_breaks_off_never_looks_complete(gateway: Gateway) -> Non
         "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\nab",
     ],
 )
-def test_bytes_after_an_answer_are_no_answer_to_the_next_request(
+def test_extra_bytes_after_a_response_never_reach_the_next_request(
     gateway: Gateway, raw: str
 ) -> None:
     for _ in range(3):
@@ -190,7 +192,7 @@ def test_bytes_after_an_answer_are_no_answer_to_the_next_request(
         assert gateway("/function/web/next").json()["target"] == "/next"
 
 
-def test_nonsense_from_the_server_is_a_502(gateway: Gateway) -> None:
+def test_a_response_that_is_not_http_is_a_502(gateway: Gateway) -> None:
     response = gateway(f"/function/web/raw?{quote('SSH-2.0-nonsense' + chr(10))}")
     assert (response.status, response.json()["error"]) == (502, "replica_lost")
 
@@ -202,7 +204,7 @@ def test_nonsense_from_the_server_is_a_502(gateway: Gateway) -> None:
         "connection: close, content-length, host\r\ncontent-length: 44\r\n",
     ],
 )
-def test_a_body_is_never_another_request(gateway: Gateway, headers: str) -> None:
+def test_a_body_cannot_smuggle_a_second_request(gateway: Gateway, headers: str) -> None:
     body = b"GET /function/web/second HTTP/1.1\r\nhost: a\r\n"[:44].ljust(44, b"x")
     received = exchange(
         gateway,
@@ -239,7 +241,7 @@ def test_a_new_host_name_works_at_once(
     assert gateway("/one", host="d.example").status == 404
 
 
-def test_a_function_without_websockets_answers_a_request_for_one(
+def test_a_function_without_websockets_handles_an_upgrade_request_as_a_plain_one(
     router: RouterProcess,
     start_function: Callable[..., SupervisedReplica],
     start_gateway: Callable[..., Gateway],
@@ -306,7 +308,7 @@ def test_a_websocket_may_pause_for_any_time(
             received += len(data)
 
 
-def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
+def test_a_gateway_that_stops_ends_websockets_at_once_and_long_responses_later(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     start_web_app()
@@ -344,7 +346,7 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
     assert gateway.process.returncode == 0
 
 
-def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
+def test_a_web_app_serves_without_a_router_over_existing_leases(
     router: RouterProcess,
     start_web_app: Callable[..., SupervisedReplica],
     start_gateway: Callable[..., Gateway],
@@ -359,7 +361,7 @@ def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
     router.start()
 
 
-def test_no_other_upgrade_passes(gateway: Gateway) -> None:
+def test_upgrades_other_than_websocket_are_stripped(gateway: Gateway) -> None:
     received = exchange(
         gateway,
         b"GET /function/web/ HTTP/1.1\r\nhost: a\r\nconnection: upgrade, http2-settings\r\n"
@@ -393,7 +395,7 @@ def test_a_killed_server_fails_its_open_requests_alone(
     assert after.json().get("target") == "/again", after.body
 
 
-def test_a_server_that_takes_too_long_gets_no_more_time(
+def test_a_request_that_exceeds_the_timeout_gets_504_and_the_next_one_is_served(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     start_web_app(FUNKER_TIMEOUT="1s")
@@ -405,7 +407,7 @@ def test_a_server_that_takes_too_long_gets_no_more_time(
     assert after.json().get("target") == "/again", after.body
 
 
-def test_an_answer_may_take_any_time_but_not_pause_too_long(
+def test_a_response_may_take_any_time_but_not_pause_too_long(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     start_web_app(FUNKER_MAX_STREAM="1s")
@@ -446,7 +448,7 @@ def test_a_client_may_read_slowly(
                 time.sleep(0.1)
 
 
-def test_a_replica_leaves_only_after_its_requests(
+def test_a_replica_finishes_its_requests_before_it_exits(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     replica = start_web_app()
@@ -463,7 +465,7 @@ def test_a_replica_leaves_only_after_its_requests(
     assert replica.next_exit().status == 0
 
 
-def test_one_of_several_gateways_leaves_without_losing_a_request(
+def test_one_of_several_gateways_shuts_down_without_losing_a_request(
     start_web_app: Callable[..., SupervisedReplica], start_gateway: Callable[..., Gateway]
 ) -> None:
     start_web_app()

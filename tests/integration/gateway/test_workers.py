@@ -20,7 +20,7 @@ def process_ids(gateway: Gateway) -> list[int]:
         return [first, *map(int, children.read().split())]
 
 
-def test_several_processes_answer_requests(
+def test_several_processes_serve_requests(
     router: RouterProcess,
     start_function: Callable[..., SupervisedReplica],
     start_gateway: Callable[..., Gateway],

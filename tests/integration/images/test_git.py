@@ -119,11 +119,11 @@ def test_a_directory_in_a_repository_is_named_after_that(fetch, repository):
     assert [file.path for file in source.files] == ["handler.py"]
 
 
-def test_a_name_that_is_given_goes_before(fetch, repository):
+def test_an_explicit_name_overrides_the_directory_s_name(fetch, repository):
     assert fetch(f"{repository.address}//jobs/sub", name="minus").name == "minus"
 
 
-def test_one_file_of_a_repository_with_requirements_of_its_own(fetch, repository):
+def test_a_single_file_can_be_a_source_with_inline_requirements(fetch, repository):
     block = '# /// script\n# dependencies = ["six"]\n# ///\n'
     repository.commit({"jobs/times.py": f"{block}def handle(x, y): return x * y\n"})
 
@@ -150,7 +150,7 @@ def test_a_source_has_its_commit_s_subject_also_from_the_cache(fetch, repository
     assert [fetch(repository.address).subject for _ in range(2)] == ["Fix  the café"] * 2
 
 
-def test_a_branch_goes_before_a_tag_of_its_name(fetch, repository):
+def test_a_branch_takes_precedence_over_a_tag_of_its_name(fetch, repository):
     repository.git("tag", "both")
     repository.git("checkout", "--quiet", "-b", "both")
     repository.commit({"handler.py": "# branch\n" + HANDLER})
@@ -175,7 +175,7 @@ def test_only_one_commit_is_fetched(fetch, tmp_path, repository, monkeypatch):
     assert "deepen 1" in trace.read_text()
 
 
-def test_a_bare_repository(fetch, tmp_path, repository):
+def test_a_bare_repository_can_be_fetched(fetch, tmp_path, repository):
     repository.git("clone", "--quiet", "--bare", ".", str(tmp_path / "bare.git"))
 
     source = fetch(f"file://{tmp_path}/bare.git//jobs/sub@main")
@@ -206,7 +206,7 @@ def test_the_current_directory_s_repository_has_no_influence(
     assert text(fetch(repository.address)) == HANDLER
 
 
-def test_the_users_configuration_holds(fetch, repository, tmp_path):
+def test_the_user_s_git_configuration_applies(fetch, repository, tmp_path):
     with (tmp_path / "gitconfig").open("a") as config:
         config.write(f'[url "file://{repository.path.parent}/"]\n\tinsteadOf = https://git.test/\n')
 
@@ -275,7 +275,7 @@ def test_a_fetched_branch_is_used_until_an_update(fetch, repository, progress, c
 
 
 @pytest.mark.parametrize("ref", ["", "@main", "@v1"])
-def test_an_update_that_finds_nothing_new_says_so(fetch, repository, progress, ref):
+def test_an_update_without_a_new_commit_reports_up_to_date(fetch, repository, progress, ref):
     repository.git("tag", "v1")
     fetch(repository.address + ref)
 
@@ -321,7 +321,9 @@ def test_an_update_keeps_files_that_are_in_use(fetch, repository, cache, progres
     assert len(cached_commits(cache)) == 2
 
 
-def test_what_a_killed_command_left_is_fetched_again(fetch, repository, cache):
+def test_a_cache_entry_left_incomplete_by_a_killed_command_is_fetched_again(
+    fetch, repository, cache
+):
     fetch(repository.address)
     (entry,) = cache.iterdir()
     (entry / "fetching-abc" / "files").mkdir(parents=True)
@@ -359,7 +361,7 @@ def test_two_commands_at_once_fetch_once(repository):
     assert outputs[1][1:] == ["add"]
 
 
-def test_a_cache_that_cannot_be_written_is_told(fetch, repository, tmp_path, monkeypatch):
+def test_a_cache_that_cannot_be_written_is_an_error(fetch, repository, tmp_path, monkeypatch):
     (tmp_path / "file").write_text("")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "file"))
 
@@ -372,21 +374,21 @@ def test_a_cache_that_cannot_be_written_is_told(fetch, repository, tmp_path, mon
 # Errors
 
 
-def test_a_repository_that_is_not_there(fetch, tmp_path):
+def test_a_missing_repository_is_an_error(fetch, tmp_path):
     with pytest.raises(
         FetchError, match=r"can't fetch file:.*: '.*/nowhere' does not appear to be"
     ):
         fetch(f"file://{tmp_path}/nowhere")
 
 
-def test_an_empty_repository(fetch, tmp_path):
+def test_an_empty_repository_is_an_error(fetch, tmp_path):
     empty = Repository(tmp_path / "empty")
 
     with pytest.raises(FetchError, match="has no commit on its default branch"):
         fetch(empty.address)
 
 
-def test_a_ref_that_is_not_there_is_told_with_the_nearest(fetch, repository):
+def test_a_missing_ref_gets_a_suggestion(fetch, repository):
     repository.git("branch", "feature/colours")
 
     with pytest.raises(NoSuchRef, match="no branch, tag or commit feature/colors") as caught:
@@ -399,12 +401,12 @@ def test_a_ref_that_is_not_there_is_told_with_the_nearest(fetch, repository):
 
 
 @pytest.mark.parametrize("commit", ["0123456789" * 4, "0123456789"])
-def test_a_commit_that_is_not_there(fetch, repository, commit):
+def test_a_missing_commit_is_an_error(fetch, repository, commit):
     with pytest.raises(NoSuchRef, match=f"no branch, tag or commit {commit}"):
         fetch(f"{repository.address}@{commit}")
 
 
-def test_a_directory_that_is_not_there_is_told_with_the_nearest(fetch, repository):
+def test_a_missing_directory_gets_a_suggestion(fetch, repository):
     with pytest.raises(SourceError, match="no jobs/sbu in the repository") as caught:
         fetch(f"{repository.address}//jobs/sbu@main")
     assert caught.value.hint == f"Did you mean {repository.address}//jobs/sub@main?"
@@ -418,7 +420,7 @@ def test_a_directory_that_is_not_there_is_told_with_the_nearest(fetch, repositor
     assert caught.value.hint == f"Functions in it: {repository.address}//jobs/sub."
 
 
-def test_a_repository_without_a_handler_is_told_with_the_functions_in_it(fetch, repository, cache):
+def test_the_error_for_a_repository_without_a_handler_lists_its_functions(fetch, repository, cache):
     repository.commit({"handler.py": None})
 
     with pytest.raises(SourceError) as caught:
@@ -488,7 +490,7 @@ def test_other_protocols_in_the_users_configuration_are_refused(fetch, tmp_path)
         fetch("https://git.test/add")
 
 
-def test_without_git_the_remedy_is_told(fetch, repository, tmp_path, monkeypatch):
+def test_without_git_the_error_says_how_to_install_it(fetch, repository, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
 
     with pytest.raises(FetchError, match="git is needed to fetch") as caught:
@@ -524,7 +526,7 @@ def password_server() -> Iterator[tuple[str, list[str]]]:
         thread.join()
 
 
-def test_git_asks_for_no_password(fetch, password_server, tmp_path, monkeypatch):
+def test_git_never_prompts_for_a_password(fetch, password_server, tmp_path, monkeypatch):
     url, seen = password_server
     askpass = tmp_path / "ask"
     askpass.write_text(f"#!/bin/sh\ntouch {tmp_path}/asked\necho me\n")
@@ -561,7 +563,7 @@ def test_a_password_in_an_address_is_not_shown(fetch, password_server, progress,
     assert "secret" not in "".join([caught.value.message, caught.value.hint, *progress])
 
 
-def test_ssh_is_told_to_ask_nothing(fetch, tmp_path, monkeypatch):
+def test_ssh_runs_in_batch_mode_unless_the_user_sets_its_command(fetch, tmp_path, monkeypatch):
     ssh = tmp_path / "bin" / "ssh"
     ssh.parent.mkdir()
     ssh.write_text(

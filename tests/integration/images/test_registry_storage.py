@@ -151,7 +151,9 @@ def registry(tmp_path: Path) -> Iterator[Registry]:
             process.kill()
 
 
-def test_only_unused_images_of_funker_go_and_can_be_pushed_again(registry: Registry) -> None:
+def test_only_unused_images_of_funker_are_removed_and_can_be_pushed_again(
+    registry: Registry,
+) -> None:
     unused, by_digest, by_tag = Image(), Image(), Image("shop/web")
     kept = [by_digest, by_tag, Image(tag="stable"), Image(label="of.another.program")]
     needed = (by_digest.hash, by_tag.tag)
@@ -184,7 +186,7 @@ def test_the_retention_counts_from_the_last_use(registry: Registry) -> None:
 
 
 @pytest.mark.parametrize("is_pushed_again", [True, False])
-def test_an_image_that_is_wanted_again_comes_back(
+def test_an_image_that_is_needed_again_is_restored(
     registry: Registry, is_pushed_again: bool
 ) -> None:
     registry.push(image := Image())
@@ -197,7 +199,7 @@ def test_an_image_that_is_wanted_again_comes_back(
         assert registry.serves(image)
 
 
-def test_an_index_keeps_its_images_until_it_goes_itself(registry: Registry) -> None:
+def test_an_index_keeps_its_images_until_it_is_removed_itself(registry: Registry) -> None:
     image = Image()
     tag, image.tag = image.tag, image.digest
     registry.push(image)

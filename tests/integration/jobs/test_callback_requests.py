@@ -51,7 +51,7 @@ async def server(
         yield listening.sockets[0].getsockname()[1], heads
 
 
-async def test_the_request_contains_the_function_s_answer() -> None:
+async def test_the_request_contains_the_function_s_result() -> None:
     async with server(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 OK\r\n\r\n") as (port, heads):
         await callback_sender.CallbackSender(AllowedHosts())(
             callback_call(f"http://127.0.0.1:{port}/a?b=c#d")

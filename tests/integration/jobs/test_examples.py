@@ -30,7 +30,7 @@ def _controller_address(running_machine: Machine, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.release
 @pytest.mark.usefixtures("_controller_address")
-def test_votes_wait_for_their_database_and_are_reported(
+def test_the_votes_and_report_examples_survive_a_database_outage(
     running_machine: Machine, postgres: Postgres
 ) -> None:
     url = f"{postgres.database()}&client_encoding=utf8"  # the server itself has no encoding
@@ -59,7 +59,7 @@ def test_votes_wait_for_their_database_and_are_reported(
 
 @pytest.mark.release
 @pytest.mark.usefixtures("_controller_address")
-def test_three_functions_receive_an_upload(running_machine: Machine) -> None:
+def test_the_upload_example_publishes_to_three_functions(running_machine: Machine) -> None:
     files = [f"examples/upload/{name}.py" for name in ("digest", "preview", "totals")]
     with ThreadPoolExecutor() as threads:
         list(threads.map(lambda file: run_funker(running_machine, "deploy", file), files))

@@ -132,7 +132,7 @@ def test_callers_do_not_see_calls_of_functions_that_they_may_not_call(
 
 
 @pytest.mark.release
-def test_without_the_jobs_process_the_router_s_history_remains(running_machine: Machine) -> None:
+def test_without_the_job_service_the_router_s_history_remains(running_machine: Machine) -> None:
     running_machine.deploy(HANDLER, "work", isolation="process", slots=1)
     assert stored_calls(running_machine) == []  # connected to the router
     jobs = running_machine.status()["children"]["jobs"]
@@ -161,7 +161,7 @@ def test_without_the_jobs_process_the_router_s_history_remains(running_machine: 
     assert running_machine.funker("calls").stderr == ""
 
 
-def test_as_many_calls_are_listed_as_asked_for(running_machine: Machine) -> None:
+def test_the_limit_option_lists_thousands_of_calls(running_machine: Machine) -> None:
     now = time.time()
     records = [CallRecord(f"{n:032x}", "work", "ok", at=now + n / 1000) for n in range(2500)]
     running_machine.funker.ok("jobs", "ls")  # returns when the store exists

@@ -94,7 +94,7 @@ def handle(runs_dir, kind):
 """
 
 
-def test_work_whose_answer_can_never_be_sent_is_done_once(
+def test_a_job_whose_result_cannot_be_sent_is_not_retried(
     running_machine: Machine, runs_dir: Path
 ) -> None:
     inner = running_machine.sources / "inner"
@@ -218,7 +218,9 @@ def test_invalid_commands_are_explained(running_machine: Machine, runs_dir: Path
 
 
 @pytest.mark.release
-def test_a_long_run_outlives_the_jobs_process(running_machine: Machine, runs_dir: Path) -> None:
+def test_a_running_job_survives_a_kill_of_the_job_service(
+    running_machine: Machine, runs_dir: Path
+) -> None:
     job = funker.submit("note", runs_dir=str(runs_dir), n=1, sleep=12.0)
     until(lambda: run_counts(runs_dir), "its run")
     kill_job_service(running_machine)
@@ -268,7 +270,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(
 
 
 @pytest.mark.release
-def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
+def test_each_acknowledged_job_ends_once_however_often_the_job_service_is_killed(
     running_machine: Machine, runs_dir: Path
 ) -> None:
     jobs: dict[int, funker.Job] = {}

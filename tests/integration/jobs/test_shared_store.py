@@ -47,7 +47,7 @@ def second_job_service(running_machine: Machine) -> Iterator[subprocess.Popen[by
 
 
 @pytest.mark.release
-def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_killed(
+def test_each_job_runs_once_and_delivers_its_result_while_job_services_are_killed(
     running_machine: Machine, runs_dir: Path, second_job_service: subprocess.Popen[bytes]
 ) -> None:
     note = funker.function("note")
@@ -78,7 +78,7 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
 
 @pytest.mark.release
 @pytest.mark.usefixtures("second_job_service")
-def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_second_run(
+def test_a_database_outage_longer_than_a_lease_neither_loses_nor_repeats_a_job(
     running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
@@ -98,7 +98,7 @@ def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_sec
 
 
 @pytest.mark.release
-def test_no_job_runs_twice_though_routers_change_while_the_database_is_away(
+def test_no_job_runs_twice_if_routers_restart_during_a_database_outage(
     running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")

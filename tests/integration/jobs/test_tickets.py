@@ -254,7 +254,7 @@ def test_once_keys_rm_returns_the_keys_ticket_is_refused(
         funker.submit("note")
 
 
-def test_a_job_service_that_falls_silent_is_left_to_the_router(
+def test_a_request_falls_back_to_the_router_if_the_job_service_stops_responding(
     running_machine: Machine, runs_dir: Path
 ) -> None:
     def is_at_the_router() -> bool:

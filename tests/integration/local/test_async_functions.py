@@ -98,7 +98,7 @@ def send_request(machine: Machine) -> Callable[..., Response]:
     return send_request
 
 
-def test_a_request_is_promised_and_its_answer_fetched(
+def test_an_async_request_gets_202_and_its_result_can_be_fetched(
     send_request: Callable[..., Response],
 ) -> None:
     status, headers, body = send_request("POST", "/async-function/order.openfaas-fn/new", {"n": 7})
@@ -124,7 +124,9 @@ def test_a_request_is_promised_and_its_answer_fetched(
     assert send_request("GET", f"{path}/result").status == 499
 
 
-def test_a_key_means_one_job_for_one_input(send_request: Callable[..., Response]) -> None:
+def test_an_idempotency_key_creates_one_job_and_refuses_other_input(
+    send_request: Callable[..., Response],
+) -> None:
     once = {"Idempotency_Key": "order-7"}
     first = send_request("POST", "/async-function/order", {"n": 7}, **once).headers["x-call-id"]
     assert (
@@ -146,7 +148,7 @@ def test_a_guessed_key_does_not_find_an_anonymous_job(
         assert (guess.status, guess.json()["error"]) == (404, "job_not_found")
 
 
-def test_a_token_finds_its_job_by_key_whatever_strangers_submit(
+def test_a_token_finds_its_job_by_key_whatever_anonymous_clients_submit(
     machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     token = create_key(machine.backend, "admin", call=["funker.fleet"], serve=[]).token
@@ -179,7 +181,9 @@ def test_another_client_gets_the_id_only_for_a_random_key(
         assert (first.headers["x-call-id"] in str(other.headers)) == gets_the_id
 
 
-def test_a_stranger_cannot_block_a_key(send_request: Callable[..., Response]) -> None:
+def test_another_client_cannot_block_an_idempotency_key(
+    send_request: Callable[..., Response],
+) -> None:
     key = {"Idempotency_Key": "order-19"}
     stranger = send_request(
         "POST", "/async-function/order", {"n": 0}, X_Forwarded_For="192.0.2.7", **key
@@ -193,7 +197,7 @@ def test_a_stranger_cannot_block_a_key(send_request: Callable[..., Response]) ->
     assert send_request("GET", path).json()["idempotency_key"] == "order-19"
 
 
-def test_what_may_be_called_may_be_promised(
+def test_async_requests_need_the_same_permissions_as_calls(
     machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     assert send_request("POST", "/async-function/secret", {}).status == 401
@@ -217,7 +221,7 @@ def test_what_may_be_called_may_be_promised(
     assert send_request("POST", "/function/funker.callback", {}, **shop).status == 403
 
 
-def test_a_url_is_told_until_it_listens(
+def test_a_callback_url_needs_a_token_and_is_retried_until_it_succeeds(
     machine: Machine,
     send_request: Callable[..., Response],
     callback_server: tuple[str, queue.Queue[Callback]],

@@ -50,7 +50,9 @@ def test_the_first_burst_of_an_empty_handler_starts_no_replica(running_machine: 
     assert len(running_machine.replicas()) == 1
 
 
-def test_short_calls_to_a_sleeping_function_load_it_once(running_machine: Machine) -> None:
+def test_short_calls_to_a_function_scaled_to_zero_start_one_replica(
+    running_machine: Machine,
+) -> None:
     running_machine.deploy(SLOW_LOAD, isolation="none", scale=ScalePolicy(min=0, max=20, idle=3))
     for _ in ("before any call has ended", "with a measured service time"):
         until(lambda: not running_machine.replicas(), "a scale to zero")

@@ -137,7 +137,7 @@ def user_with_add(user_with_controller: User) -> User:
     return user_with_controller
 
 
-def test_without_a_controller_one_is_told_how_to_get_it(user: User) -> None:
+def test_without_a_controller_commands_suggest_funker_up(user: User) -> None:
     done = user("deploy", ADD, "--backend", "local")
     assert (done.code, done.stdout) == (125, "")
     assert "hint: `funker up --backend local`" in done.stderr
@@ -149,7 +149,9 @@ def test_without_a_controller_one_is_told_how_to_get_it(user: User) -> None:
     assert "funker up --backend local" in done.stderr
 
 
-def test_a_function_s_life_is_typed_as_on_a_swarm(user_with_controller: User) -> None:
+def test_a_function_is_deployed_called_listed_scaled_and_removed_by_commands(
+    user_with_controller: User,
+) -> None:
     assert "nothing was changed" in user_with_controller.ok("up")
     done = user_with_controller("deploy", ADD)
     assert (done.code, done.stdout) == (0, "add\n")
@@ -215,7 +217,7 @@ def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
         (["-d", "@/nowhere/at/all"], 2, "error: "),
     ],
 )
-def test_what_goes_wrong_has_a_code_and_a_line(
+def test_a_failed_call_has_an_exit_code_and_an_error_message(
     call_acts: Callable[..., Finished], words: list[str], code: int, message: str
 ) -> None:
     done = call_acts(*words)
@@ -233,7 +235,7 @@ def test_a_function_s_error_comes_with_its_traceback_and_output(
 
 
 @pytest.mark.parametrize("command", ["call", "inspect", "logs", "scale", "rm"])
-def test_a_misspelled_name_is_told_with_the_nearest(user_with_add: User, command: str) -> None:
+def test_a_misspelled_name_gets_a_suggestion(user_with_add: User, command: str) -> None:
     more = {"scale": ["2"], "rm": ["-y"]}.get(command, [])
     done = user_with_add(command, "ad", *more)
     assert (done.code, done.stdout) == (127, "")
@@ -260,7 +262,7 @@ def test_a_misspelled_name_is_told_with_the_nearest(user_with_add: User, command
         (["ls", "--backend", "swarm"], 125, "can't reach the local Docker engine"),
     ],
 )
-def test_what_can_t_be_done_is_refused_and_changes_nothing(
+def test_an_invalid_or_unsupported_command_is_refused_and_changes_nothing(
     user_with_add: User, words: list[str], code: int, message: str
 ) -> None:
     before = _stored_settings(user_with_add)
@@ -277,14 +279,14 @@ def _stored_settings(user_with_add: User):
     return shown
 
 
-def test_variables_for_an_engine_are_passed_over(user_with_add: User) -> None:
+def test_variables_for_a_docker_engine_are_ignored(user_with_add: User) -> None:
     variables = {"FUNKER_BASE": "python:3.12-slim", "FUNKER_REGISTRY": "ghcr.io/me"}
     assert user_with_add.ok("deploy", ADD, **variables) == "add\n"
     assert re.fullmatch(r"add:[0-9a-f]{12}\n", user_with_add.ok("build", ADD, **variables))
     assert "nothing was changed" in user_with_add.ok("up", **variables)
 
 
-def test_a_broken_handler_is_told_with_its_traceback_and_the_old_one_goes_on(
+def test_a_broken_deploy_shows_its_traceback_and_the_old_version_keeps_serving(
     user_with_controller: User,
 ) -> None:
     source = user_with_controller.write("def handle(): return 1", "fragile")
@@ -301,7 +303,7 @@ def test_a_broken_handler_is_told_with_its_traceback_and_the_old_one_goes_on(
     assert user_with_controller.ok("rm", "fragile", "-y") == "fragile\n"
 
 
-def test_a_key_is_a_program_s_way_in(user_with_add: User) -> None:
+def test_a_program_can_call_with_only_a_key_file(user_with_add: User) -> None:
     file = user_with_add.home / "key"
     file.write_text(user_with_add.ok("keys", "create", "program", "--call", "add"))
     program = "import funker; print(funker.call('add', x=1, y=2))"
@@ -325,7 +327,7 @@ def test_the_shell_completes_the_names_of_local_functions(user_with_add: User) -
     assert "add" in user_with_add.ok(**completing).split()
 
 
-def test_a_removal_asks_on_a_terminal(user_with_add: User) -> None:
+def test_rm_prompts_for_confirmation_on_a_terminal(user_with_add: User) -> None:
     assert user_with_add("rm", "add").code == 2  # no terminal to ask on
     manager, terminal = pty.openpty()
     with os.fdopen(manager, "r+b", buffering=0) as screen:

@@ -46,7 +46,7 @@ def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_machine
     assert ".env" not in shared_machine.call("site")
 
 
-def test_run_warns(command):
+def test_run_warns_about_a_copied_dotenv_file(command):
     source = command.write(LISTING)
     (source / ".env").write_text("A=b\n")
     done = command.run("run", source, "--call", "{}")

@@ -105,7 +105,7 @@ VICTIMS = {
         pytest.param("front", marks=pytest.mark.release),
     ],
 )
-def test_the_next_call_is_answered_after_killing(running_machine, victim: str) -> None:
+def test_the_next_call_succeeds_after_a_process_is_killed(running_machine, victim: str) -> None:
     running_machine.deploy(ADD)
     for number in range(3):
         _kill(running_machine, VICTIMS[victim])
@@ -115,7 +115,7 @@ def test_the_next_call_is_answered_after_killing(running_machine, victim: str) -
 
 
 @pytest.mark.release
-def test_an_answer_given_just_before_the_router_died_delays_no_call(running_machine) -> None:
+def test_a_result_sent_just_before_the_router_died_delays_no_later_call(running_machine) -> None:
     """The only replica can't know that the caller has received the answer."""
     running_machine.deploy(ADD)
     router = VICTIMS["router"](running_machine)
@@ -134,7 +134,7 @@ def test_up_restarts_a_killed_controller(running_machine) -> None:
         assert running_machine.call(x=number, y=1) == number + 1
 
 
-def test_after_killing_all_processes_the_next_call_is_answered(running_machine) -> None:
+def test_after_killing_all_processes_the_next_call_succeeds(running_machine) -> None:
     running_machine.deploy(ADD)
     running_machine.call(x=1, y=1)
     running_machine.kill_all()
@@ -165,7 +165,9 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(running_machine) ->
 
 
 @pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])
-def test_a_call_survives_the_controller_and_runs_once(running_machine, again: str) -> None:
+def test_a_call_survives_a_kill_of_the_controller_and_runs_once(
+    running_machine, again: str
+) -> None:
     running_machine.deploy(COUNTED, replicas=2)
     runs = running_machine.sources / "runs"
     wait_for_result = running_machine.call_in_background(file=str(runs), seconds=2)
@@ -181,7 +183,7 @@ def test_a_call_survives_the_controller_and_runs_once(running_machine, again: st
     assert runs.read_text() == "x"
 
 
-def test_a_call_survives_the_router(running_machine) -> None:
+def test_a_call_survives_a_kill_of_the_router(running_machine) -> None:
     running_machine.deploy(COUNTED)
     runs = running_machine.sources / "runs"
     wait_for_result = running_machine.call_in_background(file=str(runs), seconds=1)

@@ -6,7 +6,7 @@ from tests.integration.local.conftest import Machine
 from tests.waiting import until
 
 
-def test_each_process_tells_the_steps_of_a_call_by_its_id(machine: Machine) -> None:
+def test_each_process_logs_the_steps_of_a_call_by_its_id(machine: Machine) -> None:
     machine.environ["FUNKER_LOG_LEVEL"] = "debug"
     machine.funker.ok("up", "--backend", "local", "--http", "off")
     machine.deploy("def handle(x): return x", env={"FUNKER_LOG_LEVEL": "debug"})

@@ -97,7 +97,7 @@ def test_one_file_is_watched_though_editors_replace_it(command):
 
 
 @pytest.mark.release
-def test_it_joins_the_controller_in_the_background_and_leaves_it_as_it_was(command, source):
+def test_dev_uses_a_running_controller_and_leaves_it_unchanged(command, source):
     assert command.run("up", "--backend", "local").code == 0
     try:
         process = command.start("dev", source)
@@ -112,7 +112,7 @@ def test_it_joins_the_controller_in_the_background_and_leaves_it_as_it_was(comma
     assert (listed.code, listed.stdout) == (0, "")
 
 
-def test_a_repository_elsewhere_cannot_be_watched(command):
+def test_a_remote_repository_cannot_be_watched(command):
     done = command.run("dev", "github.com/someone/something")
 
     assert done.code == 2

@@ -99,7 +99,7 @@ def test_each_kind_of_settings_file_reloads_the_function(shop, dev):
     assert server.call("pay") == "second"
 
 
-def test_functions_come_and_go_and_a_broken_project_file_stops_none(shop, dev):
+def test_functions_can_be_added_and_removed_and_a_broken_project_file_stops_none(shop, dev):
     shop({"greet/handler.py": GREET, "cart/handler.py": CART, "funker.yaml": project(greet="")})
     server = dev(cwd=shop.root)
     url = server.url_of("greet")
@@ -122,7 +122,7 @@ def test_functions_come_and_go_and_a_broken_project_file_stops_none(shop, dev):
     assert server.call("cart") == "alone"
 
 
-def test_it_runs_beside_the_deployed_functions_and_leaves_them_alone(machine, shop, dev):
+def test_dev_runs_beside_the_deployed_functions_and_leaves_them_alone(machine, shop, dev):
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     greet = "env: {GREETING: deployed}, triggers: {schedule: '@yearly'}"

@@ -19,7 +19,9 @@ def call_fleet(machine: Machine, do: str, **fields):
 
 
 @pytest.mark.release
-def test_functions_are_told_read_and_scaled_but_not_deployed(running_machine: Machine) -> None:
+def test_without_remote_deploy_functions_can_be_listed_inspected_and_scaled_only(
+    running_machine: Machine,
+) -> None:
     assert call_fleet(running_machine, "ls") == []
     running_machine.deploy(ADD, scale={"min": 1, "max": 3}, env={"COLOUR": "blue"})
     (function,) = call_fleet(running_machine, "ls")
@@ -46,7 +48,7 @@ def test_functions_are_told_read_and_scaled_but_not_deployed(running_machine: Ma
         assert "--remote-deploy" in refused.value.hint
 
 
-def test_a_deployer_deploys_and_removes_and_a_new_router_changes_nothing(machine: Machine) -> None:
+def test_remote_deploy_and_removal_work_across_a_router_restart(machine: Machine) -> None:
     machine.backend.up({"FUNKER_REMOTE_DEPLOY": "1"})
     machine.deploy(ADD)
     image = call_fleet(machine, "inspect", name="add")["image"]

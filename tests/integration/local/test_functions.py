@@ -199,7 +199,7 @@ def test_a_broken_update_is_reverted(running_machine) -> None:
     assert running_machine.backend.find("add").warnings == ()
 
 
-def test_the_old_version_answers_during_a_broken_update(running_machine) -> None:
+def test_the_old_version_serves_during_a_broken_update(running_machine) -> None:
     running_machine.deploy(ADD)
     source = running_machine.write("import time; time.sleep(2); 1 / 0")
     errors: list[Exception] = []
@@ -289,7 +289,7 @@ def test_calls_that_wait_run_after_down_and_up(running_machine) -> None:
         assert program.communicate(timeout=60) == ("3\n", None)
 
 
-def test_going_down_waits_for_calls(running_machine) -> None:
+def test_down_waits_for_calls(running_machine) -> None:
     running_machine.deploy(SLOW)
     wait_for_result = running_machine.call_in_background(seconds=1)
     until(lambda: _running(running_machine), "the call to run")
@@ -344,14 +344,14 @@ def _running(machine) -> bool:
         return bool(controller.query("status")["functions"]["add"]["busy"])
 
 
-def test_a_burst_of_calls_is_answered(running_machine) -> None:
+def test_all_calls_of_a_burst_succeed(running_machine) -> None:
     running_machine.deploy(ADD, replicas=4)
     waits = [running_machine.call_in_background(x=number, y=1) for number in range(20)]
     assert [wait() for wait in waits] == list(range(1, 21))
 
 
 @pytest.mark.release
-def test_ls_tells_when_calls_take_nearly_all_starts(machine) -> None:
+def test_ls_warns_when_replica_starts_limit_the_throughput(machine) -> None:
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})  # one core starts few replicas
     try:
@@ -370,12 +370,12 @@ def test_ls_tells_when_calls_take_nearly_all_starts(machine) -> None:
 
 
 @pytest.mark.parametrize("example", ["add", "program"])
-def test_the_examples_of_adding_run(running_machine, example: str) -> None:
+def test_the_add_examples_run(running_machine, example: str) -> None:
     running_machine.deploy_source(EXAMPLES / example, example)
     assert running_machine.call(example, x=1, y=2) == 3
 
 
-def test_the_examples_of_counting_run(running_machine) -> None:
+def test_the_wordcount_and_fanout_examples_run(running_machine) -> None:
     running_machine.deploy_source(EXAMPLES / "wordcount", "wordcount", replicas=3)
     running_machine.deploy_source(EXAMPLES / "fanout", "fanout", env={"PARTS": "3"})
     assert running_machine.call("fanout", b"a b\na c\nd a\n")["counts"]["a"] == 3

@@ -182,7 +182,7 @@ def test_errors_and_crashes_are_hidden_in_each_runtime(gateway, language, isolat
 
 @pytest.mark.parametrize("accept", ["application/json", "text/plain", "text/html"])
 @pytest.mark.parametrize("token", ["", INVALID, "the-app-s-own"])
-def test_only_a_valid_token_gets_the_text(gateway, accept, token):
+def test_only_a_valid_token_gets_the_error_text(gateway, accept, token):
     response = gateway.request("/function/shop?way=raise", token=token, accept=accept)
     assert response.startswith("500")
     assert f"x-call-id: {assert_hidden(response)}" in response
@@ -190,7 +190,7 @@ def test_only_a_valid_token_gets_the_text(gateway, accept, token):
 
 
 @pytest.mark.smoke
-def test_the_id_leads_to_the_text(gateway):
+def test_the_call_id_leads_to_the_error_text_in_the_logs(gateway):
     response = gateway.request("/function/shop?way=raise", x_call_id="mine")
     assert '"error": "function_error"' in response
     call_id = assert_hidden(response)
@@ -199,7 +199,7 @@ def test_the_id_leads_to_the_text(gateway):
     until(lambda: SECRET in funker.ok("calls", "shop", "--failed", "-o", "json").stdout)
 
 
-def test_a_stream_without_events_just_breaks_off(gateway):
+def test_a_failed_plain_stream_ends_without_an_error_text(gateway):
     assert gateway.request("/function/shop?way=stream").endswith("\n\nfirst")
 
 

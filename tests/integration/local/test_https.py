@@ -142,7 +142,7 @@ def test_if_match_loses_the_suffix_that_compression_adds_to_an_etag(https, sent,
     assert headers["if-match"] == received
 
 
-def test_http_leads_to_https(https: Https) -> None:
+def test_http_redirects_to_https(https: Https) -> None:
     url = f"http://shop.localhost:{https.redirect}/a?b=c"
     curl = ["curl", "-s", "-w", "%{http_code} %{redirect_url}", url]
     response = subprocess.run(curl, capture_output=True, text=True, check=True).stdout
@@ -150,7 +150,9 @@ def test_http_leads_to_https(https: Https) -> None:
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
-def test_streams_pass_at_once_and_end_when_the_client_leaves(https: Https, protocol: str) -> None:
+def test_streams_pass_at_once_and_end_when_the_client_disconnects(
+    https: Https, protocol: str
+) -> None:
     url = f"https://shop.localhost:{https.port}/?stream=1"
     before = https.outcomes().count("cancelled")
     curl = ["curl", "-sN", protocol, "--cacert", str(https.root), url]

@@ -41,7 +41,7 @@ def _write(machine, name: str, **files: str) -> Path:
 
 
 @pytest.mark.smoke
-def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node) -> None:
+def test_a_handler_in_javascript_serves_and_its_log_lines_have_the_call_id(with_node) -> None:
     source = _write(
         with_node,
         "add",
@@ -85,7 +85,7 @@ def test_typescript_runs_as_it_is(with_node) -> None:
 
 
 @pytest.mark.parametrize("name", ["./money", "@lib/money"])
-def test_an_import_that_only_a_compiler_understands_is_told(with_node, name: str) -> None:
+def test_an_import_that_only_a_compiler_understands_is_explained(with_node, name: str) -> None:
     source = _write(with_node, "total", handler_ts=TYPESCRIPT.replace("./money.ts", name))
     with pytest.raises(DeployFailed, match="names the whole file") as caught:
         with_node.deploy_source(source, "total")
@@ -99,7 +99,7 @@ def test_commonjs_exports_a_function_or_an_object(with_node, code: str) -> None:
 
 
 @pytest.mark.release
-def test_without_node_on_path_the_one_of_images_is_installed(machine) -> None:
+def test_without_node_on_path_the_node_version_of_the_images_is_installed(machine) -> None:
     programs = machine.sources / "programs"
     programs.mkdir()
     (programs / "sh").symlink_to("/bin/sh")

@@ -50,7 +50,7 @@ class KeyHolder:
         return done.stdout.strip(), done.stderr.strip().rpartition("\n")[2]
 
 
-def test_a_key_works_at_once_for_what_it_may_and_no_more_when_it_is_removed(
+def test_a_key_allows_only_its_grants_and_stops_working_when_removed(
     running_machine, tmp_path: Path
 ) -> None:
     running_machine.deploy(ADD)
@@ -80,7 +80,7 @@ def test_the_command_line_calls_with_the_key_that_it_is_given(
     assert (missing.code, "is not a key file" in missing.stderr) == (4, True)
 
 
-def test_the_history_says_which_right_a_key_lacks(running_machine, tmp_path: Path) -> None:
+def test_the_history_names_which_right_a_key_lacks(running_machine, tmp_path: Path) -> None:
     running_machine.deploy(ADD)
     running_machine.deploy(ADD, "mail")
     for name in ("add", "mail"):
@@ -131,7 +131,7 @@ def test_taken_and_misspelled_names_are_errors(running_machine) -> None:
     assert caught.value.hint == "Did you mean shop?"
 
 
-def test_a_function_calls_what_its_deploy_says(running_machine) -> None:
+def test_a_function_may_call_only_the_functions_in_may_call(running_machine) -> None:
     calls = "import funker\ndef handle(name): return funker.call(name, x=1, y=2)"
     running_machine.deploy(ADD)
     running_machine.deploy(ADD, "mail")

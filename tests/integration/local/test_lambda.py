@@ -295,7 +295,7 @@ def test_an_exception_is_a_function_error(gateway, function):
 
 
 @pytest.mark.parametrize("event", [{"order": 17}, {}, [1, 2], "text"])
-def test_a_call_without_http_passes_its_value_and_gets_the_whole_result(gateway, event):
+def test_a_call_without_http_passes_its_value_and_gets_the_unconverted_result(gateway, event):
     result = gateway.machine.call("routes-v1", event)
     assert result["statusCode"] == 200
     assert json.loads(result["body"])["event"] == event

@@ -86,29 +86,29 @@ def _invoke(machine: Machine, kind: str, body: bytes, **limits: float) -> tuple[
     return result.content_type, result.body or b""
 
 
-def test_json(machine: Machine, function: str) -> None:
+def test_a_json_call_gets_a_json_result(machine: Machine, function: str) -> None:
     kind, body = _invoke(machine, "application/json", b'{"do":"add","x":4}')
     assert (kind, json.loads(body)) == ("application/json", {"sum": 5})
 
 
-def test_a_binary_file(machine: Machine, function: str) -> None:
+def test_a_binary_body_is_returned_unchanged(machine: Machine, function: str) -> None:
     data = b"\x89PNG\r\n\x1a\x00\xff"
     assert _invoke(machine, "application/octet-stream", data) == ("application/octet-stream", data)
 
 
-def test_another_content_type(machine: Machine, function: str) -> None:
+def test_a_handler_sees_the_content_type_of_its_body(machine: Machine, function: str) -> None:
     assert _invoke(machine, "text/csv", b"a;b\n1;2\n")[1] == b"8 bytes of CSV"
 
 
-def test_it_calls_another_function(machine: Machine, function: str) -> None:
+def test_a_handler_calls_another_function(machine: Machine, function: str) -> None:
     assert machine.call(function, do="call", x=21) == 42
 
 
-def test_it_has_its_library(machine: Machine, function: str) -> None:
+def test_a_handler_can_use_its_dependency(machine: Machine, function: str) -> None:
     assert machine.call(function, do="library", x=2) == 6
 
 
-def test_an_error_says_what_went_wrong(machine: Machine, function: str) -> None:
+def test_an_error_contains_the_handler_s_message(machine: Machine, function: str) -> None:
     with pytest.raises(FunctionError) as caught:
         machine.call(function, do="fail", x=1)
     error = caught.value
@@ -120,12 +120,12 @@ def test_a_call_that_takes_too_long_is_ended(machine: Machine, function: str) ->
         _invoke(machine, "application/json", b'{"do":"sleep","x":1}', timeout=0.5)
 
 
-def test_a_crash_is_told_as_one(machine: Machine, function: str) -> None:
+def test_a_crash_is_reported_as_function_crashed(machine: Machine, function: str) -> None:
     with pytest.raises(FunctionCrashed, match=r"SIG(ABRT|KILL)"):
         machine.call(function, do="crash", x=1)
 
 
-def test_what_it_says_on_stderr_is_its_log(machine: Machine, function: str) -> None:
+def test_a_handler_s_stderr_goes_to_its_log(machine: Machine, function: str) -> None:
     machine.call(function, do="log", x=1)
     word = "a word to the log"
     until(lambda: any(word in line.text for line in machine.backend.logs(function)), word)

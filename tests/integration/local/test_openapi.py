@@ -14,7 +14,7 @@ from tests.ports import free_port
 
 
 @pytest.mark.release
-def test_no_request_meets_an_error_of_the_gateway_s_own_or_an_answer_that_isn_t_described(
+def test_fuzzed_requests_get_only_documented_responses_and_no_server_error(
     machine: Machine,
 ) -> None:
     port = free_port()

@@ -63,7 +63,7 @@ def send_request(shared: tuple[Machine, int, str]) -> Callable[..., Response]:
     return send_request
 
 
-def test_faas_cli_s_requests_are_answered_as_it_expects(
+def test_faas_cli_s_requests_get_the_responses_that_it_expects(
     machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     assert send_request("GET", "/system/functions") == (200, [])  # login
@@ -126,7 +126,7 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
         ("GET", "/system/namespace/other", None, 404, "the only namespace is openfaas-fn"),
     ],
 )
-def test_what_can_t_be_done_is_told_in_words(
+def test_an_invalid_request_gets_a_status_and_an_explanation(
     machine: Machine,
     send_request: Callable[..., Response],
     method: str,
@@ -164,7 +164,7 @@ def test_another_namespace_than_ours_is_refused_everywhere(
     assert send_request("GET", "/system/functions?namespace=openfaas-fn")[1][0]["replicas"] == 1
 
 
-def test_pages_of_other_sites_are_refused(send_request: Callable[..., Response]) -> None:
+def test_cross_site_requests_are_refused(send_request: Callable[..., Response]) -> None:
     headers = {"Sec-Fetch-Site": "cross-site"}
     assert send_request("GET", "/system/functions", **headers)[0] == 403
 
@@ -176,7 +176,7 @@ def test_a_body_that_is_too_large_is_refused(send_request: Callable[..., Respons
     assert (status, "the body has more than" in text) == (413, True), text
 
 
-def test_nobody_is_given_the_router_s_secret(
+def test_no_function_can_be_deployed_with_the_router_s_secret(
     machine: Machine, send_request: Callable[..., Response]
 ) -> None:
     machine.deploy(ADD)
@@ -192,7 +192,7 @@ def test_nobody_is_given_the_router_s_secret(
 
 
 @pytest.mark.parametrize("name", ["../router-key", "a/../../b", "..", "/etc/passwd"])
-def test_names_that_are_paths_lead_nowhere(
+def test_names_with_path_traversal_are_refused(
     machine: Machine, send_request: Callable[..., Response], name: str
 ) -> None:
     machine.deploy(ADD)

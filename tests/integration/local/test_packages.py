@@ -240,7 +240,7 @@ WORKSPACE = {
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
 )
-def test_a_function_of_a_workspace_has_its_neighbours(
+def test_a_function_of_a_workspace_can_import_its_sibling_packages(
     running_machine, manifest, version: str, more
 ) -> None:
     root = running_machine.sources / "acme"
@@ -318,7 +318,7 @@ def test_a_python_package_beside_the_function_s_directory_belongs_to_it(
     assert running_machine.call("shop", price=2) == 6
 
 
-def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(running_machine) -> None:
+def test_a_postinstall_script_can_use_the_function_s_files(running_machine) -> None:
     scripts = {"postinstall": "node setup.js", "prepare": "husky"}
     write(
         running_machine.sources / "app",

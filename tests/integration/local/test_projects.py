@@ -18,7 +18,7 @@ def write_project(machine: Machine, **functions: str) -> Path:
     return file
 
 
-def test_a_setting_that_the_backend_lacks_is_reported_with_its_place(
+def test_a_setting_that_the_backend_lacks_is_reported_with_its_file_and_line(
     running_machine: Machine,
 ) -> None:
     running_machine.write(WORKS, "f")

@@ -42,7 +42,7 @@ def _start_slow_run(command) -> tuple[subprocess.Popen[str], Path]:
     return process, command.directory / "began"
 
 
-def test_one_call_is_made_and_its_answer_alone_goes_to_stdout(command):
+def test_one_call_is_made_and_only_its_result_goes_to_stdout(command):
     done = command.run("run", command.write(ADD), "--call", '{"x": 1, "y": 2}')
 
     assert (done.code, done.stdout) == (0, "3\n")
@@ -82,7 +82,7 @@ def test_a_program_alone_is_a_function(command):
 
 
 @pytest.mark.release
-def test_a_command_is_run_with_what_the_source_has(command):
+def test_a_command_is_run_in_the_source_directory(command):
     source = command.write("print(open(0).read()[::-1])", file="turn.py")
 
     words = ["--call", "abc", "--command", "python3 turn.py"]
@@ -123,7 +123,7 @@ def test_a_directory_of_a_repository_runs_at_a_ref_with_its_requirements(command
     assert command.is_clean()
 
 
-def test_without_r_it_serves_one_call_and_ends(command):
+def test_without_restart_run_serves_one_call_and_ends(command):
     process = command.start("run", command.write(ADD))
 
     called = command.call("add", "x=1", "y=2")
@@ -135,7 +135,7 @@ def test_without_r_it_serves_one_call_and_ends(command):
 
 
 @pytest.mark.release
-def test_without_r_it_ends_as_the_call_did(command):
+def test_without_restart_run_exits_with_the_exit_code_of_the_call(command):
     process = command.start("run", command.write("def handle(): raise ValueError('no')", "fail"))
 
     assert command.call("fail").code == 1
@@ -163,7 +163,7 @@ def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
         ),
     ],
 )
-def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
+def test_with_restart_run_serves_calls_until_it_is_stopped(command, number):
     process = command.start("run", "--restart", command.write(ADD), "-n", "plus", "-e", "A=1")
 
     assert [command.call("plus", f"x={x}").stdout for x in (1, 2, 3)] == ["2\n", "3\n", "4\n"]
@@ -181,7 +181,7 @@ def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
         pytest.param(signal.SIGINT, signal.SIGTERM, marks=pytest.mark.release),
     ],
 )
-def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, first, second):
+def test_a_running_call_finishes_even_when_run_is_stopped_twice(command, first, second):
     process, began = _start_slow_run(command)
     directory = next((command.directory / "tmp").iterdir())
     with subprocess.Popen(
@@ -267,14 +267,14 @@ def test_a_source_that_cant_run_is_one_error_and_leaves_nothing(command):
     assert command.is_clean()
 
 
-def test_a_call_and_r_exclude_each_other(command):
+def test_the_call_and_restart_options_exclude_each_other(command):
     done = command.run("run", "-r", command.write(ADD), "--call", "1")
 
     assert done.code == 2
     assert done.stderr.startswith("error: --call and -r exclude each other\n")
 
 
-def test_invite_tells_a_missing_controller_from_a_missing_gateway(command):
+def test_invite_distinguishes_a_missing_controller_from_a_missing_gateway(command):
     server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
     assert command.run("up", "--backend", "local", "--http", "off").code == 0
     try:

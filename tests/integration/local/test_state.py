@@ -83,7 +83,7 @@ def test_up_ignores_files_of_an_earlier_controller(machine) -> None:
     assert not list(machine.state.run.glob("add.1.000000000000*"))
 
 
-def test_running_needs_no_answer_from_the_agent(machine) -> None:
+def test_is_running_needs_no_response_from_the_agent(machine) -> None:
     assert not is_running(machine.environ)
     machine.up()
     os.kill(machine.status()["pid"], signal.SIGSTOP)

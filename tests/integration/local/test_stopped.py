@@ -64,7 +64,7 @@ def monitor() -> Iterator[Monitor]:
 
 
 @pytest.mark.release
-def test_a_full_disk_is_told_of(monitor: Monitor) -> None:
+def test_a_full_disk_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     machine.deploy(ADD, isolation="process")
     with full_disk(machine):
@@ -105,7 +105,7 @@ def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_pa
 
 
 @pytest.mark.release
-def test_the_schedule_of_a_stopped_function_is_told_of(monitor: Monitor) -> None:
+def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
     machine.funker.ok("scale", "add=0")
@@ -118,7 +118,7 @@ def test_the_schedule_of_a_stopped_function_is_told_of(monitor: Monitor) -> None
 
 
 @pytest.mark.release
-def test_jobs_that_are_due_and_don_t_start_are_told_of(monitor: Monitor) -> None:
+def test_jobs_that_are_due_and_don_t_start_are_reported(monitor: Monitor) -> None:
     """Running jobs take all the memory that one function's jobs may have."""
     machine = monitor.machine
     code = "import time\ndef handle(data): time.sleep(600)"
@@ -172,7 +172,7 @@ def failed_jobs_for(port: int, token: str) -> object:
         return None
 
 
-def test_functions_that_wait_for_each_other_are_told_of(monitor: Monitor) -> None:
+def test_a_deadlock_between_functions_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     for name, other in (("order", "price"), ("price", "order")):
         machine.deploy(CALLS % other, name, isolation="process")
@@ -189,7 +189,9 @@ def test_functions_that_wait_for_each_other_are_told_of(monitor: Monitor) -> Non
 
 
 @pytest.mark.release
-def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(monitor: Monitor) -> None:
+def test_an_unresponsive_job_service_is_reported_but_a_restarted_one_is_not(
+    monitor: Monitor,
+) -> None:
     machine = monitor.machine
     kill(machine.controller()["jobs"])
     until(lambda: machine.controller()["jobs"], "the next process")
@@ -206,7 +208,7 @@ def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(monitor: Monitor)
 
 
 @pytest.mark.release
-def test_why_the_jobs_process_can_t_start_is_told(monitor: Monitor) -> None:
+def test_a_job_service_that_cannot_start_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     # Also the write-ahead log, from which SQLite would restore the file's first page.
     for file in machine.state.jobs.parent.glob(f"{machine.state.jobs.name}*"):

@@ -109,7 +109,7 @@ def _change(machine, **fields) -> Path:
     return other.replace(file)
 
 
-def test_unknown_fields_stay(running_machine) -> None:
+def test_unknown_stored_fields_survive_scale_and_deploy(running_machine) -> None:
     running_machine.deploy(ADD)
     file = _change(running_machine, zone="north", spec={"colour": "blue"})
     running_machine.backend.scale("add", 2)

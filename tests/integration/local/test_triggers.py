@@ -85,7 +85,7 @@ def test_each_subscriber_has_a_job_for_each_event(running_machine: Machine) -> N
     assert [len(jobs_of(running_machine, name)) for name in ("bill", "note", "other")] == [1, 1, 0]
 
 
-def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> None:
+def test_events_over_http_reach_only_subscribers_that_the_token_may_call(machine: Machine) -> None:
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     token = create_key(machine.backend, "shop", call=["funker.jobs", "bill"], serve=[]).token
@@ -106,7 +106,7 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
     assert (refused["state"], refused["failure"]["code"]) == ("dead", "unauthorized")
 
 
-def test_an_event_over_http_outlasts_a_crash_of_the_jobs_process(machine: Machine) -> None:
+def test_an_event_over_http_outlasts_a_crash_of_the_job_service(machine: Machine) -> None:
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     token = create_key(machine.backend, "shop", call=["funker.jobs", "bill"], serve=[]).token
@@ -137,7 +137,9 @@ def test_an_event_over_http_outlasts_a_crash_of_the_jobs_process(machine: Machin
 
 
 @pytest.mark.release
-def test_each_tick_has_one_run_whoever_dies(running_machine: Machine) -> None:
+def test_each_schedule_tick_runs_once_across_a_kill_of_the_job_service(
+    running_machine: Machine,
+) -> None:
     funker(
         running_machine,
         "deploy",

@@ -197,7 +197,7 @@ def _is_port_refused(machine: Machine) -> bool:
         return False
 
 
-def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controller(
+def test_requests_and_the_calls_that_functions_make_survive_a_controller_restart(
     machine: Machine,
 ) -> None:
     port = free_port()

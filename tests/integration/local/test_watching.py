@@ -33,7 +33,7 @@ def listed(machine: Machine) -> Callable[[], dict[str, str]]:
     return ls
 
 
-def test_a_function_whose_calls_fail_is_told_of_until_it_is_mended(
+def test_a_function_whose_calls_fail_is_reported_until_it_is_fixed(
     running_machine: Machine, listed: Callable[[], dict[str, str]]
 ) -> None:
     running_machine.deploy(FLAKY, "bad", isolation="process")
@@ -57,7 +57,7 @@ def test_a_function_whose_calls_fail_is_told_of_until_it_is_mended(
     until(lambda: listed()["bad"] == "ok", "the new version's own word")
 
 
-def test_that_no_router_answers_is_told(
+def test_ls_reports_an_unreachable_router(
     running_machine: Machine, listed: Callable[[], dict[str, str]]
 ) -> None:
     running_machine.deploy(FLAKY, isolation="process")

@@ -137,7 +137,7 @@ def test_a_message_fits_its_service_and_counts_what_is_left_out(services, url, l
     assert rest == f"And {12 - len(problems)} more: see `funker ls`"
 
 
-def test_a_url_may_ask_for_several_messages_instead(services: Webhook) -> None:
+def test_a_url_with_overflow_split_gets_several_messages(services: Webhook) -> None:
     sender.send_message(f"discord://1234567890/{SECRET}?overflow=split", long_message())
     assert len(services.received) == 2
 
@@ -157,7 +157,7 @@ def test_a_resolution_opens_no_incident_in_pagerduty(services, query, actions):
         ("https://example.com/hook", "JSON"),
     ],
 )
-def test_the_urls_that_services_hand_out_are_recognized(url: str, service: str) -> None:
+def test_the_native_webhook_urls_of_services_are_recognized(url: str, service: str) -> None:
     from apprise import AppriseAsset
 
     plugin = sender._plugin(url, AppriseAsset())  # only parses the URL

@@ -31,7 +31,7 @@ def machine() -> Iterator[Machine]:
         yield machine
 
 
-def test_a_look_reads_only_changed_functions(machine: Machine) -> None:
+def test_an_observation_reads_only_changed_functions(machine: Machine) -> None:
     fleet = LocalFleet(machine.state)
     (before,) = fleet.observe()
     assert fleet.observe()[0] is before
@@ -40,7 +40,7 @@ def test_a_look_reads_only_changed_functions(machine: Machine) -> None:
     assert (before.wanted, after.wanted, after.pinned) == (1, 0, True)
 
 
-def test_a_removed_key_ends_the_wait(machine: Machine) -> None:
+def test_a_removed_key_wakes_the_reconciler(machine: Machine) -> None:
     create_key(machine.backend, "shop", call=["add"], serve=[])
     fleet = LocalFleet(machine.state)
     fleet.observe()
@@ -49,7 +49,7 @@ def test_a_removed_key_ends_the_wait(machine: Machine) -> None:
 
 
 @pytest.mark.release
-def test_two_hundred_sleeping_functions_cost_next_to_nothing(machine: Machine) -> None:
+def test_two_hundred_functions_scaled_to_zero_use_almost_no_cpu(machine: Machine) -> None:
     template = machine.state.record("add")
     assert template is not None
     for number in range(IDLE_FUNCTIONS):

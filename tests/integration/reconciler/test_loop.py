@@ -262,7 +262,7 @@ async def reconciler_log(fleet, router):
     link.close()
 
 
-async def test_the_router_hears_of_all_functions(reconciler_log, router, fleet):
+async def test_the_reconciler_sends_all_functions_to_the_router(reconciler_log, router, fleet):
     assert await router.wait_for_status("shop_add", wanted=2, running=2, image="add:1", routed=True)
     fleet.put(name="mul", wanted=1, running=0, image="mul:7", problem="no suitable node")
     await router.wait_for_status(
@@ -311,7 +311,7 @@ async def test_a_watcher_follows_changes_across_a_failover(
     assert not [line for line in reconciler_log.lines if "refuses" in line]
 
 
-async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
+async def test_callers_get_the_reason_why_the_job_service_cannot_run(fleet, router):
     problem = ControllerFailed("jobs wait for node2", hint="They run when the node is back.")
     link = Link(router.control, router.keys())
     reconciler = Reconciler(fleet, link, no_rollouts(fleet), jobs_problem=lambda: problem)
@@ -330,7 +330,7 @@ async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
         link.close()
 
 
-async def test_replicas_that_ended_for_good_are_started(reconciler_log, router, fleet):
+async def test_replicas_that_exited_permanently_are_restarted(reconciler_log, router, fleet):
     fleet.dead["shop_add"] = 1
     fleet.put(fleet.functions["shop_add"], running=1)
     assert "restart policy" in await reconciler_log.wait_for_line("started replicas")
@@ -338,7 +338,7 @@ async def test_replicas_that_ended_for_good_are_started(reconciler_log, router, 
     assert fleet.revivals == ["shop_add"]
 
 
-async def test_a_refused_start_holds_up_no_other_function(reconciler_log, router, fleet):
+async def test_a_refused_start_blocks_no_other_function(reconciler_log, router, fleet):
     fleet.dead["shop_add"] = BackendError("the service is broken")
     fleet.dead["zip"] = 1
     fleet.put(name="zip", wanted=1, running=0)
@@ -371,7 +371,7 @@ async def test_a_call_without_a_replica_starts_one_without_a_poll(
     await reconciler_log.wait_for_line("mul: 0 → ")
 
 
-async def test_calls_that_start_no_replica_are_looked_at_again_without_a_poll(
+async def test_calls_that_start_no_replica_are_reevaluated_without_a_poll(
     reconciler_log, router, fleet, monkeypatch
 ):
     monkeypatch.setattr(loop, "POLL_INTERVAL_S", NEVER_S)
@@ -390,7 +390,9 @@ async def test_calls_that_start_no_replica_are_looked_at_again_without_a_poll(
     assert fleet.scaled == []
 
 
-async def test_a_cold_start_wakes_no_function_that_was_called_before(reconciler_log, router, fleet):
+async def test_a_cold_start_does_not_scale_up_a_function_that_was_called_before(
+    reconciler_log, router, fleet
+):
     for name in ("early", "late"):
         policy = ScalePolicy(min=0, max=9, idle=0.5)
         fleet.put(name=name, wanted=0, running=0, scale=policy, cores=2)
@@ -407,7 +409,7 @@ async def test_a_cold_start_wakes_no_function_that_was_called_before(reconciler_
     ]
 
 
-async def test_a_number_set_by_hand_is_reverted_and_a_refused_number_is_reported(
+async def test_a_manual_replica_count_is_reverted_and_a_failure_to_scale_is_logged(
     reconciler_log, router, fleet
 ):
     policy = {"scale": ScalePolicy(min=2, max=9), "cores": 2}
@@ -443,7 +445,7 @@ async def test_a_dead_router_is_reported_once_and_the_next_one_gets_everything(
     assert sum("no router responds" in line for line in reconciler_log.lines) == 1
 
 
-async def test_an_engine_that_is_away_is_missed_once(reconciler_log, router, fleet):
+async def test_an_engine_outage_is_logged_once(reconciler_log, router, fleet):
     await router.wait_for_status("shop_add", wanted=2)
     fleet.fail(EngineUnavailable("can't reach the engine", hint="Start Docker."))
     assert (
@@ -459,7 +461,7 @@ async def test_an_engine_that_is_away_is_missed_once(reconciler_log, router, fle
     assert sum("can't reach" in line for line in reconciler_log.lines) == 1
 
 
-async def test_a_link_with_another_key_is_not_heard(router):
+async def test_a_reconciler_with_the_wrong_key_is_refused_and_logs_why(router):
     strangers = parse(make_keys()[0])
     public, secret = (strangers[f"ROUTER_{which}"].encode() for which in ("PUBLIC", "SECRET"))
     collector = LogCollector()

@@ -96,7 +96,7 @@ def test_a_forged_ready_gets_no_call(router, key_owners):
     assert refusal_count(router) == 1
 
 
-def test_a_stolen_routing_id_gets_neither_calls_nor_trust(router, key_owners):
+def test_a_stolen_routing_id_can_neither_get_calls_nor_forge_results(router, key_owners):
     replica, caller = router.connect(name=b"replica"), router.connect()
     session = replica.send_ready("add")
     caller.attach()
@@ -117,7 +117,7 @@ def test_a_stolen_routing_id_gets_neither_calls_nor_trust(router, key_owners):
     assert caller.receive(Result).body == b"honest"
 
 
-def test_a_result_for_a_call_of_another_function_is_nobodys(router, key_owners):
+def test_a_result_for_a_call_of_another_function_is_refused(router, key_owners):
     replica, caller, thief = (
         router.connect(),
         router.connect(),
@@ -212,7 +212,7 @@ def test_a_gateway_has_the_rights_of_the_tokens_owner_or_of_the_public(router, k
         assert message in gateway.receive(Error).message
 
 
-def test_the_jobs_process_calls_with_the_rights_of_the_submitter(router, key_owners):
+def test_the_job_service_calls_with_the_rights_of_the_submitter(router, key_owners):
     key_owners("shop", call=["add"])
     jobs, eve = (
         key_owners("jobs", call=["*"], serve=["funker.jobs"]),
@@ -234,7 +234,7 @@ def test_the_jobs_process_calls_with_the_rights_of_the_submitter(router, key_own
     assert "eve may not call add" in eve.receive(Error).message
 
 
-def test_no_other_key_calls_for_others(router, key_owners):
+def test_an_ordinary_key_cannot_call_on_behalf_of_others(router, key_owners):
     token = hashlib.sha256(b"token").hexdigest()
     key_owners("shop", call=["add"], token=token)
     eve, add = key_owners("eve", call=["mail"]), router.connect()
@@ -280,7 +280,7 @@ def test_no_alias_takes_the_name_of_funkers_own_functions(router, key_owners):
     assert refusal_count(router) == 1
 
 
-def test_a_removed_key_may_do_nothing_and_its_calls_end(router, key_owners):
+def test_a_removed_key_is_refused_but_its_running_calls_finish(router, key_owners):
     shop, worker = key_owners("shop", call=["add"]), key_owners("worker", serve=["add"])
     worker.send_ready("add", free=2, slots=2)
     shop.attach()
@@ -315,7 +315,9 @@ def test_a_restarted_router_locks_no_client_out(router, key_owners):
     assert shop.receive(Result).body == b"1"
 
 
-def test_calls_of_a_key_that_a_starting_router_hasnt_heard_of_wait_for_its_word(router, key_owners):
+def test_calls_with_an_unknown_token_wait_for_a_restarted_router_s_first_catalogue(
+    router, key_owners
+):
     gateway, worker = (
         key_owners("gateway", call=["*"], for_others=True),
         key_owners("worker", serve=["add"]),
@@ -351,7 +353,7 @@ def test_a_replica_with_a_key_of_its_own_takes_calls_from_its_router_alone(
         replica(x=1, y=2)
 
 
-def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functions(
+def test_only_the_job_service_sends_health_reports_and_a_key_sees_those_of_its_functions(
     router, key_owners
 ):
     shop, all = key_owners("shop", call=["add"]), key_owners("all", call=["*"])

@@ -26,7 +26,7 @@ def test_a_body_above_the_functions_limit_leaves_the_function_in_service(router,
         assert small(bytes(1000)) == 1000
 
 
-def test_an_answer_above_the_callers_limit_leaves_its_other_calls_alone(
+def test_a_result_above_the_callers_limit_leaves_its_other_calls_alone(
     router, start_replica, threads, monkeypatch
 ):
     start_replica(

@@ -46,7 +46,7 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
         assert process.wait(SHORT_TIMEOUT_S) == 0
 
 
-def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
+def test_a_router_reads_the_dispatch_log_of_another_node(tmp_path: Path, port: int) -> None:
     first = DispatchLogFile(tmp_path / "one", FIRST)
     first.append(ID, REPLICA, 1)
     fetcher = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
@@ -63,7 +63,7 @@ def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> No
     assert until(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
 
 
-def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> None:
+def test_an_anchor_sends_the_dispatch_log_only_to_the_router(tmp_path: Path, port: int) -> None:
     DispatchLogFile(tmp_path / "one", FIRST)
     (tmp_path / "wrong").write_text(make_keys()[0])
     wrong = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))

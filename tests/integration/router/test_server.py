@@ -90,7 +90,7 @@ def once_each(numbers):
 # Calls
 
 
-def test_calls_through_the_router_are_answered_and_run_once(start_replicas, router, threads):
+def test_calls_through_the_router_succeed_and_run_once(start_replicas, router, threads):
     replicas = start_replicas(3)
     assert list(threads.map(lambda n: work()(n=n), range(40))) == list(range(40))
     assert run_counts(replicas) == once_each(range(40))
@@ -142,7 +142,7 @@ def test_a_call_waits_for_a_replica_and_ends_by_its_deadline(
     assert run_counts(replicas) == {1: 1}
 
 
-def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(start_replica, router):
+def test_of_2000_calls_at_once_each_is_served_or_rejected_in_time(start_replica, router):
     """The deadline leaves a busy machine seconds to send most calls away after half of the time.
 
     A call that the router hasn't ended by its deadline raises `DeadlineExceeded` in the caller.
@@ -168,7 +168,7 @@ def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(start_repli
     assert call(n=1) == 1
 
 
-def test_a_function_that_cant_load_tells_its_callers_why(start_replicas):
+def test_a_function_that_cant_load_gives_its_callers_the_reason(start_replicas):
     start_replicas(code="import nothing_like_this")
     with pytest.raises(funker.InitFailed, match="nothing_like_this") as caught:
         work()(n=1)
@@ -209,7 +209,7 @@ def test_a_direct_and_a_routed_call_share_a_replica(start_replicas, router, repo
 
 
 @pytest.mark.parametrize("which", ["none", "unknown client", "another router"])
-def test_without_the_right_keys_there_is_no_answer(router, which):
+def test_without_the_right_keys_there_is_no_reply(router, which):
     router.send_catalogue()
     stranger = Keys(router.keys.router, *zmq.curve_keypair())
     if which == "another router":
@@ -248,7 +248,7 @@ def test_a_call_with_the_wrong_key_ends_at_once(router, start_replicas, tmp_path
 @pytest.mark.parametrize(
     "number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.release)]
 )
-def test_a_router_that_dies_costs_its_callers_nothing_but_time(
+def test_a_router_restart_neither_loses_nor_repeats_a_call(
     start_replicas, router, reports, threads, monkeypatch, number
 ):
     monkeypatch.setenv(
@@ -288,7 +288,7 @@ def test_a_router_that_dies_again_and_again_loses_no_call(start_replicas, router
     assert run_counts(replicas) == once_each(range(30))
 
 
-def test_a_router_that_is_asked_to_stop_doesn_t_wait_for_its_peers(router):
+def test_a_router_that_gets_sigterm_doesn_t_wait_for_its_peers(router):
     router.stop()
     router.start(without=[LOST_AFTER_LIMIT, RECONNECT_GRACE_LIMIT])
     router.connect().attach()
@@ -311,7 +311,7 @@ def test_a_router_without_keys_says_how_to_make_them(environment, tmp_path):
 # Replicas that die
 
 
-def test_a_replica_that_dies_before_its_call_costs_nothing(start_replicas, router):
+def test_a_replica_that_dies_before_its_call_loses_no_call(start_replicas, router):
     (dead,) = start_replicas()
     router.wait_for_status("work", free=1)
     dead.restarts = False
@@ -322,7 +322,7 @@ def test_a_replica_that_dies_before_its_call_costs_nothing(start_replicas, route
     assert run_counts([dead]) == {1: 1}
 
 
-def test_many_replicas_that_are_gone_are_passed_over(start_replicas, router):
+def test_many_replicas_that_are_disconnected_are_skipped(start_replicas, router):
     peers = [router.connect() for _ in range(40)]
     for peer in peers:
         peer.send_ready("work")
@@ -362,7 +362,7 @@ def test_a_replica_that_is_killed_with_its_call_is_lost(
 
 
 @pytest.mark.release
-def test_replicas_told_to_leave_lose_no_call(start_replicas):
+def test_replicas_that_get_sigterm_lose_no_call(start_replicas):
     replicas = start_replicas(3)
     assert call_while_signalling(replicas, signal.SIGTERM, lambda n: work()(n=n)) == list(range(40))
     assert run_counts(replicas) == once_each(range(40))
@@ -436,7 +436,7 @@ def test_a_call_that_is_sent_again_and_again_runs_once(router):
     assert replica.gets_nothing()
 
 
-def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(router):
+def test_an_unacknowledged_result_is_acknowledged_at_the_deadline(router):
     caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
     replica.send_ready("work")
@@ -460,7 +460,9 @@ def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(router):
         [b"ACCEPT", b'{"id":"%s"}', b"body"],
     ],
 )
-def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(router, frames):
+def test_an_invalid_message_of_a_replica_gets_an_error_and_does_not_reach_the_caller(
+    router, frames
+):
     caller, replica = router.connect(), router.connect(name=b"R1")
     caller.attach()
     replica.send_ready("work")
@@ -473,9 +475,7 @@ def test_a_replica_gets_an_error_for_nonsense_and_its_caller_hears_nothing(route
 
 
 @pytest.mark.release
-def test_waiting_calls_with_large_bodies_are_limited_and_hold_up_no_other_call(
-    tmp_path, environment
-):
+def test_waiting_calls_with_large_bodies_are_limited_and_block_no_other_call(tmp_path, environment):
     number, body = 1000, os.urandom(128 << 10)
     limit = (2 * number - 1) * (len(body) + 200)  # a queue may use as much as is left
     router = RouterProcess(tmp_path, environment, FUNKER_QUEUE_BYTES=str(limit))
@@ -530,7 +530,7 @@ def test_a_dead_callers_queued_calls_never_run_and_running_ones_stop(
     assert run_counts(replicas) == {1: 1, 3: 1}
 
 
-def test_a_caller_that_exits_after_its_answer_frees_the_replica(start_replicas, router, caller):
+def test_a_caller_that_exits_after_its_result_frees_the_replica(start_replicas, router, caller):
     """The exit may overtake the ACK. The router then notices the closed connection."""
     router.stop()
     router.start(without=[LOST_AFTER_LIMIT])
@@ -540,7 +540,7 @@ def test_a_caller_that_exits_after_its_answer_frees_the_replica(start_replicas, 
         assert replica.next_exit().status == 0
 
 
-def test_a_client_acknowledges_its_answer_before_closing(start_replicas, router):
+def test_a_client_acknowledges_its_result_before_closing(start_replicas, router):
     router.stop()
     router.start(
         without=[LOST_AFTER_LIMIT, RECONNECT_GRACE_LIMIT]
@@ -557,7 +557,7 @@ def test_a_client_acknowledges_its_answer_before_closing(start_replicas, router)
 
 
 @pytest.mark.release
-def test_a_stalled_reader_holds_up_no_other_caller_and_gets_its_answer(
+def test_a_stalled_reader_blocks_no_other_caller_and_gets_its_result(
     start_replicas, router, reports, caller
 ):
     replicas = start_replicas(2)
@@ -651,7 +651,7 @@ def test_a_call_has_its_outcome_before_the_caller_acknowledges_it(router, outcom
     assert (record["outcome"], record["replica"]) == (outcome, "work.guest")
 
 
-def test_a_snapshot_tells_names_and_is_answered_with_the_status(router, threads):
+def test_a_snapshot_sets_aliases_and_its_reply_has_the_status(router, threads):
     peer = router.connect(name=b"R1")
     peer.send_ready("shop_work", version="abc")
     router.wait_for_status("shop_work", free=1)
@@ -687,7 +687,7 @@ def test_a_snapshot_tells_names_and_is_answered_with_the_status(router, threads)
     assert "did you mean 'shop_work'?" in caught.value.hint
 
 
-def test_the_reconciler_hears_at_once_of_calls_without_replicas(router):
+def test_the_router_pushes_demand_for_queued_calls_to_the_latest_reconciler(router):
     """The reconciler doesn't ask again, so the router must speak first."""
     earlier, reconciler, caller = (
         router.connect_as_reconciler(),
@@ -711,7 +711,7 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(router):
     assert earlier.gets_nothing(), "who has spoken last is told"
 
 
-def test_a_reconciler_that_is_gone_is_no_trouble(router):
+def test_calls_work_after_the_reconciler_disconnects(router):
     router.send_catalogue(work={"names": [], "wanted": 0})
     router._peers[-1].close()
     caller, replica = router.connect(), router.connect(name=b"R1")
@@ -744,7 +744,7 @@ def test_a_functions_policy_is_kept_and_shown(router):
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"functions": {"a": 1}}', b"\xff"])
-def test_a_snapshot_that_is_none_is_refused(router, body):
+def test_an_invalid_snapshot_is_refused(router, body):
     peer = router.connect_as_reconciler()
     peer.send(Snapshot(number=1, body=body))
     assert peer.receive(Error).code == "protocol_error"
@@ -763,7 +763,7 @@ def test_a_callers_key_cant_send_a_snapshot(router):
     assert router.query("status")["functions"] == {}
 
 
-def test_the_control_socket_hears_questions_and_no_calls(router):
+def test_the_control_socket_accepts_queries_and_no_calls(router):
     peer = router.connect_as_reconciler()
     assert peer.query("status")["functions"] == {}
     peer.send_call("work")
@@ -836,7 +836,7 @@ def test_broken_messages_get_an_error_and_do_no_harm(router, frames, message):
     assert error.id is None
 
 
-def test_an_error_is_never_answered_with_an_error(router):
+def test_an_invalid_error_message_gets_no_error_in_reply(router):
     peer = router.connect()
     peer.socket.send_multipart([b"ERROR", b"{"])
     peer.query("status")
@@ -866,7 +866,7 @@ def test_a_replica_with_a_huge_name_does_no_harm(router):
     assert peer.receive(Call).id == call.id
 
 
-def test_a_client_process_sees_a_huge_header_at_once(router):
+def test_a_client_process_refuses_a_huge_header_at_once(router):
     with pytest.raises(funker.PayloadTooLarge):
         funker.function("x" * (MAX_HEADER_BYTES + 1))()
 
@@ -883,7 +883,7 @@ def test_open_calls_end_when_the_client_is_closed(router, threads):
         calling.result()
 
 
-def test_two_stacks_with_the_same_names_don_t_meet(router, start_replica, monkeypatch):
+def test_a_short_name_resolves_within_the_caller_s_stack(router, start_replica, monkeypatch):
     code = "import os\ndef handle(): return os.environ['FUNKER_FUNCTION']"
     stacks = {"shop_name": {"names": ["name"]}, "blog_name": {"names": ["name"]}}
     router.send_catalogue(**stacks, blog_lone={"names": ["lone"]})

@@ -41,7 +41,7 @@ def function(start_module_replica: Callable[..., Any], shared: Path):
 
 @pytest.mark.parametrize("start", ["fork", "spawn", "forkserver"])
 @pytest.mark.parametrize("act", ["pool", "executor", "queue"])
-def test_processes_share_work(function, act: str, start: str) -> None:
+def test_multiprocessing_works_with_each_start_method(function, act: str, start: str) -> None:
     assert function(act=act, start=start) == SQUARES
 
 
@@ -55,16 +55,18 @@ def test_joblib_runs_numpy_in_parallel(function, backend: str) -> None:
     assert function(act="parallel", backend=backend) == [0.0, 5e5, 1e6, 1.5e6]
 
 
-def test_numpy_calculates(function) -> None:
+def test_numpy_s_linear_algebra_works(function) -> None:
     assert function(act="algebra") is True
 
 
-def test_threads_and_children_are_set_up_as_the_call_likes(function) -> None:
+def test_a_call_can_configure_its_own_threads_and_child_processes(function) -> None:
     assert function(act="own_threads") == [[1, True], [1, 0]]
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
-def test_calls_that_run_at_once_keep_one_ledger(function, shared: Path, journal: str) -> None:
+def test_concurrent_calls_can_write_to_one_sqlite_database(
+    function, shared: Path, journal: str
+) -> None:
     path = str(shared / f"{journal}.sqlite")
 
     def book(_: int) -> int:
@@ -96,7 +98,7 @@ def test_a_server_ends_with_the_call_that_started_it(start_replica: Callable[...
     assert function(act="is_served", port=port) is False
 
 
-def test_memory_with_a_name_lasts_as_long_as_its_call(
+def test_named_shared_memory_lasts_as_long_as_its_call(
     start_replica: Callable[..., Any], tmp_path: Path
 ) -> None:
     function = start_replica(

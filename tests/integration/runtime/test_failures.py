@@ -152,7 +152,7 @@ def test_endless_recursion_is_an_exception_like_others(replica):
         replica(do="recurse", n=0)
 
 
-def test_an_exception_in_a_thread_is_output_and_no_outcome(replica):
+def test_an_exception_in_a_thread_is_logged_and_does_not_fail_the_call(replica):
     assert replica(do="raise_in_thread") == "went on"
     assert "raise Custom(" in replica.stderr()
 
@@ -179,7 +179,7 @@ def test_a_crash_reports_the_signal_and_the_last_output(replica, do, keywords, h
 
 
 @pytest.mark.parametrize("do", ["ignore_everything", "stop"])
-def test_a_call_beyond_its_time_out_is_killed(replica, do):
+def test_a_call_beyond_its_timeout_is_killed(replica, do):
     started = time.monotonic()
     with pytest.raises(funker.FunctionTimeout, match=r"timeout of 0\.4 s") as caught:
         replica.function(timeout=0.4)(do=do)

@@ -60,7 +60,7 @@ def test_null_is_an_argument_too(repeats):
     assert repeats.function()(None) == "(None,) {}"
 
 
-def test_keywords_that_the_client_itself_might_want_go_to_the_handler(start_replica):
+def test_keywords_named_like_client_options_reach_the_handler(start_replica):
     replica = start_replica("def handle(**kwargs): return kwargs")
     keywords = {"name": 1, "value": 2, "self": 3, "timeout": 4, "address": 5}
     assert replica.function()(keywords) == keywords
@@ -80,7 +80,9 @@ def test_keywords_that_the_client_itself_might_want_go_to_the_handler(start_repl
         (BYTES, None, "(b'',) {}"),
     ],
 )
-def test_the_content_type_decides(repeats, connect_peer, content_type, body, expected):
+def test_the_content_type_decides_how_the_body_becomes_arguments(
+    repeats, connect_peer, content_type, body, expected
+):
     caller = connect_peer(repeats)
     call = caller.call(body, content_type=content_type)
     outcome = caller.receive(Result, Error)
@@ -128,7 +130,7 @@ def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, exp
         "nested",
     ],
 )
-def test_an_answer_that_can_t_be_sent_is_an_error_and_the_next_call_is_served(returns, returned):
+def test_a_result_that_can_t_be_sent_is_an_error_and_the_next_call_is_served(returns, returned):
     with pytest.raises(funker.FunctionError, match="can't be sent"):
         returns(expression=returned)
     assert returns(expression="'fine'") == "fine"
@@ -148,7 +150,9 @@ def test_an_answer_that_can_t_be_sent_is_an_error_and_the_next_call_is_served(re
         ),
     ],
 )
-def test_any_callable_by_name_plain_or_async(start_replica, tmp_path, handler, code):
+def test_any_sync_or_async_callable_can_be_named_as_the_handler(
+    start_replica, tmp_path, handler, code
+):
     package = tmp_path / "path" / "package"
     package.mkdir(parents=True)
     (package / "__init__.py").touch()
@@ -237,9 +241,7 @@ def test_a_replica_refuses_a_body_over_its_limit_and_stays_free(start_replica, c
     assert caller.receive(Result).body == b"1000"
 
 
-def test_a_message_far_over_the_limit_costs_its_sender_the_connection_only(
-    start_replica, connect_peer
-):
+def test_a_message_far_over_the_limit_only_disconnects_its_sender(start_replica, connect_peer):
     replica = start_replica("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
     caller, flooder = connect_peer(replica), connect_peer(replica)
     session = caller.wait_for_state("idle").session
@@ -251,21 +253,21 @@ def test_a_message_far_over_the_limit_costs_its_sender_the_connection_only(
     assert caller.receive(Result).body == b"10"
 
 
-def test_a_caller_hears_at_once_that_its_body_is_far_over_the_replicas_limit(start_replica):
+def test_a_body_far_over_the_replica_s_limit_fails_immediately(start_replica):
     replica = start_replica("def handle(body): return len(body)", FUNKER_MAX_BODY="1000")
     with pytest.raises(funker.PayloadTooLarge, match="3145728 bytes, the limit is 1000"):
         replica(b"\0" * (3 * 1024 * 1024))
     assert replica(b"\0" * 1000) == 1000
 
 
-def test_an_answer_far_over_the_callers_limit_is_not_sent(start_replica, monkeypatch):
+def test_a_result_far_over_the_callers_limit_is_not_sent(start_replica, monkeypatch):
     replica = start_replica("def handle(n): return b'0' * n")
     monkeypatch.setenv("FUNKER_MAX_BODY", "1000")
     with pytest.raises(funker.PayloadTooLarge, match="3145728 bytes, the limit is 1000"):
         replica(n=3 * 1024 * 1024)
 
 
-def test_an_answer_over_the_limit_is_an_error_of_its_own(start_replica):
+def test_a_result_over_the_limit_is_payload_too_large(start_replica):
     replica = start_replica("def handle(n): return b'0' * n", FUNKER_MAX_BODY="1000")
     with pytest.raises(funker.PayloadTooLarge, match="result has 1001 bytes, the limit is 1000"):
         replica(n=1001)

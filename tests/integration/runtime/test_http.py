@@ -89,7 +89,7 @@ def outcome(caller, **fields):
     return message
 
 
-def test_a_handler_sees_the_request_and_answers_with_status_and_headers(replica, connect_peer):
+def test_a_handler_sees_the_request_and_responds_with_status_and_headers(replica, connect_peer):
     result = outcome(connect_peer(replica), http=HTTP, body=b"")
     assert json.loads(result.body) == ["GET", HTTP["path"], HTTP["query"], "José", "José"]
     assert result.content_type == "application/json"
@@ -113,7 +113,7 @@ def test_a_response_that_can_t_be_sent_is_the_function_s_error(replica, argument
         replica(**arguments)
 
 
-def test_a_response_fetched_by_javascript_is_sent_unpacked(javascript, connect_peer):
+def test_a_response_fetched_by_javascript_is_sent_decompressed(javascript, connect_peer):
     result = outcome(connect_peer(javascript(FETCHES)))
     assert (result.body, result.http["status"]) == (b"text", 404)
     headers = dict(result.http["headers"])

@@ -89,7 +89,7 @@ def test_a_request_goes_to_the_server_and_its_response_back(server, connect_peer
     ]
 
 
-def test_an_answer_without_its_body_has_the_length_that_the_server_says(server, connect_peer):
+def test_a_head_response_has_the_server_s_content_length(server, connect_peer):
     code = SERVER.replace("do_GET =", "do_HEAD = do_GET =").replace(
         "self.wfile.write(body)", "self.command == 'HEAD' or self.wfile.write(body)"
     )
@@ -116,7 +116,7 @@ def test_replicas_that_start_together_have_a_port_each(server):
     assert not any("in use" in replica.stderr() for replica in replicas)
 
 
-def test_a_server_whose_port_is_taken_hears_where_to_listen(server, connect_peer):
+def test_the_error_for_a_taken_port_tells_the_server_to_use_the_port_variable(server, connect_peer):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         fixed = SERVER.replace('int(os.environ["FUNKER_SERVER_PORT"])', str(port))
@@ -150,7 +150,9 @@ def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, con
         ("/large", "payload_too_large", "the limit is 1000000"),
     ],
 )
-def test_a_call_fails_if_the_server_gives_no_answer(server, connect_peer, path, code, message):
+def test_a_call_fails_if_the_server_gives_no_usable_response(
+    server, connect_peer, path, code, message
+):
     replica = server(FUNKER_MAX_BODY="1000000")
     error = outcome(connect_peer(replica), http={**HTTP, "path": path}, body=b"")
     assert error.code == code

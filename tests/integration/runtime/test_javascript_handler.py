@@ -104,7 +104,7 @@ def test_a_module_that_can_t_be_loaded_any_more_ends_its_replica(javascript, tmp
     assert replica.next_exit().status == 1
 
 
-def test_a_node_that_dies_before_its_call_costs_no_call(javascript, connect_peer):
+def test_a_node_that_dies_before_its_call_loses_no_call(javascript, connect_peer):
     replica = javascript("export const handle = () => 1", "container")
     connect_peer(replica).wait_for_state("idle")
     (node,) = _children(replica.worker_pid)

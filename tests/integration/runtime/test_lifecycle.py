@@ -45,7 +45,7 @@ ADD = """
 """
 
 
-def test_each_answer_comes_from_another_process_which_then_exits_with_0(start_replica):
+def test_each_result_comes_from_another_process_which_then_exits_with_0(start_replica):
     replica = start_replica(PID)
     workers = [replica() for _ in range(5)]
     exits = [replica.next_exit() for _ in range(5)]
@@ -62,7 +62,7 @@ def test_a_program_with_handle_is_a_replica_named_after_its_callable(start_repli
     assert [replica.next_exit().status for _ in range(3)] == [0, 0, 0]
 
 
-def test_a_shell_loop_is_process_manager_enough(start_replica):
+def test_a_shell_loop_suffices_as_a_process_manager(start_replica):
     loop = f"while :; do {sys.executable} handler.py; done"
     replica = start_replica(ADD, name="add", command=["sh", "-c", loop])
     assert [replica(x=n, y=2) for n in range(4)] == [2, 3, 4, 5]
@@ -128,7 +128,9 @@ def test_a_stale_session_is_busy_and_leaves_the_replica_free(start_replica, conn
     assert replica() > 0
 
 
-def test_callers_with_an_idle_get_a_bye(start_replica, connect_peer):
+def test_other_callers_that_saw_the_replica_idle_get_a_bye_when_it_takes_a_call(
+    start_replica, connect_peer
+):
     replica = start_replica(PID)
     caller, other = connect_peer(replica), connect_peer(replica)
     session = other.wait_for_state("idle").session
@@ -156,7 +158,7 @@ def test_a_replica_has_its_name_its_short_names_and_its_aliases(start_replica, c
     assert funker.function("shop_add", address=replica.address)() > 0
 
 
-def test_a_caller_that_never_acknowledges_and_goes_frees_the_replica(start_replica, connect_peer):
+def test_a_caller_that_disconnects_without_an_ack_frees_the_replica(start_replica, connect_peer):
     replica = start_replica(PID)
     caller = connect_peer(replica)
     caller.call()
@@ -178,7 +180,7 @@ def test_a_signal_ends_an_idle_replica_with_a_bye(start_replica, connect_peer, n
     assert replica.next_exit().status == 0
 
 
-def test_an_idle_replica_that_nobody_has_asked_leaves_at_once(start_replica, connect_peer):
+def test_an_idle_replica_without_peers_exits_immediately_on_sigterm(start_replica, connect_peer):
     limits = (
         "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S",
         "funker_runtime.replica:ROUTER_WAIT_S",
@@ -192,7 +194,9 @@ def test_an_idle_replica_that_nobody_has_asked_leaves_at_once(start_replica, con
 
 
 @pytest.mark.parametrize("state", ["running", "holding"])
-def test_sigterm_lets_a_call_end_and_its_answer_arrive(start_replica, connect_peer, state):
+def test_after_sigterm_an_open_call_finishes_and_delivers_its_result(
+    start_replica, connect_peer, state
+):
     replica = start_replica(SLOW)
     caller = connect_peer(replica)
     call = caller.call()
@@ -221,7 +225,7 @@ def test_sigterm_during_the_start_ends_it(start_replica, milliseconds):
     assert replica.next_exit().status in (0, -signal.SIGTERM)
 
 
-def test_the_caller_hears_signs_of_life_while_its_call_runs(start_replica, connect_peer):
+def test_the_caller_gets_heartbeats_while_its_call_runs(start_replica, connect_peer):
     replica = start_replica(SLOW)
     caller = connect_peer(replica)
     call = caller.call()

@@ -106,7 +106,7 @@ def test_a_fork_bomb_ends_with_its_call(function: Function, act: str) -> None:
         ("descriptors", "Too many open files"),
     ],
 )
-def test_beyond_a_limit_the_handler_fails_with_the_systems_words(
+def test_beyond_a_limit_the_handler_fails_with_the_operating_system_s_error(
     function: Function, act: str, why: str
 ) -> None:
     with pytest.raises(funker.FunctionError, match=why):
@@ -127,7 +127,9 @@ def test_a_crash_reports_how_the_process_died(function: Function, act: str, why:
 
 
 @pytest.mark.parametrize("act", ["ignore_signals", "stop_itself"])
-def test_a_worker_that_ignores_its_end_is_killed(function: Function, act: str) -> None:
+def test_a_worker_that_ignores_signals_or_stops_itself_is_killed(
+    function: Function, act: str
+) -> None:
     with pytest.raises(funker.FunctionTimeout):
         function.call(act, timeout=TIMEOUT_S)
 
@@ -135,7 +137,7 @@ def test_a_worker_that_ignores_its_end_is_killed(function: Function, act: str) -
 @pytest.mark.parametrize(
     ("act", "arguments"), [("close_everything", {}), ("babble", {}), ("babble", {"first": "[]"})]
 )
-def test_a_call_that_spoils_its_link_has_one_outcome(
+def test_a_call_that_corrupts_its_socket_to_the_runtime_fails_cleanly(
     function: Function, act: str, arguments: dict[str, str]
 ) -> None:
     with pytest.raises(funker.CallError):
@@ -154,13 +156,13 @@ def test_many_files_are_gone_with_their_call(function: Function) -> None:
         ("stay_at_exit", "answered"),
     ],
 )
-def test_an_answer_survives_the_process_closing_its_descriptors(
+def test_a_result_arrives_despite_closed_output_a_daemon_or_a_hanging_exit(
     function: Function, act: str, expected: str
 ) -> None:
     assert function.call(act) == expected
 
 
-def test_a_flood_of_lines_is_cut_off_and_holds_up_nobody(function: Function) -> None:
+def test_a_flood_of_lines_is_truncated_and_blocks_no_call(function: Function) -> None:
     before = len(function.replica.stdout())
     assert function.call("print_lines", bytes=1_000_000_000) == "printed"
     function.check()

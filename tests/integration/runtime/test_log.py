@@ -17,7 +17,7 @@ def lines(text):
     return [json.loads(line) for line in text.splitlines()]
 
 
-def test_each_line_tells_which_call_printed_it(start_replica, connect_peer):
+def test_each_line_has_the_id_of_the_call_that_printed_it(start_replica, connect_peer):
     replica = start_replica(
         """
         import os, sys
@@ -108,7 +108,7 @@ def test_no_line_is_longer_than_a_log_driver_takes(start_replica):
     assert text == "\N{SNOWMAN}" * 100_000 + "\x01" * 20_000 + "x" * 16_000
 
 
-def test_the_end_of_the_output_begins_with_a_whole_character(start_replica):
+def test_the_end_of_the_output_begins_with_a_complete_character(start_replica):
     replica = start_replica(
         """
         def handle():
@@ -121,7 +121,7 @@ def test_the_end_of_the_output_begins_with_a_whole_character(start_replica):
     assert set(caught.value.output_tail.partition("\n")[0]) == {"\N{SNOWMAN}"}
 
 
-def test_an_answer_waits_for_no_log(start_replica, connect_peer):
+def test_the_log_is_complete_although_the_result_does_not_wait_for_it(start_replica, connect_peer):
     """The log gets the whole output of a call, although the answer is sent earlier."""
     replica = start_replica(
         """

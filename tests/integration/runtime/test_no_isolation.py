@@ -99,7 +99,7 @@ def wait_for_log_lines(replica, number):
     return [json.loads(line) for line in text.splitlines()]
 
 
-def test_the_next_call_finds_the_changes_of_the_last_one(start_unisolated):
+def test_global_state_persists_between_calls(start_unisolated):
     replica = start_unisolated(HANDLER)
     (first, pid, opened), (second, again, _) = replica(), replica()
     assert (first, second) == (1, 2)
@@ -107,7 +107,9 @@ def test_the_next_call_finds_the_changes_of_the_last_one(start_unisolated):
     assert opened == [pid]  # once, in the process of the calls
 
 
-def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(start_unisolated):
+def test_processes_left_by_calls_are_killed_despite_repeated_signals_to_their_reaper(
+    start_unisolated,
+):
     """When the front is killed, the starter gets a signal for each thread of the front."""
     replica = start_unisolated(HANDLER)
     child, starter = replica(do="leave")
@@ -116,7 +118,7 @@ def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(start_unis
     assert is_gone(child)
 
 
-def test_plain_functions_run_one_at_a_time_unless_told_otherwise(start_unisolated, connect_peer):
+def test_plain_functions_run_one_at_a_time_by_default(start_unisolated, connect_peer):
     replica = start_unisolated(HANDLER)
     caller, other = connect_peer(replica), connect_peer(replica)
     caller.call(b'{"do": "sleep", "seconds": 60}')
@@ -124,7 +126,7 @@ def test_plain_functions_run_one_at_a_time_unless_told_otherwise(start_unisolate
     assert other.wait_for_state("busy", "idle").state == "busy"
 
 
-def test_each_slot_runs_a_call_at_once(start_unisolated):
+def test_as_many_calls_as_there_are_slots_run_concurrently(start_unisolated):
     replica = start_unisolated(HANDLER, FUNKER_SLOTS="4", TOGETHER="4")
     assert sorted(call_concurrently(replica, *[{"do": "meet"}] * 4)) == [0, 1, 2, 3]
 
@@ -147,7 +149,7 @@ def test_async_functions_share_a_loop(start_unisolated):
     assert len({line["call"] for line in lines}) == 20
 
 
-def test_async_functions_share_a_loop_that_answer_in_parts(start_unisolated):
+def test_async_generators_share_a_loop(start_unisolated):
     code = """
     import asyncio
     here = []
@@ -292,7 +294,7 @@ def test_sys_exit_ends_its_call_and_no_other(start_unisolated):
     assert replica()[1] == pid
 
 
-def test_a_process_is_renewed_without_a_gap(start_unisolated):
+def test_a_process_is_recycled_after_max_calls_without_a_failed_call(start_unisolated):
     replica = start_unisolated(HANDLER, FUNKER_SLOTS="2", FUNKER_MAX_CALLS="50")
     function = replica.function()
     with ThreadPoolExecutor(4) as threads:
@@ -325,7 +327,7 @@ def test_a_process_that_can_t_load_the_handler_replaces_nothing(start_unisolated
     assert replica() in pids
 
 
-def test_a_shared_process_ends_in_order(start_unisolated, reports):
+def test_a_shared_process_runs_its_exit_handlers_on_sigterm(start_unisolated, reports):
     replica = start_unisolated(HANDLER)
     replica()
     os.kill(replica.main_pid, signal.SIGTERM)
@@ -358,7 +360,7 @@ def test_a_loop_that_hangs_after_a_stop_is_killed_with_all_its_calls(
     assert replica() == "fine"
 
 
-def test_a_process_that_takes_no_more_calls_holds_up_nobody(
+def test_a_blocked_worker_does_not_block_the_replica_from_accepting_calls(
     start_unisolated, connect_peer, reports
 ):
     """The calls have more bytes than the sockets between the processes."""
@@ -384,7 +386,7 @@ def test_a_process_that_takes_no_more_calls_holds_up_nobody(
     assert [caller.receive(Result, Error).body for _ in range(91)] == [b"fine"] * 91
 
 
-def test_javascript_runs_many_at_once(start_replica, tmp_path):
+def test_javascript_runs_calls_concurrently_in_one_process(start_replica, tmp_path):
     code = """
 import {setTimeout as sleep} from 'node:timers/promises'
 let here = 0
@@ -482,7 +484,7 @@ def test_a_server_continues_after_a_hanging_request(server):
     assert replica("count").split()[0] == pid
 
 
-def test_a_server_that_answers_nobody_any_more_is_replaced(start_unisolated, tmp_path):
+def test_a_server_that_stops_responding_is_replaced(start_unisolated, tmp_path):
     one_by_one = SERVER.replace("ThreadingHTTPServer", "HTTPServer").replace("HTTP/1.1", "HTTP/1.0")
     (tmp_path / "server.py").write_text(one_by_one)
     command = json.dumps([sys.executable, str(tmp_path / "server.py")])
@@ -525,7 +527,7 @@ def test_a_server_that_is_killed_with_several_requests_open_is_started_again(ser
     assert replica("count").split()[0] != pid
 
 
-def test_a_server_is_renewed_though_it_has_a_port(server):
+def test_a_server_is_recycled_though_it_has_a_port(server):
     replica = server(FUNKER_MAX_CALLS="20")
     function = replica.function()
     with ThreadPoolExecutor(4) as threads:

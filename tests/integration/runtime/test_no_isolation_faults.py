@@ -38,7 +38,7 @@ def sender(caller):
     return send
 
 
-def test_each_caller_gets_the_answer_of_its_own_call(start_unisolated, connect_peer):
+def test_each_caller_gets_the_result_of_its_own_call(start_unisolated, connect_peer):
     replica = start_unisolated(
         """
     import asyncio, time
@@ -76,7 +76,7 @@ def test_each_caller_gets_the_answer_of_its_own_call(start_unisolated, connect_p
         assert number is None or not isinstance(outcome, Result) or int(outcome.body) == number
 
 
-def test_a_call_that_answers_after_it_was_stopped_leaves_its_slot(start_unisolated):
+def test_a_call_that_returns_after_it_was_stopped_frees_its_slot(start_unisolated):
     replica = start_unisolated(
         """
     import asyncio
@@ -200,7 +200,7 @@ def test_a_dead_process_is_given_no_calls(start_unisolated, connect_peer, report
             assert isinstance(outcome, Result)
 
 
-def test_a_call_fails_if_no_descriptor_is_left_for_its_answer(start_unisolated):
+def test_a_call_fails_if_no_descriptor_is_left_for_its_result(start_unisolated):
     replica = start_unisolated(
         """
     import os
@@ -242,7 +242,7 @@ def test_a_module_may_wrap_stdout(start_unisolated):
     assert result_or_error(replica) is None
 
 
-def test_calls_end_with_what_starts_their_process(start_unisolated, reports):
+def test_calls_fail_when_the_worker_s_parent_is_killed(start_unisolated, reports):
     replica = start_unisolated(
         """
     import time

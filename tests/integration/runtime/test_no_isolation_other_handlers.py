@@ -80,14 +80,14 @@ def javascript(start_unisolated):
     return start
 
 
-def test_early_hints_are_no_answer(server):
+def test_early_hints_are_not_mistaken_for_the_response(server):
     replica = server()
     bodies = ["early" if n % 3 == 0 else f"call {n}" for n in range(40)]
     with ThreadPoolExecutor(3) as threads:
         assert list(threads.map(lambda body: result_or_error(replica, body), bodies)) == bodies
 
 
-def test_an_answer_that_is_cut_off_is_an_error(server):
+def test_a_truncated_response_is_an_error(server):
     assert "IncompleteRead" in result_or_error(server(), "cut")
 
 
@@ -97,7 +97,7 @@ def test_a_server_with_one_thread_keeps_connections(server, slots):
     assert [result_or_error(replica, "a") for _ in range(5)] == ["a"] * 5
 
 
-def test_a_long_request_holds_up_a_renewal_and_nobody_else(server):
+def test_a_long_request_delays_recycling_but_no_other_request(server):
     replica = server(FUNKER_MAX_CALLS="3")
     result_or_error(replica, "a")
     with ThreadPoolExecutor(1) as thread:
@@ -123,7 +123,7 @@ def test_a_process_too_large_from_the_start_isn_t_replaced_all_the_time(server):
         "throw Object.assign(new Error('x'), {name: Object.create(null)})",
     ],
 )
-def test_an_unusual_end_affects_only_one_call(javascript, statement):
+def test_an_oversized_or_malformed_outcome_affects_only_one_call(javascript, statement):
     replica = javascript(f"""
 export async function handle(odd) {{
   if (odd) {{ {statement} }}
@@ -148,7 +148,7 @@ export function handle() {
     assert caught.value.output_tail.endswith("line 4999\n")
 
 
-def test_an_answer_before_an_exit_counts(javascript):
+def test_a_result_returned_just_before_an_exit_is_delivered(javascript):
     replica = javascript("""
 import {spawn} from 'node:child_process'
 let answer
@@ -168,7 +168,7 @@ export async function handle(exit) {
 
 
 @pytest.mark.parametrize("event", ["SIGTERM", "beforeExit"])
-def test_javascript_that_stays_can_finish_a_promise_before_its_end(javascript, tmp_path, event):
+def test_long_lived_javascript_can_finish_a_promise_at_shutdown(javascript, tmp_path, event):
     replica = javascript(
         """
         import {writeFile} from 'node:fs/promises'
@@ -191,7 +191,7 @@ def test_javascript_that_stays_can_finish_a_promise_before_its_end(javascript, t
     assert (tmp_path / "said").read_text() == "closed"
 
 
-def test_a_server_that_stays_can_finish_its_work_before_its_end(server, tmp_path):
+def test_a_long_lived_server_can_finish_its_work_at_shutdown(server, tmp_path):
     replica = server(SAID=str(tmp_path / "said"))
     assert result_or_error(replica, "a") == "a"
     os.kill(replica.main_pid, signal.SIGTERM)

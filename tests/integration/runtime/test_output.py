@@ -78,7 +78,7 @@ def test_the_error_has_the_tail_of_the_output_even_with_invalid_bytes(start_repl
 
 
 @pytest.mark.release
-def test_fifty_megabytes_of_output_come_through_whole(start_replica):
+def test_fifty_megabytes_of_output_are_logged_completely(start_replica):
     replica = start_replica(
         """
         def handle(lines):
@@ -122,7 +122,7 @@ def test_a_handler_may_close_its_output_and_work_on(start_replica, close):
     assert [replica.next_exit().status for _ in range(2)] == [0, 0]
 
 
-def test_a_child_that_keeps_the_output_open_holds_nothing_up(start_replica, reports):
+def test_a_child_that_keeps_the_output_open_does_not_delay_the_result(start_replica, reports):
     replica = start_replica(
         """
         import subprocess
@@ -144,7 +144,7 @@ def test_a_child_that_keeps_the_output_open_holds_nothing_up(start_replica, repo
 @pytest.mark.parametrize(
     ("ends", "form"), [("answers", "plain"), ("raises", "json"), ("hangs", "json")]
 )
-def test_a_blocked_log_stops_neither_signs_of_life_nor_the_outcome(
+def test_a_blocked_log_stops_neither_heartbeats_nor_the_outcome(
     start_replica, connect_peer, tmp_path, ends, form
 ):
     fifo = tmp_path / "log"

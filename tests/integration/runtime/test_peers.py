@@ -70,7 +70,7 @@ def call_header(**changes):
     ],
     ids=lambda frames: b" ".join(frames)[:24].decode(errors="replace"),
 )
-def test_malformed_messages_are_answered_with_a_typed_error(idle_replica, connect_peer, frames):
+def test_malformed_messages_get_a_typed_error(idle_replica, connect_peer, frames):
     caller = connect_peer(idle_replica)
     session = caller.wait_for_state("idle").session
     caller.socket.send_multipart(frames)
@@ -94,7 +94,7 @@ def test_malformed_messages_are_answered_with_a_typed_error(idle_replica, connec
     ],
     ids=lambda frames: frames[0].decode(),
 )
-def test_messages_without_a_meaning_here_change_nothing(idle_replica, connect_peer, frames):
+def test_irrelevant_messages_are_ignored(idle_replica, connect_peer, frames):
     caller = connect_peer(idle_replica)
     session = caller.wait_for_state("idle").session
     caller.socket.send_multipart(frames)
@@ -131,7 +131,7 @@ def test_clients_without_zeromq_are_disconnected(idle_replica, connect_peer, dat
     assert caller.wait_for_state("idle").session == session
 
 
-def test_a_peer_that_reads_nothing_holds_nobody_up(start_replica, connect_peer):
+def test_a_peer_that_reads_nothing_blocks_no_other_caller(start_replica, connect_peer):
     replica = start_replica("def handle(n): return b'0' * n")
     silent = connect_peer(replica)
     silent.call(b'{"n": 16000000}')
@@ -172,7 +172,7 @@ def test_an_interrupted_caller_cancels_its_call_itself(
     assert is_gone(signal_caller(replica, environment, reports, signal.SIGINT))
 
 
-def test_a_caller_that_comes_back_in_time_gets_its_answer(start_replica, connect_peer, reports):
+def test_a_caller_that_reconnects_in_time_gets_its_result(start_replica, connect_peer, reports):
     replica = start_replica(SLOW)
     caller = connect_peer(replica)
     call = caller.call()
@@ -187,7 +187,7 @@ def test_a_caller_that_comes_back_in_time_gets_its_answer(start_replica, connect
     assert replica.next_exit().status == 0
 
 
-def test_cancel_of_another_call_is_nothing_to_this_one(start_replica, connect_peer):
+def test_cancel_has_no_effect_on_another_or_a_finished_call(start_replica, connect_peer):
     replica = start_replica(SLOW)
     caller = connect_peer(replica)
     call = caller.call()
@@ -202,7 +202,9 @@ def test_cancel_of_another_call_is_nothing_to_this_one(start_replica, connect_pe
     assert replica.next_exit().status == 0
 
 
-def test_cancel_kills_the_worker_and_says_so(start_replica, connect_peer, reports, is_gone):
+def test_cancel_kills_the_worker_and_returns_cancelled(
+    start_replica, connect_peer, reports, is_gone
+):
     replica = start_replica(SLOW)
     caller = connect_peer(replica)
     call = caller.call()
@@ -215,9 +217,7 @@ def test_cancel_kills_the_worker_and_says_so(start_replica, connect_peer, report
     assert replica.next_exit().status == 0
 
 
-def test_the_time_out_and_the_deadline_in_a_call_are_the_replica_s_to_watch(
-    start_replica, connect_peer
-):
+def test_the_replica_enforces_a_call_s_timeout_and_deadline(start_replica, connect_peer):
     replica = start_replica(SLOW)
     for fields, code in [
         ({"timeout_ms": 200, "deadline_ms": 20_000}, "function_timeout"),

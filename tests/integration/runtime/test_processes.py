@@ -127,7 +127,7 @@ def threads():
         yield threads
 
 
-def test_many_calls_at_once_run_in_a_process_each_as_many_as_there_are_slots(
+def test_each_call_has_its_own_process_and_the_slots_limit_concurrency(
     start_ready_replica, threads
 ):
     replica = start_ready_replica()
@@ -278,7 +278,7 @@ def test_sigterm_lets_calls_end_and_takes_no_more(
     assert replica()["n"] == 0  # by the next call
 
 
-def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(
+def test_an_idle_replica_exits_at_once_and_removes_all_its_processes_and_directories(
     start_ready_replica, is_gone
 ):
     command = without_limits(
@@ -377,7 +377,7 @@ def test_many_calls_leave_no_descriptors_and_processes(start_ready_replica, thre
         assert time.monotonic() < deadline, f"{tree.descriptors_at_rest()} instead of {before}"
 
 
-def test_the_caller_hears_signs_of_life_of_a_call_in_a_slot(
+def test_the_caller_gets_heartbeats_while_its_call_runs_in_a_slot(
     start_ready_replica, connect_peer, reports, tmp_path
 ):
     replica = start_ready_replica()

@@ -42,7 +42,7 @@ def wait_for_exit(isolation):
     return wait
 
 
-def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, wait_for_exit):
+def test_a_program_gets_the_body_on_stdin_and_writes_its_result_to_stdout(program, wait_for_exit):
     replica = program("wc -c")
     assert replica.function()(b"four") == 4
     wait_for_exit(replica)
@@ -61,7 +61,7 @@ def test_a_program_gets_the_body_on_stdin_and_answers_on_stdout(program, wait_fo
         ("cat", {"FUNKER_CONTENT_TYPE": "application/octet-stream"}, b'{"x":1}'),
     ],
 )
-def test_an_answer_is_json_or_text_or_bytes(program, script, variables, expected):
+def test_a_result_is_json_or_text_or_bytes(program, script, variables, expected):
     assert program(script, **variables)(x=1) == expected
 
 
@@ -144,7 +144,7 @@ def http(method="GET", query="", headers=()):
         ),
     ],
 )
-def test_forms_and_queries_come_as_json_if_asked_for(
+def test_forms_and_queries_come_as_json_if_configured(
     program, connect_peer, kind, body, query, expected
 ):
     replica = program("cat", FUNKER_STDIN="json")
@@ -161,7 +161,7 @@ CGI = r"""printf 'Status: 404 No such page\r\nContent-Type: text/html\r\nX-A: 1\
 printf '<p>\n\n'"""
 
 
-def test_an_answer_may_begin_with_status_and_headers(program, connect_peer):
+def test_cgi_output_may_begin_with_status_and_headers(program, connect_peer):
     replica = program(CGI, FUNKER_STDOUT="cgi")
     caller = connect_peer(replica)
     call = caller.call(b"", http=http())
@@ -201,7 +201,7 @@ def sleeper(tmp_path):
     return f"{sys.executable} {tmp_path / 'sleeper.py'}"
 
 
-def test_a_time_out_ends_all_that_it_started(
+def test_a_timeout_kills_all_processes_of_the_program(
     program, connect_peer, reports, is_gone, sleeper, wait_for_exit
 ):
     replica = program(f"{sleeper} & sleep 60; wait")
@@ -215,13 +215,13 @@ def test_a_time_out_ends_all_that_it_started(
     wait_for_exit(replica)
 
 
-def test_children_that_keep_stdout_open_hold_no_answer_up(program, is_gone, reports, sleeper):
+def test_children_that_keep_stdout_open_do_not_delay_the_result(program, is_gone, reports, sleeper):
     replica = program(f"{sleeper} & echo answer; until [ -e told ]; do sleep 0.01; done")
     assert replica() == "answer\n"
     assert is_gone(int(reports.wait()))
 
 
-def test_an_answer_that_is_too_large_is_not_read_to_its_end(program, is_gone, wait_for_exit):
+def test_a_result_that_is_too_large_is_not_read_to_its_end(program, is_gone, wait_for_exit):
     replica = program("yes", FUNKER_MAX_BODY="100000")
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 100000"):
         replica()

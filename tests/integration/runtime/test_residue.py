@@ -35,12 +35,12 @@ def function(start_module_replica: Callable[..., Any]):
     return replica
 
 
-def test_the_table_of_the_tests_is_the_functions(function) -> None:
+def test_the_test_covers_every_side_channel_of_the_handler(function) -> None:
     assert sorted(function(act="list")) == sorted(NAMES)
 
 
 @pytest.mark.parametrize("channel", NAMES)
-def test_the_next_call_finds_no_trace(function, channel: str) -> None:
+def test_only_documented_side_channels_leak_state_to_the_next_call(function, channel: str) -> None:
     try:
         left = function(channel=channel, act="leave")
     except funker.CallError as error:

@@ -81,7 +81,7 @@ def program(tmp_path: Path) -> Program:
 
 @pytest.mark.skipif(not Path("/proc/thread-self/children").exists(), reason="needs Linux")
 class TestOnLinux:
-    def test_the_residue_of_this_machine_is_true(self, program: Program) -> None:
+    def test_the_reported_sandbox_status_matches_what_is_enforced(self, program: Program) -> None:
         out = program(
             """
             print(setup.residue)
@@ -207,7 +207,7 @@ class TestOnLinux:
         )
         assert out.strip() == "[0, 0, 0, 3, 3, 5]"
 
-    def test_limits_bind_a_worker_and_not_its_supervisor(self, program: Program) -> None:
+    def test_limits_apply_to_a_worker_and_not_its_supervisor(self, program: Program) -> None:
         out = program(
             """
             import resource
@@ -223,7 +223,7 @@ class TestOnLinux:
         assert out.strip() == "(64, 64) True"
 
 
-def test_without_linux_the_residue_is_off(program: Program) -> None:
+def test_without_linux_the_sandbox_is_off(program: Program) -> None:
     out = program(
         """
         linux.LINUX = False
@@ -303,7 +303,7 @@ def test_a_directory_that_is_gone_is_removed(tmp_path: Path) -> None:
     assert call_directories.remove(str(tmp_path / "none"), time.monotonic() + 1)
 
 
-def test_temporary_files_go_where_the_environment_says(tmp_path: Path) -> None:
+def test_temporary_files_go_to_tmpdir_if_it_exists(tmp_path: Path) -> None:
     assert call_directories.base({"TMPDIR": str(tmp_path)}) == str(tmp_path)
     assert call_directories.base({"TMPDIR": str(tmp_path / "none")}) == "/tmp"
     assert call_directories.base({}) == "/tmp"

@@ -120,7 +120,7 @@ def test_callers_learn_that_a_worker_dies_soon_after_loading(start_replica, conn
     assert replica() == "alive"
 
 
-def test_a_worker_killed_while_it_waits_makes_room_for_the_next(start_replica, connect_peer):
+def test_a_replica_whose_idle_worker_is_killed_exits_and_is_restarted(start_replica, connect_peer):
     replica = start_replica(ECHO)
     prober = connect_peer(replica)
     prober.wait_for_state("idle")
@@ -130,7 +130,7 @@ def test_a_worker_killed_while_it_waits_makes_room_for_the_next(start_replica, c
     assert replica(x=1) == {"x": 1}
 
 
-def test_a_front_killed_while_it_waits_takes_its_worker_along(start_replica, connect_peer, is_gone):
+def test_killing_an_idle_main_process_kills_its_worker(start_replica, connect_peer, is_gone):
     replica = start_replica(ECHO)
     connect_peer(replica).wait_for_state("idle")
     worker = replica.worker_pid
@@ -153,7 +153,7 @@ def test_a_taken_endpoint_is_an_error_after_a_wait(start_replica, connect_peer):
     assert first(x=1) == {"x": 1}
 
 
-def test_an_address_is_waited_for_until_its_holder_leaves(start_replica, connect_peer):
+def test_a_replica_waits_for_its_address_to_become_free(start_replica, connect_peer):
     first = start_replica(ECHO)
     connect_peer(first).wait_for_state("idle")
     second = start_replica(ECHO, FUNKER_LISTEN=f"tcp://{first.address}")
