@@ -77,7 +77,7 @@ def prestarter(runtime: Runtime) -> Iterator[ReplicaPrestarter]:
 
 @pytest.fixture
 def start_replica(runtime: Runtime, prestarter: ReplicaPrestarter) -> Iterator[StartReplica]:
-    """Start a replica with these environment variables: start(FUNKER_TIMEOUT="1s", …)."""
+    """Start a replica with these environment variables: start_replica(FUNKER_TIMEOUT="1s", …)."""
     started: list[Replica] = []
 
     def start(*, pass_fds: tuple[int, ...] = (), **variables: str) -> Replica:
@@ -106,7 +106,7 @@ def peers() -> Iterator[Peers]:
 
 @pytest.fixture
 def connect(peers: Peers) -> Connect:
-    """Connect another caller: dial(replica)."""
+    """Connect another caller: connect(replica)."""
     return peers.caller
 
 
@@ -118,7 +118,7 @@ def caller(replica: Replica, connect: Connect) -> Caller:
 
 @pytest.fixture
 def start_with_router(peers: Peers, start_replica: StartReplica, tmp_path: Path) -> StartWithRouter:
-    """A replica and its router, with keys: routed(FUNKER_TIMEOUT="1s", …)."""
+    """A replica and its router, with keys: start_with_router(FUNKER_TIMEOUT="1s", …)."""
 
     def start(*, secure: bool = True, **variables: str) -> tuple[Replica, Router]:
         if not secure:

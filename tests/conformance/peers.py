@@ -9,11 +9,11 @@ import zmq
 from tests.conformance.replica import Replica
 from tests.conformance.wire import Caller, Router
 
-#: Starts a replica: start(FUNKER_TIMEOUT="1s", …).
+#: Starts a replica: start_replica(FUNKER_TIMEOUT="1s", …).
 StartReplica = Callable[..., Replica]
-#: Connects another caller: dial(replica).
+#: Connects another caller: connect(replica).
 Connect = Callable[[Replica], Caller]
-#: Starts a replica with a router: routed(FUNKER_TIMEOUT="1s", …).
+#: Starts a replica with a router: start_with_router(FUNKER_TIMEOUT="1s", …).
 StartWithRouter = Callable[..., tuple[Replica, Router]]
 
 

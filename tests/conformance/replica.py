@@ -46,7 +46,7 @@ class Replica:
             "FUNKER_FUNCTION": self.function,
             "FUNKER_REPLICA": "act.1",
             "FUNKER_ISOLATION": runtime.isolation,
-            "FUNKER_LISTEN": f"ipc://{self.directory}/front",
+            "FUNKER_LISTEN": f"ipc://{self.directory}/main",
             "FUNKER_STATE_DIR": "/nonexistent",  # the environment of the tests may name a router
             "FUNKER_ROUTER": "direct",
             "TMPDIR": str(self.directory),
@@ -97,11 +97,11 @@ class Replica:
         return [text.removeprefix("ran ") for text in self._reports if text.startswith("ran ")]
 
     def wait_for_report(self, word: str) -> str:
-        """The texts after a word in the handler's reports."""
+        """Wait for the handler's report that starts with `word`, and return the rest of it."""
         deadline = time.monotonic() + STEP_TIMEOUT_S
         while not (matches := [text for text in self._reports if text.split()[0] == word]):
             remaining_s = deadline - time.monotonic()
-            assert remaining_s > 0, f"the handler never told {word!r}"
+            assert remaining_s > 0, f"the handler never reported {word!r}"
             self._receive_reports(remaining_s)
         return matches[0].removeprefix(word).strip()
 

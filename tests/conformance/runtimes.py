@@ -24,7 +24,7 @@ class Runtime:
 
     name: str
     isolation: str
-    #: Starts a replica, in a directory with the files of `acts`.
+    #: Starts a replica, in a directory with the files of `handler_dirs`.
     command: tuple[str, ...]
     #: Directories in `acts/`.
     handler_dirs: tuple[str, ...]
@@ -34,17 +34,17 @@ class Runtime:
     broken: str
     absent: str
     environment: Mapping[str, str] = field(default_factory=dict)
-    #: Another entry has the same front, and runs the tests of the front.
+    #: Another entry has the same main process, and runs the tests of the main process.
     shares_main_process: bool = False
     #: A program needed besides the command; without it, the runtime is skipped.
     required_program: str = ""
-    #: The content type of an answer follows from the returned value.
+    #: The content type of a result follows from the returned value.
     has_typed_results: bool = True
     #: Errors have the exception's name and stack.
     has_exceptions: bool = True
     #: The error code after the handler exits with a status other than 0.
     exit_error_code: str = "function_crashed"
-    #: An exit with status 0 before the answer is an error.
+    #: An exit with status 0 before the result is an error.
     early_exit_is_a_crash: bool = True
     #: Marks for each test of this runtime.
     marks: tuple[pytest.MarkDecorator, ...] = ()
@@ -121,7 +121,7 @@ def _node(isolation: str) -> Runtime:
 
 
 def _example() -> Runtime:
-    """The example in docs/internals/runtimes.md: no handler, and the answer is the body."""
+    """The example in docs/internals/runtimes.md: no handler, and the result is the body."""
     return replace(
         _python("container"),
         name="example",

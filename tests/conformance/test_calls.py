@@ -227,6 +227,6 @@ def test_the_caller_gets_heartbeats_while_its_call_runs(replica: Replica, caller
     gate = replica.directory / "go"
     call = caller.call("wait", file=str(gate))
     caller.receive(Accept)
-    assert caller.receive(Pong).number == 0  # not the answer to a PING
+    assert caller.receive(Pong).number == 0  # a heartbeat, not the reply to a PING
     gate.touch()
     assert isinstance(caller.outcome(call), Result)

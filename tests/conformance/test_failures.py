@@ -23,7 +23,7 @@ def assert_fails(caller: Caller | Router, call: object, code: str) -> Error:
 
 
 def assert_exits_or_serves_next_call(replica: Replica, caller: Caller) -> None:
-    """After an error, as after an answer, the replica ends in order or takes the next call."""
+    """After an error, as after a result, the replica exits with 0 or takes the next call."""
     if replica.runtime.is_single_use:
         assert replica.wait_for_exit() == 0
     else:
@@ -68,7 +68,7 @@ def test_exiting_with_status_0_without_a_result_is_a_crash(
     caller: Caller, runtime: Runtime
 ) -> None:
     if not runtime.early_exit_is_a_crash:
-        pytest.skip("for a program, that is an empty answer")
+        pytest.skip("for a program, that is an empty result")
     error = assert_fails(caller, caller.call("exit", status=0), "function_crashed")
     assert "exited with status 0" in error.message
 
@@ -123,7 +123,7 @@ def test_a_caller_that_disconnects_cancels_its_call(replica: Replica, connect: C
     began = time.monotonic()
     caller.close()
     if replica.runtime.kills_child_processes:
-        assert is_gone(child)  # the call's timeout is longer than the patience
+        assert is_gone(child)  # the call's timeout is longer than this waits
         assert time.monotonic() - began > 1  # the caller might have come back
     assert_exits_or_serves_next_call(replica, other)
 

@@ -20,7 +20,7 @@ TESTS_MAIN_PROCESS = True
 
 
 def replies_to(caller: Caller, frames: list[bytes]) -> list[Any]:
-    """Return all messages before the answer to a final PING."""
+    """Return all messages before the reply to a final PING."""
     caller.socket.send_multipart(frames)
     caller.socket.send_multipart([b"PING", b'{"number": 4711}'])
     messages = []
@@ -28,7 +28,7 @@ def replies_to(caller: Caller, frames: list[bytes]) -> list[Any]:
         if isinstance(message, Pong) and message.number == 4711:
             return messages
         messages.append(message)
-    raise TimeoutError("it says nothing any more")
+    raise TimeoutError("the replica has stopped responding")
 
 
 @pytest.mark.parametrize("valid", [True, False], ids=["valid", "invalid"])
@@ -43,7 +43,7 @@ def test_valid_test_vectors_are_accepted_and_invalid_ones_get_a_protocol_error(
         frames = [frame(written) for written in vector["frames"]]
         messages = replies_to(caller, frames)
         refused = [m for m in messages if isinstance(m, Error) and m.code == "protocol_error"]
-        # The replica never answers an ERROR with an ERROR.
+        # The replica never replies to an ERROR with an ERROR.
         expected = 0 if valid or frames[:1] == [b"ERROR"] else 1
         if len(refused) != expected or any(error.id is not None for error in refused):
             wrong.append((vector["name"], messages))
@@ -63,7 +63,7 @@ def test_an_invalid_message_gets_a_typed_error(caller: Caller, frames: list[byte
 
 
 def test_a_flood_of_pings_does_not_block_a_call(replica: Replica, connect: Connect) -> None:
-    """The flood only ends after the answer."""
+    """The flood only ends after the result."""
     flooder, caller = connect(replica), connect(replica)
     flooder.wait_for_state("idle")
     has_result = threading.Event()

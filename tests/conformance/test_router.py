@@ -156,7 +156,7 @@ def test_a_restarted_router_gets_the_outcome_of_a_call_during_its_outage(
     router.close()
     gate.touch()
     replica.wait_for_report("waited")
-    time.sleep(0.1)  # the answer may come before the router or after it
+    time.sleep(0.1)  # the result may be ready before or after the next router starts
     another = peers.router(port=router.port)
     assert tuple(another.ready().held) == (call.id,)
     another.send(call.replace(resend=True, body=None))

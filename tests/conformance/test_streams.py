@@ -18,7 +18,7 @@ from tests.conformance.wire import Caller
 def receive_stream(
     caller: Caller, *, final_type: type[Message] = Result
 ) -> tuple[list[bytes], Message]:
-    """Take all parts, with room for each, and return them with the final message."""
+    """Receive all chunks, extending the window for each, and return them with the final message."""
     reader, chunks, seen = ChunkReader(), [], 0
     while isinstance(message := caller.receive(Part, final_type), Part):
         assert message.at == seen
@@ -66,7 +66,7 @@ def test_streamed_json_values_arrive_as_separate_chunks(caller: Caller, runtime:
         pytest.skip("a program's output is always bytes")
     caller.call("items", count=3, _stream=WINDOW_BYTES)
     chunks, _ = receive_stream(caller)
-    assert [json.loads(part) for part in chunks] == [{"n": 0}, {"n": 1}, {"n": 2}]
+    assert [json.loads(chunk) for chunk in chunks] == [{"n": 0}, {"n": 1}, {"n": 2}]
 
 
 def test_a_caller_without_streams_gets_yielded_values_as_a_json_array(

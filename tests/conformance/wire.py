@@ -62,7 +62,7 @@ class Peer:
     def outcome(
         self, call: Call, *, ack: bool = True, within: float = STEP_TIMEOUT_S
     ) -> Result | Error:
-        """Return the outcome of a call, and acknowledge it unless told otherwise."""
+        """Return the outcome of a call, and acknowledge it unless `ack` is false."""
         deadline = time.monotonic() + within
         while True:
             outcome = self.receive(Result, Error, within=max(0.0, deadline - time.monotonic()))
@@ -133,7 +133,7 @@ class Caller(Peer):
 
 
 class Router(Peer):
-    """A router for one replica. Answers PINGs whenever it receives messages."""
+    """A router for one replica. Replies to PINGs whenever it receives messages."""
 
     def __init__(
         self,

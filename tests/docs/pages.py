@@ -185,7 +185,7 @@ def _steps(block: re.Match[str], line: int) -> Iterator[Step]:
     indent, language, need, text = block.groups()
     text = re.sub(f"^{indent}", "", text, flags=re.MULTILINE)
     if need:
-        assert need in NEEDS, f"line {line}: nobody says why it needs {need!r}"
+        assert need in NEEDS, f"line {line}: NEEDS doesn't explain {need!r}"
     elif path := _PATH.match(text):
         yield Write(line, path[1], text)
     elif language == "console":

@@ -74,7 +74,7 @@ class _Terminal:
 
 
 class Reader:
-    """Follows the steps of a page. `known` replaces a page's values, such as the port 8080."""
+    """Follows the steps of a page. `substitute` replaces a page's values, such as the port 8080."""
 
     def __init__(
         self, root: Path, environ: Mapping[str, str], substitute: Callable[[str], str] = str

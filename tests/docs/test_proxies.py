@@ -30,7 +30,7 @@ SHOP = """
         time.sleep(0.02)
         return "tick\\n"
 """
-#: What belongs to the whole of nginx: no files outside of this directory.
+#: The global configuration of nginx: no files outside of this directory.
 NGINX = """
 daemon off;
 pid nginx.pid;
@@ -58,7 +58,7 @@ def machine() -> Iterator[Machine]:
 
 
 def caddy(settings: str, port: int, directory: Path) -> list[str]:
-    """Without a certificate, which the page's reader has."""
+    """Return the command for Caddy with these settings, changed to plain HTTP."""
     settings = settings.replace("*.apps", "http://*.apps").replace(".com {", f".com:{port} {{")
     (directory / "Caddyfile").write_text("{\n\tadmin off\n}\n" + settings)
     return ["caddy", "run", "--config", "Caddyfile", "--adapter", "caddyfile"]
@@ -93,7 +93,7 @@ def test_the_documented_proxy_configuration_forwards_uploads_and_streams(
     environ = {**os.environ, "XDG_DATA_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     proxy = subprocess.Popen(program(settings, port, tmp_path), cwd=tmp_path, env=environ)
     try:
-        until(fetch, "an answer through the proxy")
+        until(fetch, "a response through the proxy")
         forged = ("-H", "X-Forwarded-Prefix: /evil", "-H", "X-Forwarded-Host: evil.example")
         (tmp_path / "photo").write_bytes(bytes(3 * 2**20))
         response = json.loads(fetch(*forged, "--data-binary", f"@{tmp_path}/photo"))

@@ -52,7 +52,7 @@ def report(text):
 
 
 class Exited(NamedTuple):
-    """A front that has exited: its process ID and its exit status (negative: a signal)."""
+    """An exited replica: its process ID and its exit status (negative: a signal)."""
 
     pid: int
     status: int
@@ -232,9 +232,9 @@ def _parents() -> Iterator[tuple[int, int]]:
 
 
 def call_while_signalling(replicas, signal_number, call):
-    """Make 40 calls while the replicas get a signal in turn, and return the answers.
+    """Make 40 calls while the replicas get a signal in turn, and return the results.
 
-    Each answer triggers the next signal, so that calls get through on slow machines, too.
+    Each result triggers the next signal, so that calls get through on slow machines, too.
     """
     completed, is_done = threading.Semaphore(0), threading.Event()
 
@@ -321,7 +321,7 @@ def shared_reports() -> Iterator[HandlerReports]:
 def start_replica(
     tmp_path: Path, environment: dict[str, str]
 ) -> Iterator[Callable[..., SupervisedReplica]]:
-    """Start a supervised replica: serve(code of handler.py, name=…, command=…, **variables).
+    """Start a supervised replica: start_replica(code, name=…, command=…, **variables).
 
     `variables` are environment variables: FUNKER_TIMEOUT="1s".
     """
@@ -333,7 +333,7 @@ def start_replica(
 def start_unisolated(
     start_replica: Callable[..., SupervisedReplica],
 ) -> Callable[..., SupervisedReplica]:
-    """As `serve`, with one process for call after call."""
+    """As `start_replica`, with `isolation: none`: one process handles all calls."""
     return functools.partial(start_replica, FUNKER_ISOLATION="none")
 
 
@@ -341,7 +341,7 @@ def start_unisolated(
 def start_module_replica(
     tmp_path_factory: pytest.TempPathFactory, shared_environment: dict[str, str]
 ) -> Iterator[Callable[..., SupervisedReplica]]:
-    """As `serve`, for all tests of a file."""
+    """As `start_replica`, for all tests of a file."""
     with _replica_starter(tmp_path_factory.mktemp("served"), shared_environment) as start:
         yield start
 
@@ -351,7 +351,7 @@ def _replica_starter(
     root: Path, environment: dict[str, str]
 ) -> Iterator[Callable[..., SupervisedReplica]]:
     started: list[SupervisedReplica] = []
-    # Killed replicas can't remove their calls' directories. Not below `place`, whose path is too
+    # Killed replicas can't remove their calls' directories. Not below `root`, whose path is too
     # long for Unix sockets.
     temporary = tempfile.TemporaryDirectory(prefix="fs-", ignore_cleanup_errors=True)
 
@@ -383,7 +383,7 @@ def _replica_starter(
 
 @pytest.fixture
 def connect_peer() -> Iterator[Callable[[SupervisedReplica], Peer]]:
-    """Connect a raw peer: peer(served)."""
+    """Connect a raw peer: connect_peer(replica)."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     connected: list[Peer] = []
 

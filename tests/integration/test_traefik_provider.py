@@ -36,7 +36,7 @@ LOGIN = {"Authorization": "Basic " + base64.b64encode(b"ann:secret").decode()}
 
 
 class Server:
-    """Answers with its name, and records the requests. It can stop and start again."""
+    """Responds with its name, and records the requests. It can stop and start again."""
 
     def __init__(self, name, respond=None):
         self.port = free_port()

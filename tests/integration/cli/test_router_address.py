@@ -65,13 +65,13 @@ def router_variables(tmp_path, environment):
 
 @pytest.fixture
 def run_funker(funker, router_variables):
-    """Runs a command with the router's variables: typed("calls")."""
+    """Runs a command with the router's variables: run_funker("calls")."""
     return lambda *words, **options: funker(*words, env=router_variables, **options)
 
 
 @pytest.fixture
 def function_status(router_variables):
-    """Returns the router's status of the function: known()."""
+    """Returns the router's status of the function: function_status()."""
     with zmq.Context() as context, context.socket(zmq.DEALER) as sock:
         sock.setsockopt(zmq.LINGER, 0)
         enable_curve(sock, client_keys(router_variables))
@@ -107,7 +107,7 @@ def test_call_calls_and_logs_work_with_only_a_router_address(run_funker, acts_re
     logs = run_funker("logs", "acts", "--call", id[:8])
     assert (logs.code, logs.stdout) == (0, "adding 1 and 2\n")
     warning, summary = logs.stderr.splitlines()
-    assert warning.startswith("warning: earlier calls are missing")  # without jobs' process
+    assert warning.startswith("warning: earlier calls are missing")  # without a job service
     assert summary.startswith(f"call {id} of acts: ok on ")
 
 

@@ -71,7 +71,7 @@ class RouterProcess:
             run_in_thread(self._send_catalogue())
 
     def restart_without_state(self):
-        """Start the router on another node, where it knows neither notes nor functions."""
+        """Start the router on another node, without its dispatch log and its catalogue."""
         self.stop()
         shutil.rmtree(self.environment["FUNKER_HANDOUTS"])
         self.start(with_catalogue=False)
@@ -102,7 +102,7 @@ def router(tmp_path, environment, monkeypatch, request):
         tmp_path, environment, getattr(request, "param", None) or f"ipc://{tmp_path}/router"
     )
     monkeypatch.setenv("FUNKER_KEY_FILE", str(router.client_file))
-    # On a busy machine, a call must not give up a living router and go directly.
+    # On a busy machine, a call must not fall back to a direct call while its router runs.
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "30")
     yield router
     router.stop()

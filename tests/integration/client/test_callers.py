@@ -38,7 +38,7 @@ HANDLER = """
 
 @pytest.fixture
 def start_replicas(start_replica, monkeypatch):
-    """Start replicas with a common name: pool(4)."""
+    """Start replicas with a common name: start_replicas(4)."""
 
     def start(number, code=HANDLER):
         replicas = [start_replica(code, name="enter") for _ in range(number)]

@@ -11,7 +11,7 @@ from tests.waiting import SHORT_TIMEOUT_S
 
 
 def test_the_last_messages_of_a_replica_are_read_after_it_disconnects():
-    """On a busy machine, a replica may say BYE and exit before the caller's thread runs again."""
+    """On a busy machine, a replica may send BYE and exit before the caller's thread runs again."""
     bye = Bye(replica="add.1", session="5e" * 16)
     with contextlib.ExitStack() as stack:
         transport = stack.enter_context(contextlib.closing(direct.Direct()))

@@ -68,7 +68,7 @@ def wait_for_status(function, **expected):
 
 
 def worker_of(reports, n):
-    """Return the process that runs this call, from the next news."""
+    """Return the process that runs this call, from the next report."""
     started, number, pid = reports.wait().split()
     assert (started, number) == ("started", str(n))
     return int(pid)
@@ -340,7 +340,7 @@ work = funker.function("work", deadline=60)
 
 @pytest.fixture
 def start_program(router, environment):
-    """Run Python code that can call some functions: program(code, served, …)."""
+    """Run Python code that can call some functions: start_program(code, replica, …)."""
     started = []
 
     def start(code, *functions):
@@ -421,7 +421,7 @@ def test_a_connection_that_fails_permanently_ends_its_calls(router, monkeypatch)
     monkeypatch.setattr(routed._session.connection, "_dial", no_more_sockets)
     monkeypatch.setattr(routed._session._session, "_wait", 60.0)
     call = Call(id=secrets.token_hex(16), function="work", deadline_ms=60_000)
-    outcome = routed.run(call)  # no router answers, so the client reconnects after a while
+    outcome = routed.run(call)  # no router responds, so the client reconnects after a while
     assert "failed: Too many open files" in outcome.message
     later = routed.run(call.replace(id=secrets.token_hex(16)))
     assert (later.code, later.retry_safe) == ("router_unavailable", True)

@@ -75,7 +75,7 @@ class Relay:
         deadline = time.monotonic() + 30
         while not self._messages:
             ready, _, _ = select.select([self.process.stdout], [], [], deadline - time.monotonic())
-            assert ready, "the relay says nothing"
+            assert ready, "the relay doesn't respond"
             data = os.read(self.process.stdout.fileno(), 1 << 20)
             assert data, "the relay has ended"
             self._messages += [decode(frames) for frames in self._unpacker.feed(data)]
@@ -91,7 +91,7 @@ class Relay:
 
 @pytest.fixture
 def start_relay(environment):
-    """Start a relay that can call some functions: relay(served, …)."""
+    """Start a relay that can call some functions: start_relay(replica, …)."""
     started = []
 
     def start(*functions, command=(sys.executable, "-c", RELAY)):

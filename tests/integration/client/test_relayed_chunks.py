@@ -96,7 +96,7 @@ def start_stream(relay, function, **arguments):
     return reader
 
 
-def read(reader):
+def read_chunks(reader):
     decoder = ChunkDecoder(reader.head)
     return [chunk for data in reader for chunk in decoder.feed(data)]
 
@@ -104,10 +104,14 @@ def read(reader):
 def test_chunks_cross_the_relay_as_the_caller_reads_them(relay, start_replicas):
     start_replicas(1, COUNT, name="count", FUNKER_ISOLATION="process", FUNKER_SLOTS="2")
     slow = start_stream(relay, "count", to=100, size=50_000)
-    assert [len(chunk) for chunk in read(start_stream(relay, "count", to=3, size=9))] == [9, 9, 9]
-    assert sum(map(len, read(slow))) == 5_000_000
+    assert [len(chunk) for chunk in read_chunks(start_stream(relay, "count", to=3, size=9))] == [
+        9,
+        9,
+        9,
+    ]
+    assert sum(map(len, read_chunks(slow))) == 5_000_000
     with pytest.raises(FunctionError, match="no more"):
-        read(start_stream(relay, "count", fail=True))
+        read_chunks(start_stream(relay, "count", fail=True))
 
 
 def test_closing_the_reader_ends_the_handler(relay, start_replicas, reports):

@@ -23,7 +23,7 @@ from tests.limits import NEVER_S
 from tests.waiting import SHORT_TIMEOUT_S, result_of
 from tests.warm_python import Popen
 
-#: Counts, and can be told to wait before the next number.
+#: Counts, and with `until`, waits for that file before the next number.
 COUNT = """
     import os, time
     from reporting import report
@@ -124,7 +124,7 @@ def test_a_program_that_abandons_a_stream_and_exits_cancels_the_call(start_repli
             if len(ended) == number:
                 break
         assert ended[0]["outcome"] == "cancelled"
-        assert ended[0].get("replica"), "by its own word, not because nobody was heard any more"
+        assert ended[0].get("replica"), "cancelled by the caller, not by a liveness timeout"
 
 
 def test_a_slow_reader_doesn_t_slow_other_calls_down(start_replicas, router):
@@ -142,7 +142,7 @@ def test_a_slow_reader_doesn_t_slow_other_calls_down(start_replicas, router):
 
 @pytest.mark.parametrize("down_s", [0.0, 3.0])
 def test_a_hundred_streams_continue_with_the_next_router(start_replicas, router, down_s):
-    """No part is lost or comes twice."""
+    """No chunk is lost or comes twice."""
     router.start()
     start_replicas(1, MANY, name="many", FUNKER_ISOLATION="none", FUNKER_SLOTS="100")
     begun = asyncio.Event()

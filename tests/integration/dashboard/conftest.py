@@ -34,9 +34,9 @@ OpenUrl = Callable[..., Page]
 
 
 class Console(list[str]):
-    """What the browser says in its console."""
+    """The messages in the browser's console."""
 
-    #: Statuses that the test expects. A page asks again and again, also after the test's last line.
+    #: Statuses that the test expects. The dashboard keeps polling, even after the test's last line.
     expected_statuses: tuple[int, ...] = ()
 
 
@@ -74,7 +74,7 @@ def open_url(chromium: Browser, console: Console) -> Iterator[OpenUrl]:
 
 @pytest.fixture
 def open_dashboard(open_url: OpenUrl) -> Callable[..., Page]:
-    """Opens the page of a shop, and signs in with a token."""
+    """Opens the dashboard of a shop, and signs in with a token."""
 
     def sign_in(shop: Shop, token: str, route: str = "", **context_options) -> Page:
         page = open_url(f"{shop.url}/#/{route}", **context_options)
@@ -88,7 +88,7 @@ def open_dashboard(open_url: OpenUrl) -> Callable[..., Page]:
 
 @pytest.fixture(scope="session")
 def axe(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Page], list[str]]:
-    """Returns what axe has to say against a page."""
+    """Returns a function that lists a page's accessibility violations."""
     directory = tmp_path_factory.mktemp("axe")
     command = ["npm", "pack", "--json", AXE]
     packed = subprocess.run(command, cwd=directory, check=True, capture_output=True, text=True)

@@ -73,7 +73,7 @@ class Shop:
         self.url = f"http://localhost:{self.port}"
 
     def open(self, *, at_full_minute: bool = False) -> None:
-        """Deploy the functions, and write the past."""
+        """Deploy the functions, and backfill a day of metrics."""
         machine = self.machine
         machine.backend.up({"FUNKER_HTTP": str(self.port), "FUNKER_REMOTE_DEPLOY": "1"})
         self.deploy("stock", STOCK)

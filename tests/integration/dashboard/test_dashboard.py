@@ -38,7 +38,7 @@ def test_the_cause_of_a_slow_function_is_found_in_two_clicks(
     expect(page.get_by_text("Slow since version 3", exact=True)).to_be_visible()
     expect(page.get_by_text("“ask the tax office for each item”")).to_be_visible()
     expect(page.get_by_text("This also slows down checkout.")).to_be_visible()
-    # The command line says the same.
+    # The command line shows the same.
     listed = {item["name"]: item for item in shop.machine.funker.ok("ls", "--json").json}
     assert [item["says"] for item in listed["price"]["troubles"]] == ["Slow since version 3"]
 
@@ -300,7 +300,7 @@ def test_a_rollback_needs_remote_deploy_and_otherwise_its_command_is_shown(
     expect(page.get_by_text("Slow since version 3")).to_have_count(0)
     (newest, *_) = shop.machine.backend.versions("price")
     assert (newest.number, newest.repeats, newest.about.by) == (4, 2, "ann")
-    # Without the right to deploy, the page shows the command.
+    # Without the right to deploy, the dashboard shows the command.
     page.goto("about:blank")
     shop.machine.funker.ok("up", "--no-remote-deploy")
     shop.deploy("price", "def handle(cart, items=1): return 1")

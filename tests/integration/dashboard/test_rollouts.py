@@ -1,4 +1,4 @@
-"""What the dashboard says about rollouts, and before a rollback that widens access."""
+"""What the dashboard shows about rollouts, and before a rollback that widens access."""
 
 from __future__ import annotations
 

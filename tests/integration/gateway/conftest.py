@@ -26,9 +26,9 @@ from tests.ports import free_port
 from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
 
-#: Answers `/raw?BYTES` with these bytes, and anything else with the request that it got. The header
-#: `x-then: close` or `reset` of a request ends the connection after the answer. `/bytewise?BYTES`
-#: sends each byte alone. `/long?5+3` answers with 5 bytes, and a little later with 3 more.
+#: Serves `/raw?BYTES` with these bytes, and anything else with the request that it got. The header
+#: `x-then: close` or `reset` of a request ends the connection after the response. `/bytewise?BYTES`
+#: sends each byte alone. `/long?5+3` sends 5 bytes, and a little later with 3 more.
 WEB_SERVER = """
 import json, os, re, socket, socketserver, struct, sys, time
 from urllib.parse import unquote_to_bytes
@@ -176,7 +176,7 @@ def router(tmp_path: Path, environment: dict[str, str]) -> Iterator[RouterProces
 def start_function(
     router: RouterProcess, start_replica: Callable[..., SupervisedReplica]
 ) -> Callable[..., SupervisedReplica]:
-    """Start a replica that is connected to the router: function(code, name=…)."""
+    """Start a replica that is connected to the router: start_function(code, name=…)."""
 
     def start(code: str, name: str = "add", **variables: str) -> SupervisedReplica:
         reported_keys, functions = _reported.get(router, ((), {}))
@@ -196,7 +196,7 @@ def start_function(
 def start_gateway(
     router: RouterProcess, environment: dict[str, str]
 ) -> Iterator[Callable[..., Gateway]]:
-    """Start a gateway: start(FUNKER_…="…", **{"parser.READ_TIMEOUT_S": 1})."""
+    """Start a gateway: start_gateway(FUNKER_…="…", **{"parser.READ_TIMEOUT_S": 1})."""
     started: list[Gateway] = []
 
     def begin(**settings) -> Gateway:
@@ -249,7 +249,7 @@ def send_catalogue(
 def start_web_app(
     start_function: Callable[..., SupervisedReplica],
 ) -> Callable[..., SupervisedReplica]:
-    """Start a replica with a web server: web(**variables)."""
+    """Start a replica with a web server: start_web_app(**variables)."""
 
     def begin(**variables: str) -> SupervisedReplica:
         return start_function("", name="web", **web_settings(), **variables)

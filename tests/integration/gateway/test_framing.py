@@ -23,7 +23,7 @@ TWO_BYTE_RESPONSE = OK + b"content-length: 2\r\n\r\nok"
 CHUNKED = OK + b"transfer-encoding: chunked\r\n"
 CLOSE = b"connection: close\r\n\r\n"
 BAD_GATEWAY = b"HTTP/1.1 502 Bad Gateway"
-#: Headers that the gateway adds to every answer.
+#: Headers that the gateway adds to every response.
 GATEWAY_HEADERS = re.compile(rb"(date|x-[-\w]+|content-security-policy): .*\r\n")
 CHUNK = re.compile(rb"(?<=\r\n)[1-9a-f]\r\n(\w+)\r\n")
 
@@ -59,7 +59,7 @@ def received(client: socket.socket) -> bytes:
 def request(
     upstream_response: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: str = "raw"
 ) -> bytes:
-    """Return a request to which the server answers with these bytes."""
+    """Return a request to which the server responds with these bytes."""
     target = f"/function/web/{path}?{quote(upstream_response)}"
     return "\r\n".join([first % target, "Host: a", *lines, "", ""]).encode()
 
@@ -142,7 +142,7 @@ def request(
             BAD_GATEWAY,
         ),
         (
-            "RFC 9110, 15.2: interim answers",
+            "RFC 9110, 15.2: interim responses",
             "",
             b"HTTP/1.1 103 X\r\n\r\n" + TWO_BYTE_RESPONSE,
             b"HTTP/1.1 103 X\r\n\r\n" + TWO_BYTE_RESPONSE[:-4] + CLOSE + b"ok",
@@ -195,7 +195,7 @@ def test_every_response_has_one_date(gateway):
 
 @pytest.mark.smoke
 def test_pipelined_requests_get_responses_in_order_until_an_invalid_one(gateway):
-    """RFC 9112, 9.3.2, with both ways of answering."""
+    """RFC 9112, 9.3.2, with proxied responses and the gateway's own."""
     own = b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"
     with connect(gateway) as client:
         client.sendall(

@@ -17,7 +17,7 @@ from tests.waiting import SHORT_TIMEOUT_S, until
 def request_status(
     router: RouterProcess, start_gateway: Callable[..., Gateway]
 ) -> Callable[[str], int]:
-    """Send the first line of a request, and return the status of the answer."""
+    """Send the first line of a request, and return the status of the response."""
     port = free_port()
     start_gateway(FUNKER_CADDY_QUESTIONS=f"127.0.0.1:{port}")
 

@@ -16,7 +16,7 @@ from tests.integration.gateway.conftest import Gateway, send_catalogue
 from tests.waiting import until
 
 PAGE = "def handle(): return '<!doctype html><title>page</title>'"
-#: Answers with the cookies of the request, and tries to set one.
+#: Responds with the cookies of the request, and tries to set one.
 ECHO_COOKIES = """
     import funker
 
@@ -45,11 +45,13 @@ def port(
     start_gateway: Callable[..., Gateway],
     start_function: Callable[..., SupervisedReplica],
 ) -> str:
-    """The gateway's port, with the functions `page` and `tell`."""
+    """The gateway's port, with the functions `page` and `cookies`."""
     start_function(PAGE, name="page", FUNKER_ISOLATION="none")
-    start_function(ECHO_COOKIES, name="tell", FUNKER_ISOLATION="none")
-    send_catalogue(router, page={"http": {"host": "mine.localhost"}}, tell={})
-    gateway = start_gateway()  # now, since a running gateway asks for functions every few seconds
+    start_function(ECHO_COOKIES, name="cookies", FUNKER_ISOLATION="none")
+    send_catalogue(router, page={"http": {"host": "mine.localhost"}}, cookies={})
+    gateway = (
+        start_gateway()
+    )  # now, since a running gateway refreshes its cache only every few seconds
     until(lambda: gateway("/healthz", host="mine.localhost").body != b"ok\n", within=30)
     return str(gateway.port)
 
@@ -61,7 +63,7 @@ def test_only_pages_at_their_own_host_name_have_storage(page: Page, port: str) -
         "page.localhost:{}/function/page",
         "mine.localhost:{}/",
         "localhost:{}/function/page",
-        "tell.localhost:{}/function/page",
+        "cookies.localhost:{}/function/page",
     ):
         page.goto("http://" + address.format(port))
         assert page.title() == "page"
@@ -72,12 +74,12 @@ def test_only_pages_at_their_own_host_name_have_storage(page: Page, port: str) -
 def test_a_page_calls_other_functions_and_keeps_its_cookies(page: Page, port: str) -> None:
     page.goto(f"http://page.localhost:{port}/")
     page.evaluate("document.cookie = 'mine=1'")
-    assert fetch(page, "/function/tell") == [200, "none"]
-    page.goto(f"http://page.localhost:{port}/function/tell")
+    assert fetch(page, "/function/cookies") == [200, "none"]
+    page.goto(f"http://page.localhost:{port}/function/cookies")
     assert "none" in page.content()
     page.goto(f"http://page.localhost:{port}/")
     assert page.evaluate("document.cookie") == "mine=1"
-    page.goto(f"http://tell.localhost:{port}/")
+    page.goto(f"http://cookies.localhost:{port}/")
     assert fetch(page, "/") == [200, "theirs=1"]
 
 
@@ -89,15 +91,15 @@ def test_a_token_typed_for_a_page_doesn_t_let_the_page_call_other_functions(
     gateway_key: tuple[str, Key],
 ) -> None:
     start_function(PAGE, name="page", FUNKER_ISOLATION="none")
-    start_function(ECHO_COOKIES, name="tell", FUNKER_ISOLATION="none")
+    start_function(ECHO_COOKIES, name="cookies", FUNKER_ISOLATION="none")
     file, own = gateway_key
-    token = Key("ann", "", call=["page", "tell"], token=sha256(b"secret").hexdigest())
-    send_catalogue(router, [own, token], page={}, tell={})
+    token = Key("ann", "", call=["page", "cookies"], token=sha256(b"secret").hexdigest())
+    send_catalogue(router, [own, token], page={}, cookies={})
     gateway = start_gateway(FUNKER_KEY_FILE=file)
     until(lambda: gateway("/healthz", host="page.localhost").status == 401, within=30)
     page.goto(f"http://ann:secret@page.localhost:{gateway.port}/")
     page.goto(f"http://page.localhost:{gateway.port}/")
     assert page.title() == "page"
     assert fetch(page, "/")[0] == 200, "the browser sends the token again"
-    assert fetch(page, "/function/tell")[0] == 401
-    assert fetch(page, "/function/tell", Authorization="Bearer secret") == [200, "none"]
+    assert fetch(page, "/function/cookies")[0] == 401
+    assert fetch(page, "/function/cookies", Authorization="Bearer secret") == [200, "none"]

@@ -21,7 +21,7 @@ STREAMING_HANDLER = """
     import funker
     from reporting import report
 
-    def made(kind, to, until, fail):
+    def chunks(kind, to, until, fail):
         try:
             for n in range(to):
                 if n and fail:
@@ -33,7 +33,7 @@ STREAMING_HANDLER = """
             report("over")
 
     def handle(kind="text", to=2, until="", fail=0, status=0):
-        parts = made(kind, to, until, fail)
+        parts = chunks(kind, to, until, fail)
         if kind == "events":
             parts = (f"data: {part}\\n" for part in parts)
             return funker.Response(parts, headers={"Content-Type": "text/event-stream"})
@@ -42,11 +42,13 @@ STREAMING_HANDLER = """
 
 
 @pytest.fixture
-def parts(start_function: Callable[..., SupervisedReplica]) -> SupervisedReplica:
+def streaming_function(start_function: Callable[..., SupervisedReplica]) -> SupervisedReplica:
     return start_function(STREAMING_HANDLER, name="parts", **TEN_SLOTS)
 
 
-def test_text_is_streamed(gateway: Gateway, parts: SupervisedReplica, tmp_path: Path) -> None:
+def test_text_is_streamed(
+    gateway: Gateway, streaming_function: SupervisedReplica, tmp_path: Path
+) -> None:
     go = tmp_path / "go"
     connection = gateway.connect()
     connection.request("GET", f"/function/parts?until={go}")
@@ -71,7 +73,12 @@ def test_text_is_streamed(gateway: Gateway, parts: SupervisedReplica, tmp_path: 
     ],
 )  # fmt: skip
 def test_the_client_chooses_the_format_of_a_stream(
-    gateway: Gateway, parts: SupervisedReplica, query: str, accept: str, kind: str, body: bytes
+    gateway: Gateway,
+    streaming_function: SupervisedReplica,
+    query: str,
+    accept: str,
+    kind: str,
+    body: bytes,
 ) -> None:
     response = gateway(f"/function/parts?{query}", accept=accept)
     received = re.sub(rb"^id: funker/\w+\n", b"", response.body)
@@ -79,7 +86,7 @@ def test_the_client_chooses_the_format_of_a_stream(
 
 
 def test_a_stream_has_the_handler_s_status_and_headers(
-    gateway: Gateway, parts: SupervisedReplica
+    gateway: Gateway, streaming_function: SupervisedReplica
 ) -> None:
     response = gateway("/function/parts?status=202")
     assert (response.status, response.headers["x-a"], response.body) == (
@@ -143,7 +150,7 @@ def test_a_stream_must_match_its_content_length(
 )
 def test_comments_keep_a_quiet_event_stream_open(
     start_gateway: Callable[..., Gateway],
-    parts: SupervisedReplica,
+    streaming_function: SupervisedReplica,
     tmp_path: Path,
     kind: str,
     last: bytes,
@@ -154,7 +161,7 @@ def test_comments_keep_a_quiet_event_stream_open(
     query = f"kind={kind}&until={go}"
     connection.request("GET", f"/function/parts?{query}", headers={"Accept": "text/event-stream"})
     response = connection.getresponse()
-    # On a busy machine, comments may come before and after any part.
+    # On a busy machine, comments may come before and after any chunk.
     while b"part 0" not in response.readline():
         pass
     while response.readline() != b":\n":
@@ -175,7 +182,7 @@ def test_a_too_large_result_suggests_streaming(
 
 
 def test_a_failure_in_mid_stream_is_distinguishable_from_a_normal_end(
-    gateway: Gateway, parts: SupervisedReplica
+    gateway: Gateway, streaming_function: SupervisedReplica
 ) -> None:
     connection = gateway.connect()
     connection.request("GET", "/function/parts?fail=1")
@@ -206,14 +213,14 @@ def test_a_disconnect_stops_the_handler(
 
 
 def test_a_slow_client_does_not_slow_others_down(
-    gateway: Gateway, parts: SupervisedReplica
+    gateway: Gateway, streaming_function: SupervisedReplica
 ) -> None:
     slow = gateway.connect()
     slow.request("GET", "/function/parts?to=300000")
     response = slow.getresponse()
     for _ in range(20):
         assert gateway("/function/parts?to=1").body == b"part 0\n"
-    # The slow client reads only now. Its answer is whole, so no time limit has made room.
+    # The slow client reads only now. Its response is complete, so no timeout has ended it.
     assert response.read().count(b"\n") == 300_000
     slow.close()
 

@@ -83,7 +83,7 @@ def test_a_request_and_all_calls_it_causes_share_a_trace(
     assert (run.trace_id, run.parent_span_id) == (request.trace_id, request.span_id)
 
 
-#: Answers differently for each path.
+#: Responds differently for each path.
 HANDLER = """
 import funker
 

@@ -81,7 +81,7 @@ def test_a_client_that_sends_but_never_reads_gets_backpressure(gateway: Gateway)
     head = b"PUT /function/web/flood HTTP/1.1\r\nhost: a\r\ncontent-length: 1000000000\r\n\r\n"
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=1) as client:
         client.sendall(head)
-        time.sleep(0.2)  # the answer fills all buffers, and nothing tells when they are full
+        time.sleep(0.2)  # the response fills all buffers, and nothing signals when they are full
         sent = 0
         with contextlib.suppress(TimeoutError):
             while sent < 100_000_000:
@@ -97,7 +97,7 @@ def test_a_slow_download_does_not_block_the_next_request(gateway: Gateway) -> No
         ) as client:
             path = f"/function/web/long?{first}+{last}"
             client.sendall(f"GET {path} HTTP/1.1\r\nhost: a\r\n\r\n".encode())
-            time.sleep(0.02)  # the answer fills all buffers, and nothing tells when they are full
+            time.sleep(0.02)  # the response fills all buffers; no event signals when they are full
             received = 0
             while received < first + last:
                 received += len(client.recv(1 << 20))
@@ -117,7 +117,7 @@ def test_a_slow_download_does_not_block_the_next_request(gateway: Gateway) -> No
     ],
 )  # fmt: skip
 def test_a_response_passes_unchanged(gateway: Gateway, raw: str, status: int, body: bytes) -> None:
-    for _ in range(2):  # the next request gets an answer of its own
+    for _ in range(2):  # the next request gets a response of its own
         response = gateway(f"/function/web/raw?{quote(raw)}")
         assert (response.status, response.body) == (status, body)
 
@@ -215,7 +215,7 @@ def test_a_body_cannot_smuggle_a_second_request(gateway: Gateway, headers: str) 
     assert gateway("/function/web/third").json()["target"] == "/third"
 
 
-SWITCH = quote("HTTP/1.1 101 Go\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
+STATUS_101 = quote("HTTP/1.1 101 Go\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
 
 
 def test_a_new_host_name_works_at_once(
@@ -229,7 +229,7 @@ def test_a_new_host_name_works_at_once(
         send_catalogue(router, web={"http": {"host": host, "port": 1}})
         received = exchange(
             gateway,
-            f"GET /raw?{SWITCH} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\n"
+            f"GET /raw?{STATUS_101} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\n"
             "upgrade: websocket\r\n\r\n".encode(),
             until=b"hello",
         )
@@ -241,7 +241,7 @@ def test_a_new_host_name_works_at_once(
     assert gateway("/one", host="d.example").status == 404
 
 
-def test_a_function_without_websockets_handles_an_upgrade_request_as_a_plain_one(
+def test_a_function_without_websockets_ignores_an_upgrade_request(
     router: RouterProcess,
     start_function: Callable[..., SupervisedReplica],
     start_gateway: Callable[..., Gateway],
@@ -261,7 +261,7 @@ def _websocket(gateway: Gateway) -> socket.socket:
     """Open a WebSocket. The server goes on reading lines there, and takes them for requests."""
     client = socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S)
     client.sendall(
-        f"GET /function/web/raw?{SWITCH} HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\n"
+        f"GET /function/web/raw?{STATUS_101} HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\n"
         "upgrade: websocket\r\n\r\n".encode()
     )
     assert _receive(client, b"hello").startswith(b"HTTP/1.1 101 Go\r\n")
@@ -354,7 +354,7 @@ def test_a_web_app_serves_without_a_router_over_existing_leases(
     start_web_app()
     gateway = start_gateway()
     wait_until_proxied(gateway)
-    with _websocket(gateway):  # keeps a visit open until the router has stopped
+    with _websocket(gateway):  # keeps a lease open until the router has stopped
         router.stop()
     time.sleep(4 * leases.IDLE_TIMEOUT_S)
     assert gateway("/function/web/").status == 200
@@ -478,7 +478,7 @@ def test_one_of_several_gateways_shuts_down_without_losing_a_request(
     responses, closed_connections = list[int](), list[None]()
 
     def client() -> None:
-        """Send requests like a load balancer that hears of the end late."""
+        """Send requests like a load balancer that learns of the shutdown late."""
         while not is_over.is_set():
             gateway = surviving if is_known.is_set() else draining
             with contextlib.closing(gateway.connect()) as connection:

@@ -30,7 +30,7 @@ def callback_call(url: str, caller: str = "shop", body: bytes = b"3") -> Call:
 async def server(
     response: bytes, *, is_endless: bool = False, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[int, list[bytes]]]:
-    """Answer each connection with these bytes. Yields the port, and the headers of all requests."""
+    """Send these bytes on each connection. Yields the port, and the headers of all requests."""
     heads: list[bytes] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -38,7 +38,7 @@ def listed_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
 
 
 def stored_calls(machine: Machine, *words: str) -> list[dict[str, Any]]:
-    """Return the records in the jobs' database."""
+    """Return the records in the job store."""
     done = machine.funker("call", "funker.jobs", "do=calls", "--json", *words)
     assert done.code == 0, done.stderr
     records: list[dict[str, Any]] = json.loads(done.stdout)["calls"]
@@ -85,15 +85,16 @@ def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine:
     job = running_machine.funker("submit", "work", "x=7").stdout.strip()
     until(lambda: len(stored_calls(running_machine)) == 1, "the record")
     call = stored_calls(running_machine)[0]["id"]
-    by_hand = running_machine.funker("call", "work", "-v").stderr.split()[1]
+    manual_call_id = running_machine.funker("call", "work", "-v").stderr.split()[1]
     running_machine.deploy(version.format(2), "work", env={"COLOUR": "blue"})
     done = running_machine.funker("replay", call[:12])
     assert (done.code, done.stdout) == (0, '[1,7,"blue"]\n'), done.stderr
     assert "once more" in done.stderr
     until(
-        lambda: by_hand in {record["id"] for record in stored_calls(running_machine)}, "the record"
+        lambda: manual_call_id in {record["id"] for record in stored_calls(running_machine)},
+        "the record",
     )
-    refused = running_machine.funker("replay", by_hand)
+    refused = running_machine.funker("replay", manual_call_id)
     assert "is not the call of a job" in refused.stderr
     assert "there is no job" in running_machine.funker("replay", "abcdef").stderr
     # The next run uses a version that doesn't end.
@@ -145,7 +146,7 @@ def test_without_the_job_service_the_router_s_history_remains(running_machine: M
     finally:
         os.kill(jobs, signal.SIGCONT)
     until(lambda: len(stored_calls(running_machine)) == 1, "the record")
-    # Only the jobs' process was killed, not the router, so nothing is missing.
+    # Only the job service was killed, not the router, so nothing is missing.
     kill(jobs)
     until(
         lambda: running_machine.status()["children"].get("jobs") not in (None, jobs),

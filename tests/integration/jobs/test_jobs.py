@@ -126,7 +126,7 @@ def handle(data: bytes):
 CALLBACK = """
 import os
 def handle(id, state, size, **_):
-    with open(os.environ["TOLD"], "w") as file:
+    with open(os.environ["CALLBACK_FILE"], "w") as file:
         file.write(f"{id} {state} {size}")
 """
 
@@ -136,17 +136,20 @@ def test_a_job_may_be_as_large_as_a_call(running_machine: Machine, runs_dir: Pat
     running_machine.deploy(LARGE, "large", isolation="process", slots=1)
     running_machine.deploy(
         CALLBACK,
-        "told",
+        "callback",
         isolation="process",
-        env={"TOLD": str(runs_dir / "told")},
+        env={"CALLBACK_FILE": str(runs_dir / "callback")},
         writable=(str(runs_dir),),
     )
     large = funker.function("large")
     payload = os.urandom(16 * 1024 * 1024)
-    job = large.later(callback="told").submit(payload)
+    job = large.later(callback="callback").submit(payload)
     assert job.result(WAIT_TIMEOUT_S) == payload
-    until(lambda: (runs_dir / "told").exists(), "the callback")
-    until(lambda: (runs_dir / "told").read_text() == f"{job.id} done {len(payload)}", "its words")
+    until(lambda: (runs_dir / "callback").exists(), "the callback")
+    until(
+        lambda: (runs_dir / "callback").read_text() == f"{job.id} done {len(payload)}",
+        "its content",
+    )
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 16777216"):
         large.submit(payload + b"1")
     assert large.submit(b"1").result(WAIT_TIMEOUT_S) == b"1"

@@ -35,7 +35,7 @@ def running_machine(machine: Machine, postgres: Postgres) -> Machine:
 
 @pytest.fixture
 def second_job_service(running_machine: Machine) -> Iterator[subprocess.Popen[bytes]]:
-    """A second jobs' process beside the controller's own."""
+    """A second job service beside the controller's own."""
     processes = controller_processes(
         StateDirectory.of(running_machine.environ), running_machine.environ
     )

@@ -27,7 +27,7 @@ __all__ = ["runs_dir"]
 
 @contextlib.contextmanager
 def full_disk(machine: Machine) -> Iterator[None]:
-    """The jobs' process can't extend or create files."""
+    """The job service can't extend or create files."""
     pid = machine.status()["children"]["jobs"]
     _, hard_limit = resource.prlimit(pid, resource.RLIMIT_FSIZE)
     before = resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, hard_limit))

@@ -85,7 +85,7 @@ class Machine:
         return decode_value(result.content_type, result.body or b"")
 
     def call_in_background(self, function: str = "add", /, **arguments) -> Callable[[], Any]:
-        """Make a call in a thread. Returns a function that waits for the answer."""
+        """Make a call in a thread. Returns a function that waits for the result or error."""
         outcomes: list[Any] = []
 
         def call() -> None:
@@ -99,7 +99,7 @@ class Machine:
 
         def wait():
             thread.join(WAIT_TIMEOUT_S)
-            assert outcomes, "the call has no answer"
+            assert outcomes, "the call has no outcome"
             return outcomes[0]
 
         return wait
@@ -225,7 +225,7 @@ class ForegroundCommand:
         """Wait until the command has printed these texts."""
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while any(self.stderr.count(text) < times for text in texts):
-            assert time.monotonic() < deadline, f"never said: {texts}\n{self.stderr}"
+            assert time.monotonic() < deadline, f"never printed: {texts}\n{self.stderr}"
             time.sleep(0.02)
 
     def call(self, *words: str) -> Finished:

@@ -49,7 +49,7 @@ class Callback(NamedTuple):
 
 @pytest.fixture
 def callback_server() -> Iterator[tuple[str, queue.Queue[Callback]]]:
-    """A server for callbacks, which answers the first with an error: the URL and the requests."""
+    """A server for callbacks, which fails the first one: the URL and the requests."""
     callbacks: queue.Queue[Callback] = queue.Queue()
     statuses = iter([503])
 
@@ -78,7 +78,7 @@ def machine() -> Iterator[Machine]:
 
 @pytest.fixture(scope="module")
 def send_request(machine: Machine) -> Callable[..., Response]:
-    """ask("POST", "/async-function/order", {"n": 1}, Authorization="Bearer …")"""
+    """send_request("POST", "/async-function/order", {"n": 1}, Authorization="Bearer …")"""
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     for name, public in (("order", True), ("secret", False)):
@@ -135,7 +135,7 @@ def test_an_idempotency_key_creates_one_job_and_refuses_other_input(
     )
     other = send_request("POST", "/async-function/order", {"n": 8}, **once)
     assert (other.status, other.json()["error"]) == (422, "key_reused")
-    assert first not in str(other.json())  # or a client could guess keys and read answers
+    assert first not in str(other.json())  # or a client could guess keys and read results
 
 
 def test_a_guessed_key_does_not_find_an_anonymous_job(

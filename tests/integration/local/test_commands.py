@@ -273,7 +273,7 @@ def test_an_invalid_or_unsupported_command_is_refused_and_changes_nothing(
 
 
 def _stored_settings(user_with_add: User):
-    """Return the function's state without live figures."""
+    """Return the function's state without live statistics."""
     (shown,) = json.loads(user_with_add.ok("inspect", "add", "-o", "json"))
     del shown["live"]
     return shown

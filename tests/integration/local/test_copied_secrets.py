@@ -36,13 +36,13 @@ def output_on_a_terminal(words, *, env, cwd):
 
 
 def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_machine):
-    site = shared_machine.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
+    source = shared_machine.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
     # The spinner would shorten a progress message to one line, and then erase it.
-    assert WARNING in output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=site)
+    assert WARNING in output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=source)
     assert ".env" in shared_machine.call("site")
 
-    (site / ".dockerignore").write_text(".env\n")
-    assert ".env" not in shared_machine.funker.ok("deploy", cwd=site).stderr
+    (source / ".dockerignore").write_text(".env\n")
+    assert ".env" not in shared_machine.funker.ok("deploy", cwd=source).stderr
     assert ".env" not in shared_machine.call("site")
 
 

@@ -51,7 +51,7 @@ def _main_process(machine) -> int:
 def _worker(machine) -> int:
     workers: list[str] = []
 
-    def has_worker() -> bool:  # a replica that has just answered has no worker any more
+    def has_worker() -> bool:  # a replica that has just finished a call has no worker
         first = machine.replicas()[0]
         main_pid = first["pid"]
         with contextlib.suppress(OSError):
@@ -75,7 +75,7 @@ def _kill(machine, find: Callable[[Any], int]) -> None:
         try:
             parent = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
             os.kill(pid, signal.SIGKILL)
-        except (ProcessLookupError, FileNotFoundError):  # ended by itself, after an answer
+        except (ProcessLookupError, FileNotFoundError):  # ended by itself, after a result
             return False
         return True
 
@@ -84,14 +84,14 @@ def _kill(machine, find: Callable[[Any], int]) -> None:
     if find is not _agent:  # until the agent notices, calls may go to the dead replica
         until(
             lambda: not {pid, parent} & {replica["pid"] for replica in machine.replicas()},
-            "the news of it",
+            "the agent to notice",
         )
 
 
 VICTIMS = {
     "router": _child("router"),
     "reconciler": _child("reconciler"),
-    "front": _main_process,
+    "main": _main_process,
     "worker": _worker,
 }
 
@@ -102,7 +102,7 @@ VICTIMS = {
         "router",
         "worker",
         pytest.param("reconciler", marks=pytest.mark.release),
-        pytest.param("front", marks=pytest.mark.release),
+        pytest.param("main", marks=pytest.mark.release),
     ],
 )
 def test_the_next_call_succeeds_after_a_process_is_killed(running_machine, victim: str) -> None:
@@ -116,7 +116,7 @@ def test_the_next_call_succeeds_after_a_process_is_killed(running_machine, victi
 
 @pytest.mark.release
 def test_a_result_sent_just_before_the_router_died_delays_no_later_call(running_machine) -> None:
-    """The only replica can't know that the caller has received the answer."""
+    """The only replica can't know that the caller has received the result."""
     running_machine.deploy(ADD)
     router = VICTIMS["router"](running_machine)
     content_type, body = encode_value({"x": 1, "y": 1})
@@ -174,7 +174,7 @@ def test_a_call_survives_a_kill_of_the_controller_and_runs_once(
     until(runs.exists, "the call to run")
     os.kill(_agent(running_machine), signal.SIGKILL)
     if again == "later":
-        # The busy replica stays: it finishes the call, then keeps the answer for the caller.
+        # The busy replica stays: it finishes the call, then keeps the result for the caller.
         until(lambda: len(running_machine.processes()) <= 2, "the end of what is idle")
         time.sleep(2.5)
         assert running_machine.processes()
@@ -201,8 +201,8 @@ def test_processes_of_a_handler_end_with_a_killed_replica(running_machine) -> No
 
         def handle(file):
             child = subprocess.Popen(["sleep", "100"])
-            with open(file + ".new", "w") as told:
-                told.write(str(child.pid))
+            with open(file + ".new", "w") as pid_file:
+                pid_file.write(str(child.pid))
             import os; os.rename(file + ".new", file)
             child.wait()
         """
@@ -224,7 +224,7 @@ def test_down_stops_the_processes_of_a_killed_controller(running_machine) -> Non
     wait_for_result = running_machine.call_in_background(file=str(runs), seconds=1, deadline=3)
     until(runs.exists, "the call to run")
     os.kill(_agent(running_machine), signal.SIGKILL)
-    # The caller gives up, so the replica keeps an answer for nothing.
+    # The caller gives up, so the replica keeps a result for nothing.
     assert isinstance(wait_for_result(), RouterUnavailable)
     changes = running_machine.down()
     assert "cleaned up after a controller that was killed" in changes[0]
@@ -241,15 +241,15 @@ import funker, os, subprocess
 
 def handle(file):
     child = subprocess.Popen(["sleep", "100"])
-    with open(file + ".new", "w") as told:
-        told.write(f"{os.getpid()} {child.pid}")
+    with open(file + ".new", "w") as pid_file:
+        pid_file.write(f"{os.getpid()} {child.pid}")
     os.rename(file + ".new", file)
     child.wait()
 
-def answer(file):
+def handle_or_skip(file):
     return handle(file) if file else "done"
 
-funker.handle(answer)
+funker.handle(handle_or_skip)
 """
 DOCKERFILE = """
 FROM funker-python

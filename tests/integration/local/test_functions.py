@@ -180,11 +180,11 @@ def test_no_call_fails_while_a_function_is_updated(running_machine) -> None:
     try:
         running_machine.deploy(version.format(2), replicas=2)
         seen = len(results)
-        until(lambda: len(results) > seen + 3, "more answers")
+        until(lambda: len(results) > seen + 3, "more results")
     finally:
         stop.set()
         thread.join()
-    # Both versions answer during the deploy, and only the new version afterwards.
+    # Both versions serve during the deploy, and only the new version afterwards.
     assert set(results[: seen + 1]) <= {1, 2}
     assert set(results[seen + 1 :]) == {2}
 

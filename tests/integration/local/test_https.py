@@ -19,7 +19,7 @@ from tests.integration.local.conftest import Machine, TemporaryMachine, kill
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-#: Answers with the request's headers, or with a stream that never ends.
+#: Responds with the request's headers, or with a stream that never ends.
 SHOP = """
     import itertools
     import time

@@ -36,7 +36,7 @@ class KeyHolder:
         self.file.write_text(file)
 
     def call(self, function: str) -> tuple[str, str]:
-        """Return the answer, and the last line of the error."""
+        """Return the result, and the last line of the error."""
         inherited = {
             name: text for name, text in os.environ.items() if not name.startswith("FUNKER_")
         }
@@ -175,12 +175,12 @@ def test_rotating_a_functions_key_loses_no_call(running_machine, isolation: str)
     with ThreadPoolExecutor() as threads, running_machine.backend.controller() as controller:
         until(lambda: controller.query("status")["functions"]["add"]["busy"], "the long call")
         calling = [threads.submit(call) for _ in range(3)]
-        until(lambda: len(results) > 3, "answers before it")
+        until(lambda: len(results) > 3, "results before the rotation")
         try:
             rotate_key(running_machine.backend, "add")
             assert not controller.query("key", id=old)
             seen = len(results)
-            until(lambda: len(results) > seen + 3, "answers after it")
+            until(lambda: len(results) > seen + 3, "results after the rotation")
         finally:
             done.set()
         for future in calling:

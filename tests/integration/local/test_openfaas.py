@@ -47,7 +47,7 @@ def machine(shared: tuple[Machine, int, str]) -> Iterator[Machine]:
 
 @pytest.fixture
 def send_request(shared: tuple[Machine, int, str]) -> Callable[..., Response]:
-    """Send a request with credentials for `funker.fleet`: ask("GET", "/system/info")."""
+    """Send a request as an administrator: send_request("GET", "/system/info")."""
     _, port, password = shared
 
     def send_request(method: str, path: str, body=None, **headers: str) -> Response:
@@ -76,7 +76,7 @@ def test_faas_cli_s_requests_get_the_responses_that_it_expects(
         assert version["sha"]
         assert version["release"]
 
-    # deploy: PUT, then POST if the answer is 404
+    # deploy: PUT, then POST if the status is 404
     machine.deploy(ADD)
     image = machine.backend.find("add").image
     labels = {"team": "shop", "com.openfaas.scale.min": "2"}
@@ -201,7 +201,7 @@ def test_names_with_path_traversal_are_refused(
     directories = (state.root, state.functions, state.keys)
 
     def files() -> list[Path]:
-        """Return all files except the jobs' database, which appears during the test."""
+        """Return all files except the job store, which appears during the test."""
         paths = [
             file for directory in directories if directory.exists() for file in directory.iterdir()
         ]

@@ -137,7 +137,7 @@ def test_two_deploys_at_once_install_once(running_machine) -> None:
     def deploy(name: str) -> None:
         try:
             running_machine.deploy_source(source, name)
-        except BaseException as error:  # noqa: BLE001 - told below
+        except BaseException as error:  # noqa: BLE001 - asserted below
             errors.append(error)
 
     threads = [threading.Thread(target=deploy, args=[name]) for name in ("one", "two")]

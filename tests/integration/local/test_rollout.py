@@ -22,7 +22,7 @@ time.sleep({seconds})
 def handle():
     return {version}
 """
-#: Finishes loading only after each caller has got more answers. So if a call waits for the load,
+#: Finishes loading only after each caller has got more results. So if a call waits for the load,
 #: both wait forever.
 LOADS_DURING_CALLS = """
 import os, time
@@ -44,7 +44,7 @@ class Callers:
     def __init__(self, machine, threads: int) -> None:
         self._machine = machine
         self._ended = threading.Event()
-        #: A file for each thread, which grows by one byte with each answer.
+        #: A file for each thread, which grows by one byte with each result.
         self.counters = [str(machine.sources / f"answers-{number}") for number in range(threads)]
         self._threads = [
             threading.Thread(target=self._call, args=[counter]) for counter in self.counters
@@ -84,13 +84,13 @@ def test_no_call_waits_for_a_new_version_to_load(
     with Callers(shared_machine, threads=2) as callers:
         code = LOADS_DURING_CALLS.format(seconds=load_s, counters=callers.counters)
         shared_machine.deploy(code, **wanted)
-        until(lambda: callers.results[-1] == 2, "an answer of the new version")
+        until(lambda: callers.results[-1] == 2, "a result of the new version")
     assert set(callers.results) == {1, 2}
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
 def test_after_a_deploy_no_call_reaches_the_old_version(shared_machine, isolation: str) -> None:
-    """The old replica hears late that it shall stop."""
+    """The old replica is suspended, so it handles its SIGTERM late."""
     shared_machine.deploy(LOADS.format(seconds=0, version=1), isolation=isolation)
     (old,) = shared_machine.replicas()
     os.kill(old["pid"], signal.SIGSTOP)

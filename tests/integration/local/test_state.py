@@ -51,7 +51,7 @@ def test_the_controllers_processes_have_names_and_none_of_the_agents_files(runni
         assert words == [b"python3", b"-m", f"funker.{name}".encode()]
         files = []
         for entry in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(FileNotFoundError):  # closed since the process was asked
+            with contextlib.suppress(FileNotFoundError):  # closed since the directory was listed
                 files.append(entry.readlink())
         assert running_machine.root / "lock" not in files
         locks = [file for file in files if file.parent == running_machine.root / "run"]

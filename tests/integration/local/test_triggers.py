@@ -40,7 +40,7 @@ SHOP = """
 
 
 def call_job_service(machine: Machine, do: str, **fields):
-    """Ask `funker.jobs`, and ask again if the jobs' process is killed meanwhile."""
+    """Call `funker.jobs`, and retry if the job service is killed meanwhile."""
     content_type, body = encode_value({"do": do, **fields})
     with machine.backend.transport() as transport:
         result = invoke(transport, "funker.jobs", body, content_type, deadline=90, idempotent=True)
@@ -124,7 +124,7 @@ def test_an_event_over_http_outlasts_a_crash_of_the_job_service(machine: Machine
     os.kill(jobs_process, signal.SIGSTOP)
     with subprocess.Popen(curl, stdout=subprocess.PIPE) as request:
         try:
-            until(has_the_call, "the request at the jobs' process")
+            until(has_the_call, "the request at the job service")
         finally:
             os.kill(jobs_process, signal.SIGKILL)
         response = json.loads(request.communicate()[0])

@@ -123,7 +123,7 @@ def test_a_404_names_the_reconciler_if_the_router_cannot_learn_of_the_function(
 
     os.kill(reconciler, signal.SIGSTOP)
     try:
-        # Until its next report is overdue, the router may answer from the last one.
+        # Until its next report is overdue, the router may respond from the last one.
         until(lambda: hint().startswith("the reconciler isn't responding"))
     finally:
         os.kill(reconciler, signal.SIGCONT)

@@ -81,7 +81,7 @@ class Router:
         return Keys(router=public, public=public, secret=secret)
 
     async def status(self):
-        """Ask like a client, until an answer comes."""
+        """Query the router's status like a client."""
         names = ("ROUTER_PUBLIC", "CLIENT_PUBLIC", "CLIENT_SECRET")
         dealer = self._context.socket(zmq.DEALER)
         try:
@@ -221,7 +221,7 @@ class LogCollector(logging.Handler):
         logger.removeHandler(self)
 
     async def wait_for_line(self, text):
-        """Return the first line with these words."""
+        """Wait for a line with this text, and return it."""
         async with asyncio.timeout(SHORT_TIMEOUT_S):
             while not (matches := [line for line in self.lines if text in line]):
                 self._has_new_line.clear()
@@ -270,7 +270,7 @@ async def test_the_reconciler_sends_all_functions_to_the_router(reconciler_log, 
     )
     await reconciler_log.wait_for_line(
         "no suitable node"
-    )  # this comes after the router has answered
+    )  # this comes after the router has replied
     assert reconciler_log.lines == [
         "found 1 function: shop_add",
         "mul is new: 1 replica wanted",
@@ -481,7 +481,7 @@ async def test_a_reconciler_with_the_wrong_key_is_refused_and_logs_why(router):
 
 @pytest.fixture
 def start_reconciler(router, environment):
-    """Start the reconciler's process beside the router: start(FUNKER_BACKEND=...)."""
+    """Start the reconciler's process beside the router: start_reconciler(FUNKER_BACKEND=...)."""
     started = []
 
     def run(**variables):
@@ -528,10 +528,10 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start_reconciler):
             listener.listen()
             listener.settimeout(SHORT_TIMEOUT_S)
             process = start_reconciler(DOCKER_HOST=f"unix://{path}")
-            connection, _ = listener.accept()  # an engine that accepts, and never answers
+            connection, _ = listener.accept()  # an engine that accepts, and never responds
             with connection:
                 process.terminate()
-                process.communicate(timeout=SHORT_TIMEOUT_S)  # the engine has 60 s to answer
+                process.communicate(timeout=SHORT_TIMEOUT_S)  # the engine has 60 s to respond
         finally:
             path.unlink()
     assert process.returncode == 0

@@ -21,7 +21,7 @@ def router(tmp_path, environment, monkeypatch):
 
 @pytest.fixture
 def start_replicas(start_replica, router):
-    """Start replicas of a function: pool(2)."""
+    """Start replicas of a function: start_replicas(2)."""
 
     def start(number=1, code=WORK, name="work"):
         return [start_replica(code, name=name, **router.variables) for _ in range(number)]

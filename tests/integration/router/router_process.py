@@ -142,7 +142,7 @@ class RouterProcess:
 
 
 class RawPeer:
-    """A bare DEALER: a caller, a replica, or a stranger."""
+    """A bare DEALER: a caller, a replica, or an unauthorized peer."""
 
     def __init__(self, context, endpoint, keys, name):
         self.socket = context.socket(zmq.DEALER)
@@ -157,7 +157,7 @@ class RawPeer:
         self.socket.send_multipart(encode(message))
 
     def try_to_send(self, *messages):
-        """Send messages that the router may refuse. A refused guest has no connection any more."""
+        """Send messages that the router may refuse. A refused peer has no connection any more."""
         self.socket.sndtimeo = 0
         with contextlib.suppress(zmq.Again):
             for message in messages:
@@ -172,11 +172,11 @@ class RawPeer:
         raise TimeoutError(f"no {' or '.join(kind.kind for kind in kinds)}")
 
     def gets_no_call(self, milliseconds):
-        """Whether no call comes for so long. On a busy machine, signs of life may come first."""
+        """Whether no call comes for so long. On a busy machine, heartbeats may come first."""
         return not any(isinstance(message, Call) for message in self._receive_all(milliseconds))
 
     def gets_nothing(self, milliseconds=0):
-        """Whether only signs of life come for so long."""
+        """Whether only heartbeats come for so long."""
         return all(isinstance(message, Ping) for message in self._receive_all(milliseconds))
 
     def _receive_all(self, milliseconds):
@@ -184,14 +184,14 @@ class RawPeer:
             yield decode(self.socket.recv_multipart())
 
     def query(self, what, **fields):
-        """Ask until there is an answer. A dying router loses questions."""
+        """Repeat a query until there is a reply. A dying router loses queries."""
         for number in itertools.islice(self._numbers, 100):
             self.send(Query(number=number, what=what, **fields))
             while self.socket.poll(300):
                 reply = decode(self.socket.recv_multipart())
                 if isinstance(reply, Reply) and reply.number == number:
                     return json.loads(reply.body)
-        raise TimeoutError("the router doesn't answer")
+        raise TimeoutError("the router doesn't reply")
 
     def attach(self):
         self.send(Ping(number=0))
@@ -215,7 +215,7 @@ class RawPeer:
         return session
 
     def handle_call(self, body=b"1"):
-        """Like a replica, receive a call and answer it."""
+        """Like a replica, receive a call and send its result."""
         call = self.receive(Call)
         self.send(Accept(id=call.id))
         self.send(Result(id=call.id, body=body))

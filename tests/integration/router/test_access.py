@@ -40,7 +40,7 @@ class KeyOwners:
         self.secrets = {}
 
     def __call__(self, name, **grants):
-        """Make a key, tell the router, and return a guest with the key."""
+        """Make a key, send it to the router, and return a peer with the key."""
         public, secret = zmq.curve_keypair()
         self.keys[name] = Key(name, public.decode(), **grants)
         self.secrets[name] = Keys(self.router.keys.router, public, secret)
@@ -150,7 +150,7 @@ def test_a_call_belongs_to_its_callers_key(router, key_owners):
         eve.send(sent)
     assert [eve.receive(Error).code for _ in range(2)] == ["unauthorized"] * 2
     eve.attach()
-    assert replica.gets_nothing(100)  # neither a question nor a CANCEL, nor an ACK
+    assert replica.gets_nothing(100)  # neither a resent CALL nor a CANCEL, nor an ACK
     assert refusal_count(router) == 3
     # The owner may use another connection as well.
     again = key_owners.reconnect("ann")

@@ -9,8 +9,8 @@ from tests.integration.router.router_process import RouterProcess
 
 MIB = 1024 * 1024
 CODE = """
-def handle(data: bytes = b"", answer: int = 0):
-    return bytes(answer) or len(data)
+def handle(data: bytes = b"", result_size: int = 0):
+    return bytes(result_size) or len(data)
 """
 
 
@@ -34,9 +34,9 @@ def test_a_result_above_the_callers_limit_leaves_its_other_calls_alone(
     )
     monkeypatch.setenv("FUNKER_MAX_BODY", str(MIB))
     large = funker.function("large")
-    others = [threads.submit(large, answer=MIB) for _ in range(8)]
+    others = [threads.submit(large, result_size=MIB) for _ in range(8)]
     with pytest.raises(funker.PayloadTooLarge, match=f"{8 * MIB} bytes, the limit is {MIB}"):
-        large(answer=8 * MIB)
+        large(result_size=8 * MIB)
     assert {len(other.result()) for other in others} == {MIB}
 
 
@@ -57,5 +57,5 @@ def test_a_body_above_the_routers_limit_is_not_sent(limited_router, start_replic
         work(bytes(4 * MIB))
     assert work(bytes(MIB)) == MIB
     with pytest.raises(funker.PayloadTooLarge, match=f"the limit is {MIB}"):
-        work(answer=4 * MIB)
+        work(result_size=4 * MIB)
     assert work(b"1") == 1

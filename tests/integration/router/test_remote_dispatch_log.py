@@ -59,7 +59,7 @@ def test_a_router_reads_the_dispatch_log_of_another_node(tmp_path: Path, port: i
 
     first.append(OTHER_ID, REPLICA, 1)
     now = time.monotonic()
-    assert second.find({FIRST: 1}, OTHER_ID, now) is None, "what was lent is older than this"
+    assert second.find({FIRST: 1}, OTHER_ID, now) is None, "the fetched copy is older than this"
     assert until(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
 
 

@@ -43,14 +43,14 @@ from tests.waiting import SHORT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
 ECHO = "def handle(**kwargs): return kwargs"
-#: The limits after which the router gives up a silent peer, and a disconnected caller.
+#: The limits after which the router drops an unresponsive peer, and a disconnected caller.
 LOST_AFTER_LIMIT = "funker.router.core.state.liveness:LOST_AFTER_S"
 RECONNECT_GRACE_LIMIT = "funker.router.core.state.liveness:Peer.reconnect_grace_s"
 
 
 @pytest.fixture
 def caller(router, environment):
-    """Start a process that makes a single call and prints the answer: caller(n=1)."""
+    """Start a process that makes a single call and prints the result: caller(n=1)."""
     code = "import funker, json, sys; print(funker.call('work', **json.loads(sys.argv[1])))"
     started = []
 
@@ -113,7 +113,7 @@ def test_a_replica_with_slots_runs_as_many_calls_at_once_and_stays(
     (replica_status,) = status["replicas"]
     assert status["slots"] == 3
     assert replica_status["residue"].endswith(f"calls share {tmp_path}")
-    # A replica told to leave takes no more calls, and the next replica does.
+    # A draining replica takes no more calls, and the next replica does.
     os.kill(replica.main_pid, signal.SIGTERM)
     assert [work()(n=n)[0] for n in range(5)] == list(range(5))
     assert replica.next_exit().status == 0
@@ -143,7 +143,7 @@ def test_a_call_waits_for_a_replica_and_ends_by_its_deadline(
 
 
 def test_of_2000_calls_at_once_each_is_served_or_rejected_in_time(start_replica, router):
-    """The deadline leaves a busy machine seconds to send most calls away after half of the time.
+    """The deadline leaves a busy machine seconds to reject most calls after half of the time.
 
     A call that the router hasn't ended by its deadline raises `DeadlineExceeded` in the caller.
     """
@@ -597,7 +597,7 @@ def test_a_stalled_callers_queued_call_waits_for_the_caller(
     assert run_counts(replicas) == once_each([1, 2, 3])
 
 
-# Questions
+# Queries
 
 
 def test_the_status_shows_replicas_and_their_calls(start_replicas, router, reports, threads):
@@ -667,7 +667,7 @@ def test_a_snapshot_sets_aliases_and_its_reply_has_the_status(router, threads):
     started = time.monotonic()
     reply = router.send_catalogue(shop_work={"names": ["work"], **settings}, shop_works=other)
     assert reply["functions"]["shop_work"]["free"] == 1
-    assert "image" not in reply["functions"]["shop_work"], "who has told it knows it"
+    assert "image" not in reply["functions"]["shop_work"], "the reconciler knows it already"
     status = router.query("status")
     assert 0 <= status["snapshot_age_s"] <= time.monotonic() - started + ROUNDING_S
     work_status, other_status = (status["functions"][n] for n in ("shop_work", "shop_works"))
@@ -688,7 +688,7 @@ def test_a_snapshot_sets_aliases_and_its_reply_has_the_status(router, threads):
 
 
 def test_the_router_pushes_demand_for_queued_calls_to_the_latest_reconciler(router):
-    """The reconciler doesn't ask again, so the router must speak first."""
+    """The reconciler doesn't poll, so the router must push."""
     earlier, reconciler, caller = (
         router.connect_as_reconciler(),
         router.connect_as_reconciler(),
@@ -708,7 +708,7 @@ def test_the_router_pushes_demand_for_queued_calls_to_the_latest_reconciler(rout
     assert len(demands) <= 1 + (time.monotonic() - called_at) / MIN_DEMAND_INTERVAL_S
     assert (demands[0]["starting"], demands[0]["free"]) == (0, 0)
     assert demands[-1]["arrivals_fast"] > 0
-    assert earlier.gets_nothing(), "who has spoken last is told"
+    assert earlier.gets_nothing(), "only the latest reconciler gets the demand"
 
 
 def test_calls_work_after_the_reconciler_disconnects(router):

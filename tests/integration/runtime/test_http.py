@@ -75,7 +75,7 @@ def javascript(start_replica, tmp_path):
 
 @pytest.fixture(params=["python", "node"])
 def replica(request, isolation):
-    """A function that answers with the request, a status and a header."""
+    """A function that responds with the request, a status and a header."""
     options = {"FUNKER_ISOLATION": isolation, "FUNKER_SLOTS": "1"}
     if request.param == "python":
         return request.getfixturevalue("start_replica")(PYTHON, **options)

@@ -15,19 +15,19 @@ from funker.protocol.messages import Pong
 from tests.integration.conftest import free_port
 from tests.integration.runtime.test_http import HTTP, outcome
 
-#: Does what the query says, or answers with the request. It is healthy from the second question on.
+#: Acts on the URL, or echoes the request. It is healthy from the second health check on.
 SERVER = """
 import http.server, json, os
 
 print("starting", flush=True)
-asked = []
+health_checks = []
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def handle_any(self):
         if self.path == "/_/health":
-            asked.append(self.path)
-            return self.answer(200 if len(asked) > 1 else 503, b"")
+            health_checks.append(self.path)
+            return self.respond(200 if len(health_checks) > 1 else 503, b"")
         body = self.rfile.read(int(self.headers["content-length"]))
         if "die" in self.path:
             print("dying", flush=True)
@@ -36,16 +36,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.close_connection = True
             return
         if "large" in self.path:
-            return self.answer(200, bytes(2_000_000))
+            return self.respond(200, bytes(2_000_000))
         if "fail" in self.path or body == b'"fail"':
-            return self.answer(500, b"no luck")
-        seen = [self.command, self.path, self.headers["x-name"], body.decode(), len(asked)]
-        self.answer(201, json.dumps(seen).encode(), "application/json")
+            return self.respond(500, b"no luck")
+        seen = [self.command, self.path, self.headers["x-name"], body.decode(), len(health_checks)]
+        self.respond(201, json.dumps(seen).encode(), "application/json")
         print("answered", flush=True)
 
     do_GET = do_POST = do_PATCH = handle_any
 
-    def answer(self, status, body, kind="text/plain"):
+    def respond(self, status, body, kind="text/plain"):
         self.send_response(status)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(body)))
@@ -184,7 +184,7 @@ import socket
 listening = []
 threading.Thread(target=later, daemon=True).start()
 """
-    code = behind + SERVER.replace("len(asked)]", "len(listening)]")
+    code = behind + SERVER.replace("len(health_checks)]", "len(listening)]")
     replica = server(code, http_upstream_url=f"http://127.0.0.1:{port}")
     assert replica()[-1] == 1
 

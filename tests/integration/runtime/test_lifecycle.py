@@ -164,7 +164,7 @@ def test_a_caller_that_disconnects_without_an_ack_frees_the_replica(start_replic
     caller.call()
     outcome = caller.receive(Result)
     caller.close()
-    assert replica.next_exit().status == 0  # HOLD_S is longer than the patience
+    assert replica.next_exit().status == 0  # the outcome's retention is longer than this waits
     assert replica() != int(outcome.body)
 
 
@@ -205,7 +205,7 @@ def test_after_sigterm_an_open_call_finishes_and_delivers_its_result(
         (replica.directory / "go").touch()
         caller.receive(Result)
     os.kill(replica.main_pid, signal.SIGTERM)
-    # By this answer, the replica has seen the signal, and still knows the call.
+    # By this reply, the replica has seen the signal, and still knows the call.
     caller.send(call.replace(resend=True))
     outcome = caller.receive(Accept if state == "running" else Result)
     assert outcome.id == call.id
@@ -221,7 +221,7 @@ def test_sigterm_during_the_start_ends_it(start_replica, milliseconds):
     replica = start_replica(PID)
     time.sleep(milliseconds / 1000)  # the test needs this moment
     os.kill(replica.main_pid, signal.SIGTERM)
-    # The signal itself ends a front that doesn't listen for signals yet.
+    # The signal itself ends a main process that doesn't listen for signals yet.
     assert replica.next_exit().status in (0, -signal.SIGTERM)
 
 
@@ -251,7 +251,7 @@ def test_a_replica_works_without_features_of_linux(start_replica, connect_peer):
         replica.function(timeout=0.3)()
     assert replica.next_exit().status == 0
     connect_peer(replica).wait_for_state("idle")
-    replica.restarts = False  # without Linux, a killed front leaves its worker behind
+    replica.restarts = False  # without Linux, a killed main process orphans its worker
     (replica.directory / "go").touch()
     assert replica() == "done"
     assert replica.next_exit().status == 0

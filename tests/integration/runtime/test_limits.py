@@ -23,7 +23,7 @@ HOSTILE = Path(__file__).resolve().parents[2] / "residue" / "hostile.py"
 LIMITS = f"as={1 << 29},cpu=2,fsize={5_000_000},nofile=80"
 #: Seconds for a call that doesn't end by itself.
 TIMEOUT_S = 1.0
-#: Processes of an idle replica with one slot, besides the front: zygote, supervisor, two workers.
+#: Descendants of an idle replica with one slot: zygote, supervisor, two workers.
 PROCESSES = 4
 
 

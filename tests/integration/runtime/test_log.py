@@ -122,7 +122,7 @@ def test_the_end_of_the_output_begins_with_a_complete_character(start_replica):
 
 
 def test_the_log_is_complete_although_the_result_does_not_wait_for_it(start_replica, connect_peer):
-    """The log gets the whole output of a call, although the answer is sent earlier."""
+    """The log gets the whole output of a call, although the result is sent earlier."""
     replica = start_replica(
         """
         def handle():

@@ -78,7 +78,7 @@ def handle(do="count", **given):
 
 
 def call_concurrently(replica, *calls, **options):
-    """Make calls together, and return their answers and errors."""
+    """Make calls together, and return their results and errors."""
 
     def call(arguments):
         try:
@@ -91,7 +91,7 @@ def call_concurrently(replica, *calls, **options):
 
 
 def wait_for_log_lines(replica, number):
-    """Wait for this number of lines in the log: the answer doesn't wait for the log."""
+    """Wait for this number of lines in the log: the result doesn't wait for the log."""
     deadline = time.monotonic() + SHORT_TIMEOUT_S
     while (text := replica.stdout()).count("\n") < number:
         assert time.monotonic() < deadline, text
@@ -110,7 +110,7 @@ def test_global_state_persists_between_calls(start_unisolated):
 def test_processes_left_by_calls_are_killed_despite_repeated_signals_to_their_reaper(
     start_unisolated,
 ):
-    """When the front is killed, the starter gets a signal for each thread of the front."""
+    """When the main process is killed, its child gets a signal for each of its threads."""
     replica = start_unisolated(HANDLER)
     child, starter = replica(do="leave")
     os.kill(replica.main_pid, signal.SIGKILL)
@@ -436,11 +436,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if body == b'"kill"':
             here.wait(20)
             os.kill(os.getpid(), 9)
-        answer = f"{os.getpid()} {len(connections)}".encode()
+        response = f"{os.getpid()} {len(connections)}".encode()
         self.send_response(200)
-        self.send_header("Content-Length", str(len(answer)))
+        self.send_header("Content-Length", str(len(response)))
         self.end_headers()
-        self.wfile.write(answer)
+        self.wfile.write(response)
 
     def do_GET(self):
         self.send_response(200)

@@ -18,7 +18,7 @@ from tests.waiting import until
 
 
 def result_or_error(replica, arguments=None, **options):
-    """Return the answer, or the error in words."""
+    """Return the result, or the error's type and message."""
     try:
         return replica.function(**options)(**(arguments or {}))
     except funker.CallError as error:
@@ -58,7 +58,7 @@ def test_each_caller_gets_the_result_of_its_own_call(start_unisolated, connect_p
         time.sleep(max(0, begun + when - time.monotonic()))
         sent[send(n=n, **more)] = n
 
-    # While printing, the process hears nothing of the stops, and so hangs.
+    # While printing, the process doesn't see the stop requests, and so hangs.
     at(0, 1, s=60, timeout_ms=300)
     at(0, 2, s=60, timeout_ms=400)
     at(0.1, 3, block=True)

@@ -18,11 +18,11 @@ SERVER = """
 import os, pathlib, signal, socket, threading, time
 def close(*_):
     time.sleep(0.5)
-    pathlib.Path(os.environ["SAID"]).write_text("closed")
+    pathlib.Path(os.environ["MARKER_FILE"]).write_text("closed")
     os._exit(0)
-if "SAID" in os.environ:
+if "MARKER_FILE" in os.environ:
     signal.signal(signal.SIGTERM, close)
-def answer(c, text, head="200 OK"):
+def respond(c, text, head="200 OK"):
     c.sendall(f"HTTP/1.1 {head}\\r\\ncontent-length: {len(text)}\\r\\n\\r\\n{text}".encode())
 def serve(c):
     f = c.makefile("rb")
@@ -42,7 +42,7 @@ def serve(c):
             pathlib.Path("began").touch()
             while not os.path.exists("go"):
                 time.sleep(0.01)
-        answer(c, do or str(os.getpid()))
+        respond(c, do or str(os.getpid()))
 s = socket.create_server(("127.0.0.1", int(os.environ["FUNKER_SERVER_PORT"])), backlog=99)
 while True:
     c = s.accept()[0]
@@ -151,13 +151,13 @@ export function handle() {
 def test_a_result_returned_just_before_an_exit_is_delivered(javascript):
     replica = javascript("""
 import {spawn} from 'node:child_process'
-let answer
+let respond
 export async function handle(exit) {
-  if (!exit) return await new Promise((done) => { answer = done })
-  while (!answer) await new Promise((done) => setTimeout(done, 5))
+  if (!exit) return await new Promise((done) => { respond = done })
+  while (!respond) await new Promise((done) => setTimeout(done, 5))
   spawn('sh', ['-c', `sleep 0.2; kill -CONT ${process.ppid}`], {detached: true, stdio: 'ignore'})
   process.kill(process.ppid, 'SIGSTOP') // a busy machine
-  answer('fine')
+  respond('fine')
   setTimeout(() => process.exit(3), 20)
   await new Promise(() => {})
 }""")
@@ -177,26 +177,26 @@ def test_long_lived_javascript_can_finish_a_promise_at_shutdown(javascript, tmp_
         const pool = createServer().listen(0, '127.0.0.1')
         process.once(process.env.EVENT, async () => {
           await sleep(500)
-          await writeFile(process.env.SAID, 'closed')
+          await writeFile(process.env.MARKER_FILE, 'closed')
           pool.close()
         })
         export const handle = () => 'ok'
         """,
         EVENT=event,
-        SAID=str(tmp_path / "said"),
+        MARKER_FILE=str(tmp_path / "marker"),
     )
     assert replica() == "ok"
     os.kill(replica.main_pid, signal.SIGTERM)
     assert replica.next_exit().status == 0
-    assert (tmp_path / "said").read_text() == "closed"
+    assert (tmp_path / "marker").read_text() == "closed"
 
 
 def test_a_long_lived_server_can_finish_its_work_at_shutdown(server, tmp_path):
-    replica = server(SAID=str(tmp_path / "said"))
+    replica = server(MARKER_FILE=str(tmp_path / "marker"))
     assert result_or_error(replica, "a") == "a"
     os.kill(replica.main_pid, signal.SIGTERM)
     assert replica.next_exit().status == 0
-    assert (tmp_path / "said").read_text() == "closed"
+    assert (tmp_path / "marker").read_text() == "closed"
 
 
 @pytest.mark.parametrize("is_ready", [True, False], ids=["ready", "starting"])

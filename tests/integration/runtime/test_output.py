@@ -142,7 +142,7 @@ def test_a_child_that_keeps_the_output_open_does_not_delay_the_result(start_repl
 
 
 @pytest.mark.parametrize(
-    ("ends", "form"), [("answers", "plain"), ("raises", "json"), ("hangs", "json")]
+    ("ends", "form"), [("returns", "plain"), ("raises", "json"), ("hangs", "json")]
 )
 def test_a_blocked_log_stops_neither_heartbeats_nor_the_outcome(
     start_replica, connect_peer, tmp_path, ends, form
@@ -163,7 +163,7 @@ def test_a_blocked_log_stops_neither_heartbeats_nor_the_outcome(
             thread = threading.Thread(target=flood, daemon=True)
             thread.start()
             thread.join(1)
-            if ends == "answers":
+            if ends == "returns":
                 return "answer"
             if ends == "raises":
                 raise ValueError("in spite of all")
@@ -178,7 +178,7 @@ def test_a_blocked_log_stops_neither_heartbeats_nor_the_outcome(
     caller.receive(Accept)
     assert caller.receive().state == "busy"
     outcome = caller.receive(Result, Error)
-    if ends == "answers":
+    if ends == "returns":
         assert outcome.body == b"answer"
     elif ends == "raises":
         assert outcome.message == "ValueError: in spite of all"

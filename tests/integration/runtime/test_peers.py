@@ -98,7 +98,7 @@ def test_irrelevant_messages_are_ignored(idle_replica, connect_peer, frames):
     caller = connect_peer(idle_replica)
     session = caller.wait_for_state("idle").session
     caller.socket.send_multipart(frames)
-    # The answer to this follows all consequences of the earlier message.
+    # The reply to this follows all consequences of the earlier message.
     assert caller.wait_for_state("idle").session == session
     assert caller.receives_nothing(0)
 
@@ -136,7 +136,7 @@ def test_a_peer_that_reads_nothing_blocks_no_other_caller(start_replica, connect
     silent = connect_peer(replica)
     silent.call(b'{"n": 16000000}')
     silent.receive(Accept)
-    # The caller neither reads nor acknowledges the answer, and vanishes.
+    # The caller neither reads nor acknowledges the result, and vanishes.
     silent.close()
     assert replica.next_exit().status == 0
     assert replica(n=3) == b"000"

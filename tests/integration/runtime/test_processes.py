@@ -76,9 +76,9 @@ class Tree:
         return pids
 
     def descriptors_at_rest(self):
-        """Return the number of descriptors of the front, the zygote and the supervisors at rest.
+        """Return the descriptor counts of the main process, the zygote and the supervisors at rest.
 
-        An answer comes before the cleanup. At rest each supervisor has a waiting worker and the
+        A result comes before the cleanup. At rest each supervisor has a waiting worker and the
         next one, and all processes sleep.
         """
         deadline = time.monotonic() + SHORT_TIMEOUT_S
@@ -108,7 +108,7 @@ def _stat(pid):
 
 @pytest.fixture
 def start_ready_replica(start_replica, reports):
-    """Start a replica, and wait for the answer to a first call: replica(**variables)."""
+    """Start a replica, and wait for the result of a first call."""
 
     def start(**variables):
         replica = start_replica(
@@ -301,7 +301,7 @@ def test_an_idle_replica_exits_at_once_and_removes_all_its_processes_and_directo
     ] == []
 
 
-@pytest.mark.parametrize("victim_name", ["worker", "supervisor", "zygote", "front"])
+@pytest.mark.parametrize("victim_name", ["worker", "supervisor", "zygote", "main"])
 def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
     start_ready_replica, connect_peer, reports, is_gone, victim_name
 ):
@@ -318,12 +318,12 @@ def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
         "worker": worker,
         "supervisor": supervisor,
         "zygote": tree.zygote,
-        "front": tree.main_pid,
+        "main": tree.main_pid,
     }[victim_name]
     os.kill(victim, signal.SIGKILL)
     assert is_gone(daemon)
     assert is_gone(worker)
-    if victim_name == "front":
+    if victim_name == "main":
         assert replica.next_exit().status == -signal.SIGKILL
     else:
         error = caller.receive(Error)
@@ -331,7 +331,7 @@ def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
         caller.send(Ack(id=call.id))
     if victim_name == "zygote":
         assert replica.next_exit().status == 1
-    if victim_name in ("zygote", "front"):
+    if victim_name in ("zygote", "main"):
         assert all(is_gone(pid) for pid in processes)
     assert replica()["n"] == 0
     if victim_name in ("worker", "supervisor"):
@@ -372,7 +372,7 @@ def test_many_calls_leave_no_descriptors_and_processes(start_ready_replica, thre
     before = tree.descriptors_at_rest()
     assert len(list(threads.map(lambda n: replica(n=n), range(100)))) == 100
     deadline = time.monotonic() + SHORT_TIMEOUT_S
-    # The front notices a disconnected caller a moment later.
+    # The main process notices a disconnected caller a moment later.
     while any(now > then for now, then in zip(tree.descriptors_at_rest(), before, strict=True)):
         assert time.monotonic() < deadline, f"{tree.descriptors_at_rest()} instead of {before}"
 

@@ -193,10 +193,10 @@ def test_a_misspelled_setting_is_an_error(program):
 
 @pytest.fixture
 def sleeper(tmp_path):
-    """A command that writes its pid, makes the file `told`, and sleeps."""
+    """A command that writes its pid, makes the file `started`, and sleeps."""
     (tmp_path / "sleeper.py").write_text(
         f"{REPORTING_MODULE}\nimport time\n\n"
-        "report(os.getpid())\nopen('told', 'w').close()\ntime.sleep(3600)\n"
+        "report(os.getpid())\nopen('started', 'w').close()\ntime.sleep(3600)\n"
     )
     return f"{sys.executable} {tmp_path / 'sleeper.py'}"
 
@@ -216,7 +216,7 @@ def test_a_timeout_kills_all_processes_of_the_program(
 
 
 def test_children_that_keep_stdout_open_do_not_delay_the_result(program, is_gone, reports, sleeper):
-    replica = program(f"{sleeper} & echo answer; until [ -e told ]; do sleep 0.01; done")
+    replica = program(f"{sleeper} & echo answer; until [ -e started ]; do sleep 0.01; done")
     assert replica() == "answer\n"
     assert is_gone(int(reports.wait()))
 

@@ -1,7 +1,7 @@
 """The sandbox of a call, and the cleanup after it, in separate processes.
 
 Each test runs a separate Python interpreter, because the restrictions are irreversible. The program
-prints the expected words.
+prints the expected output.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ def run(call):
     began = time.monotonic()
     left = cleanup.clean(setup, worker, directory, {}, began + 20)
     os.waitpid(worker, 0)
-    said = os.read(reader, 65536).decode()
+    output = os.read(reader, 65536).decode()
     os.close(reader)
-    return said, left, time.monotonic() - began
+    return output, left, time.monotonic() - began
 
 atexit.register(lambda: setup.close(time.monotonic() + 5))
 
@@ -85,8 +85,8 @@ class TestOnLinux:
         out = program(
             """
             print(setup.residue)
-            said, left, _ = run(lambda: open("../trace", "w"))
-            print(said, left)
+            output, left, _ = run(lambda: open("../trace", "w"))
+            print(output, left)
             """
         )
         residue, _, tried = out.partition("\n")
@@ -156,7 +156,7 @@ class TestOnLinux:
             f"""
 {textwrap.indent("def call():" + chr(10) + code, " " * 12)}
 
-            said, left, took = run(call)
+            output, left, took = run(call)
             print(left, children())
             """
         )
@@ -201,8 +201,8 @@ class TestOnLinux:
                 return os.getcwd()
 
             time.sleep(0.05)  # the kernel's clock for files goes in steps
-            said = [run(call)[0] for call in (where, where, touch, where, change, where)]
-            print([said.index(one) for one in said])
+            output = [run(call)[0] for call in (where, where, touch, where, change, where)]
+            print([output.index(one) for one in output])
             """
         )
         assert out.strip() == "[0, 0, 0, 3, 3, 5]"

@@ -1,4 +1,4 @@
-/** What acts/python/handler.py does, in JavaScript. A body that isn't JSON is answered as it is. */
+/** What acts/python/handler.py does, in JavaScript. A body that isn't JSON is returned as it is. */
 
 import {execFileSync, spawn} from 'node:child_process'
 import {createSocket} from 'node:dgram'

@@ -23,7 +23,7 @@ def report(text: str) -> None:
 
 
 def stream_chunks(count: int, file: str = "", *, fail: bool = False) -> Iterator[str]:
-    """Yield text; the second part waits for the test."""
+    """Yield text; the second chunk waits for the test."""
     for n in range(count):
         while n and file and not Path(file).exists():
             time.sleep(0.01)

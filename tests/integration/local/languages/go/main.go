@@ -34,11 +34,11 @@ func main() {
 		url := fmt.Sprintf("%s/function/double?x=%d", os.Getenv("FUNKER_URL"), given.X)
 		request, _ := http.NewRequest("GET", url, nil)
 		request.Header.Set("Authorization", "Bearer "+os.Getenv("FUNKER_TOKEN"))
-		answer, err := http.DefaultClient.Do(request)
+		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			panic(err)
 		}
-		io.Copy(os.Stdout, answer.Body)
+		io.Copy(os.Stdout, response.Body)
 	case "library":
 		fmt.Print(money.Total(given.X))
 	case "fail":

@@ -7,8 +7,8 @@ export async function handle(given, {request}) {
   if (act === 'add') return {sum: x + 1}
   if (act === 'call') {
     const headers = {Authorization: `Bearer ${process.env.FUNKER_TOKEN}`}
-    const answer = await fetch(`${process.env.FUNKER_URL}/function/double?x=${x}`, {headers})
-    return await answer.json()
+    const response = await fetch(`${process.env.FUNKER_URL}/function/double?x=${x}`, {headers})
+    return await response.json()
   }
   if (act === 'library') return total(x)
   if (act === 'fail') throw new RangeError('no such price')

@@ -16,8 +16,8 @@ def handle(request, do="", x=0):
     if do == "call":
         token = {"Authorization": f"Bearer {os.environ['FUNKER_TOKEN']}"}
         url = f"{os.environ['FUNKER_URL']}/function/double?x={x}"
-        with urlopen(Request(url, headers=token)) as answer:
-            return int(answer.read())
+        with urlopen(Request(url, headers=token)) as response:
+            return int(response.read())
     if do == "library":
         return money.total(x)
     if do == "fail":

@@ -21,9 +21,9 @@ fn main() {
             let token = var("FUNKER_TOKEN").unwrap();
             let mut stream = TcpStream::connect(&host).unwrap();
             write!(stream, "GET /function/double?x={x} HTTP/1.0\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).unwrap();
-            print!("{}", answer.split("\r\n\r\n").last().unwrap());
+            let mut response = String::new();
+            stream.read_to_string(&mut response).unwrap();
+            print!("{}", response.split("\r\n\r\n").last().unwrap());
         }
         "library" => print!("{}", money::total(x)),
         "fail" => panic!("no such price"),

@@ -68,7 +68,7 @@ def test_a_full_disk_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     machine.deploy(ADD, isolation="process")
     with full_disk(machine):
-        until(lambda: "jobs aren't stored, and don't run: " in monitor.ls(), "the words")
+        until(lambda: "jobs aren't stored, and don't run: " in monitor.ls(), "the warning")
         metrics = monitor.metrics()
         assert 'kind="store"' in metrics
         assert "jobs aren't stored, and don't run: " in metrics
@@ -92,7 +92,7 @@ def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_pa
             monitor = Monitor(machine, port, key["token"])
             assert message not in monitor.ls()
             (tmp_path / "filler").write_bytes(bytes(46 * 2**20))
-            until(lambda: message in monitor.ls(), "the words")
+            until(lambda: message in monitor.ls(), "the warning")
             assert f'kind="disk",says="{message}"' in monitor.metrics()
             headers = {"authorization": f"Bearer {monitor.token}"}
             dashboard = Request(f"http://127.0.0.1:{port}/page/controller", headers=headers)
@@ -110,7 +110,7 @@ def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> Non
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
     machine.funker.ok("scale", "add=0")
     message = "Can't run its schedule: add is stopped"
-    until(lambda: message in monitor.ls(), "the words")
+    until(lambda: message in monitor.ls(), "the warning")
     assert "`funker scale add=1` starts one" in monitor.ls()
     assert f'function="add",kind="schedule",says="{message}"' in monitor.metrics()
     machine.funker.ok("scale", "add=1")
@@ -130,7 +130,7 @@ def test_jobs_that_are_due_and_don_t_start_are_reported(monitor: Monitor) -> Non
             for _ in range(RESERVED_BYTES // LARGE + 1)
         ]
     message = "Due jobs don't start, because 8 others run or wait"
-    until(lambda: message in monitor.ls(), "the words")
+    until(lambda: message in monitor.ls(), "the warning")
     assert f'function="slow",kind="due",says="{message}"' in monitor.metrics()
     machine.funker.ok("jobs", "cancel", ids[-1])
     until(lambda: message not in monitor.ls(), "the end")
@@ -179,7 +179,7 @@ def test_a_deadlock_between_functions_is_reported(monitor: Monitor) -> None:
         machine.until_free(name)
     waits = [machine.call_in_background(name, n=2) for name in ("order", "price")]
     message = "order and price wait for each other (deadlock)"
-    until(lambda: message in monitor.ls(), "the words")
+    until(lambda: message in monitor.ls(), "the warning")
     assert "more replicas only postpone that" in monitor.ls()
     assert f'function="order",kind="circle",says="{message}"' in monitor.metrics()
     for wait in waits:
@@ -200,7 +200,7 @@ def test_an_unresponsive_job_service_is_reported_but_a_restarted_one_is_not(
     os.kill(jobs, signal.SIGSTOP)
     try:
         message = "the job service isn't responding, so jobs and schedules don't run"
-        until(lambda: message in monitor.metrics(), "the words")
+        until(lambda: message in monitor.metrics(), "the warning")
         assert message in monitor.ls()
     finally:
         os.kill(jobs, signal.SIGCONT)
@@ -216,7 +216,7 @@ def test_a_job_service_that_cannot_start_is_reported(monitor: Monitor) -> None:
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
     message = "the job service can't start: "
-    until(lambda: message in monitor.metrics(), "the words")
+    until(lambda: message in monitor.metrics(), "the warning")
     assert message in monitor.ls()
     machine.state.jobs.unlink()
     until(lambda: monitor.metrics() == "", "the end")

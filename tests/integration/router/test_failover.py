@@ -166,6 +166,6 @@ def test_a_router_suspended_for_seconds_keeps_serving(routers: Routers) -> None:
     standby = routers.start(3)
     assert standby.logs(ON_STANDBY)
     first.process.send_signal(signal.SIGSTOP)
-    assert routers.start(4).logs(ON_STANDBY), "a fresh one has never heard of it"
+    assert routers.start(4).logs(ON_STANDBY), "a new router has never had contact with it"
     assert not standby.logs("", within=UNREACHABLE_TIMEOUT_S + 2)
     first.process.send_signal(signal.SIGCONT)

@@ -54,7 +54,7 @@ def test_a_function_whose_calls_fail_is_reported_until_it_is_fixed(
     assert 0 < recent["median_s"] <= recent["p95_s"]
 
     running_machine.deploy(FLAKY.replace("1", "2"), "bad", isolation="process")
-    until(lambda: listed()["bad"] == "ok", "the new version's own word")
+    until(lambda: listed()["bad"] == "ok", "the new version's status")
 
 
 def test_ls_reports_an_unreachable_router(
@@ -67,7 +67,7 @@ def test_ls_reports_an_unreachable_router(
         assert listed() == {"add": "unreachable: no router"}
     finally:
         os.kill(router, signal.SIGCONT)
-    until(lambda: listed() == {"add": "ok"}, "the router's answer")
+    until(lambda: listed() == {"add": "ok"}, "the router's status")
     running_machine.down()
     assert listed() == {"add": "unreachable: no router"}
     assert "`funker up`" in running_machine.funker("inspect", "add", "--backend", "local").stderr
@@ -82,4 +82,4 @@ def test_the_router_knows_whether_there_is_a_gateway(machine: Machine) -> None:
     machine.up()
     assert gateway_age_s() is None
     machine.backend.up({"FUNKER_HTTP": f"127.0.0.1:{free_port()}"})
-    until(lambda: gateway_age_s() is not None, "the gateway's question")
+    until(lambda: gateway_age_s() is not None, "the gateway's first query")

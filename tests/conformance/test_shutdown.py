@@ -65,7 +65,7 @@ def test_after_sigterm_an_open_call_finishes_and_delivers_its_result(
         assert caller.receive(Result).id == call.id
     assert replica.is_running()
     caller.send(Ack(id=call.id))
-    # With more than one call, too, the replica says BYE to peers with an «idle».
+    # With more than one call, too, the replica sends BYE to peers that saw it idle.
     for bye in caller.receive_all(Bye, within=0.2):
         assert isinstance(bye, Bye)
         caller.send(Ack(id=bye.session))
