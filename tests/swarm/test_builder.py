@@ -345,13 +345,17 @@ def test_the_project_s_image_runs_the_funker_command_unprivileged(
     engine: DockerClient, names: Names
 ) -> None:
     tag = f"test/{names('command')}:1"
-    engine.images.build(path=str(ROOT), buildargs={"BASE": BASE}, tag=tag, rm=True, forcerm=True)
+    buildargs = {"BASE": BASE, "COMMIT": "0123456789ab"}
+    engine.images.build(path=str(ROOT), buildargs=buildargs, tag=tag, rm=True, forcerm=True)
     for dangling in engine.images.list(filters={"dangling": True}):
         if "pip wheel" in dangling.history()[0]["CreatedBy"]:
             engine.api.remove_image(str(dangling.id), force=True)
 
-    version: bytes = engine.containers.run(tag, ["--version"], remove=True, read_only=True)
+    version: bytes = engine.containers.run(
+        tag, ["--version"], remove=True, read_only=True, stderr=True
+    )
     uid: bytes = engine.containers.run(tag, ["-u"], entrypoint=["id"], remove=True)
 
     assert funker.__version__ in version.decode()
+    assert "commit 0123456789ab, code " in version.decode()
     assert uid == b"10001\n"

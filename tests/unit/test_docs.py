@@ -11,7 +11,11 @@ from funker.protocol.messages import KINDS
 from funker.reconciler.api import fleet_function
 
 ROOT = Path(__file__).resolve().parents[2]
-DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+DOCUMENTS = [
+    *sorted(ROOT.glob("*.md")),
+    *sorted((ROOT / "docs").rglob("*.md")),
+    *sorted((ROOT / "tests").rglob("README.md")),
+]
 #: Requests that only the dashboard sends.
 DASHBOARD_ONLY_REQUESTS = {"me", "invite", "invite_to_app", "tools"}
 
