@@ -7,13 +7,14 @@ import math
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any
+from dataclasses import replace
 
 from funker.protocol.errors import FunkerError
-from tests.faults import processes, schedule
-from tests.faults.checker import Verdict, check
+from tests.faults import kinds, processes, schedule
 from tests.faults.harness import JOBS, RECONCILER, ROUTER, Harness
-from tests.faults.ledger import Injected
+from tests.faults.judge import judge
+from tests.faults.judge.verdict import Verdict
+from tests.faults.ledger import Fault
 from tests.faults.plans import Plan
 from tests.faults.schedule import PlannedFault, Target
 from tests.waiting import WAIT_TIMEOUT_S
@@ -23,7 +24,7 @@ MAX_LOSS_SHARE = 0.005
 
 
 class Campaign:
-    """Injects the faults of one seed on one ground."""
+    """Injects the faults of one seed into one backend."""
 
     def __init__(
         self,
@@ -46,7 +47,7 @@ class Campaign:
         self._specs = {target.name: spec for target, spec in plan.functions.items()}
         self._generation = 0
         self._began = 0.0
-        self.injected: list[Injected] = []
+        self._injected: list[Fault] = []
 
     def run(self) -> Verdict:
         """Deploy the functions, inject faults under load, and check the ledger.
@@ -63,14 +64,14 @@ class Campaign:
             names = [(target.name, target.idempotent) for target in self._targets]
             limits = {"seconds": self._seconds, "calls": self._calls}
             harness.start_callers(harness.workload(names, **limits, **plan.load, seed=self._seed))
-            harness.wait_for_events("made", 1)
+            harness.wait_for_events("operations", 1)
             self._inject(faults)
             harness.wait_for_callers(self._seconds - self._now() + WAIT_TIMEOUT_S + plan.longest)
             self._wait_until_idle()
         finally:
             with ThreadPoolExecutor() as threads:
                 list(threads.map(self._remove, self._targets))
-        return check(harness.ledger(), self.injected, soon=plan.soon, late=plan.late)
+        return judge(replace(harness.ledger(), faults=self._injected), plan.rules)
 
     def _schedule(self) -> tuple[PlannedFault, ...]:
         return schedule.schedule(
@@ -84,7 +85,7 @@ class Campaign:
     def _loss_budget_at(self, rate: float) -> int:
         """Return how many calls the faults may cost at `rate` calls per second.
 
-        The first loss is allowed from 120 planned calls on: the checker accepts one loss in 100
+        The first loss is allowed from 120 planned calls on: the judge accepts one loss in 100
         calls, and callers may make fewer calls than planned.
         """
         return int(rate * self._seconds * MAX_LOSS_SHARE + 0.4)
@@ -95,20 +96,19 @@ class Campaign:
         # function.
         changes: dict[str, Future[None]] = {}
         delay_s = 0.0  # seconds behind the schedule; the gaps between faults stay
-        loss_budget = 0
+        at_risk = 0
         with ThreadPoolExecutor() as threads:
             for fault in faults:
                 time.sleep(max(0.0, fault.at + delay_s - self._now()))
                 if self._now() > self._seconds or self._harness.callers_are_done():
                     break
-                loss_budget += (cost := schedule.calls_at_risk(fault, self._targets))
-                if cost and loss_budget > self._loss_budget_at(
-                    self._harness.calls_made() / self._now()
-                ):
-                    loss_budget -= cost
+                cost = schedule.calls_at_risk(fault, self._targets)
+                rate = self._harness.calls_made() / self._now() if cost else 0.0
+                if cost and at_risk + cost > self._loss_budget_at(rate):
                     self._log(f"{self._now():7.2f} s: no {fault.kind}, as calls are few")
                     continue
-                if fault.kind in (schedule.REDEPLOY, schedule.SCALE):
+                at_risk += cost
+                if fault.kind in (kinds.REDEPLOY, kinds.SCALE):
                     with contextlib.suppress(KeyError):
                         changes.pop(fault.target).result()
                     changes[fault.target] = threads.submit(self._change, fault)
@@ -121,54 +121,44 @@ class Campaign:
 
     def _inject_one(self, fault: PlannedFault) -> None:
         harness = self._harness
-        replica = ""
-        with self._recorded(fault) as fields:
+        with self._recorded(fault) as record:
             match fault.kind:
-                case "front":
-                    victim = harness.kill(lambda: harness.main_process(fault.target, fault.pick))
-                    replica = victim.variables.get("FUNKER_REPLICA", "")
-                case "worker":
-                    victim = harness.kill(lambda: harness.worker(fault.target, fault.pick))
-                    replica = victim.variables.get("FUNKER_REPLICA", "")
-                case "router":
+                case kinds.REPLICA | kinds.WORKER:
+                    find = harness.worker if fault.kind == kinds.WORKER else harness.main_process
+                    victim = harness.kill(lambda: find(fault.target, fault.pick))
+                    record.replica = victim.variables.get("FUNKER_REPLICA", "")
+                    (record.slots,) = (
+                        target.slots for target in self._targets if target.name == fault.target
+                    )
+                case kinds.ROUTER:
                     harness.kill_module(ROUTER)
-                case "reconciler":
+                case kinds.RECONCILER:
                     harness.kill_module(RECONCILER)
-                case schedule.JOBS:
+                case kinds.JOBS:
                     harness.kill_module(JOBS)
-                case schedule.JOBS_OUTAGE:
+                case kinds.JOBS_OUTAGE:
                     harness.keep_down(fault.amount, JOBS)
-                case schedule.DATABASE:
+                case kinds.DATABASE:
                     harness.stop_database(fault.amount)
-                case schedule.OUTAGE:
+                case kinds.ROUTER_OUTAGE:
                     harness.keep_down(fault.amount, ROUTER)
-                case schedule.ENGINE:
+                case kinds.ENGINE:
+                    record.kind = harness.engine_fault
                     harness.stop_engine(fault.amount)
-                case schedule.PARTITION:
-                    fields["node"] = harness.node(fault.pick)
-                    fields["calls"] = self._calls_on(fields["node"])
-                    harness.partition(fields["node"], fault.amount)
-            fields["replica"] = replica
-            if fault.target:
-                fields["calls"] = next(it.slots for it in self._targets if it.name == fault.target)
-
-    def _calls_on(self, node: str) -> int:
-        """Count the calls that a cut of this node may hit.
-
-        These are one call per slot on the node, or all calls if the router runs there.
-        """
-        on_node = self._harness.processes(node)
-        if processes.running(on_node, ROUTER):
-            return int(self._plan.load.get("callers", self._harness.callers))
-        return sum(
-            target.slots * len(processes.main_processes(on_node, target.name))
-            for target in self._targets
-        )
+                case kinds.PARTITION:
+                    record.node = harness.node(fault.pick)
+                    on_node = harness.processes(record.node)
+                    record.roles = [kinds.HAD_ROUTER] if processes.running(on_node, ROUTER) else []
+                    record.slots = sum(
+                        target.slots * len(processes.main_processes(on_node, target.name))
+                        for target in self._targets
+                    )
+                    harness.partition(record.node, fault.amount)
 
     def _change(self, fault: PlannedFault) -> None:
-        with self._recorded(fault) as fields:
+        with self._recorded(fault) as record:
             try:
-                if fault.kind == schedule.SCALE:
+                if fault.kind == kinds.SCALE:
                     self._harness.backend.scale(fault.target, int(fault.amount))
                 else:
                     self._generation += 1
@@ -177,22 +167,17 @@ class Campaign:
                         spec["replicas"] = self._harness.backend.find(fault.target).wanted
                     self._harness.deploy(fault.target, generation=self._generation, **spec)
             except FunkerError as error:
-                fields["failed"] = f"{type(error).__name__}: {error.message}"
+                record.error = f"{type(error).__name__}: {error.message}"
 
     @contextlib.contextmanager
-    def _recorded(self, fault: PlannedFault) -> Iterator[dict[str, Any]]:
-        began, fields = time.time(), dict[str, Any]()
-        description = f"{fault.kind} {fault.target}".strip() + (
-            f" {fault.amount:g}" * bool(fault.amount)
-        )
-        yield fields
-        injected = Injected(
-            kind=fault.kind, target=fault.target, began=began, ended=time.time(), **fields
-        )
-        self.injected.append(injected)
-        cost = f"(at most {injected.calls} calls)" if injected.node else ""
-        details = " ".join(filter(None, [injected.replica, injected.node, cost, injected.failed]))
-        self._log(f"{self._now():7.2f} s: {description} {details}".rstrip())
+    def _recorded(self, fault: PlannedFault) -> Iterator[Fault]:
+        callers = self._plan.load.get("callers", self._harness.callers)
+        record = Fault(kind=fault.kind, function=fault.target, began=time.time(), callers=callers)
+        yield record
+        record.ended = time.time()
+        self._injected.append(record)
+        amount = f"{fault.amount:g}" if fault.amount else ""
+        self._log(" ".join(filter(None, [f"{self._now():7.2f} s: {record}", amount, record.error])))
 
     def _wait_until_idle(self) -> None:
         """Wait until each function has all its replicas again and no calls are left."""

@@ -1,7 +1,6 @@
 """The backends for fault injection, and the seed of the campaigns.
 
-The seed is always 1, except in a release run, which picks a random seed. FUNKER_FAULT_SEED repeats
-a campaign.
+The seed is 1, unless FUNKER_FAULT_SEED sets another.
 
 For long runs by hand, FUNKER_FAULT_MINUTES sets the length of a campaign, and FUNKER_FAULT_CALLS
 ends the campaign after this many calls.
@@ -17,7 +16,6 @@ import pytest
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import connect
-from tests.effort import by_tier
 from tests.faults.harness import Harness
 from tests.faults.local_harness import LocalHarness
 from tests.faults.swarm_harness import NoLab, SwarmHarness
@@ -25,8 +23,7 @@ from tests.faults.swarm_harness import NoLab, SwarmHarness
 
 @pytest.fixture(scope="session")
 def seed() -> int:
-    default = by_tier(1, release=secrets.randbelow(1_000_000))
-    return int(os.environ.get("FUNKER_FAULT_SEED") or default)
+    return int(os.environ.get("FUNKER_FAULT_SEED") or 1)
 
 
 @pytest.fixture
@@ -46,7 +43,7 @@ SWARM = pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.release])
 
 @pytest.fixture(params=["local", SWARM])
 def harness(request: pytest.FixtureRequest) -> Harness:
-    """Each backend in turn."""
+    """Each backend."""
     harness: Harness = request.getfixturevalue(request.param)
     return harness
 
@@ -54,7 +51,7 @@ def harness(request: pytest.FixtureRequest) -> Harness:
 @pytest.fixture
 def function(request: pytest.FixtureRequest) -> Iterator[str]:
     """A name for the test's function, which is removed after the test."""
-    name = f"drill-{secrets.token_hex(3)}"
+    name = f"faults-{secrets.token_hex(3)}"
     yield name
     fixture = "harness" if "harness" in request.fixturenames else "local"
     harness: Harness = request.getfixturevalue(fixture)

@@ -1,6 +1,6 @@
 """A backend under fault injection, with a running controller.
 
-The tests kill processes of this machine. `local_ground` and `swarm_ground` implement the
+The tests kill processes of this machine. `local_harness` and `swarm_harness` implement the
 differences between the backends.
 """
 
@@ -25,7 +25,7 @@ from funker.backends.models import PreparedImage
 from funker.images.source.reader import read_source
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
-from tests.faults import ledger, processes
+from tests.faults import kinds, ledger, processes
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS
 from tests.waiting import WAIT_TIMEOUT_S
@@ -50,6 +50,8 @@ class Harness(ABC):
     replicas = 5
     #: Callers make at least this many calls per second.
     rate = 5.0
+    #: The kind of fault that `stop_engine` injects.
+    engine_fault = kinds.ENGINE
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -106,7 +108,7 @@ class Harness(ABC):
 
     @abstractmethod
     def start_callers(self, workload: dict[str, Any]) -> None:
-        """Start callers with an order for `load.Callers`. `until_over` waits for the end."""
+        """Start callers with a workload for `load.Callers`."""
 
     @abstractmethod
     def gateway(self) -> AbstractContextManager[str]:
@@ -117,7 +119,7 @@ class Harness(ABC):
         """Return the callers' output, or None while the callers run."""
 
     def workload(self, names: Iterable[tuple[str, bool]], **more) -> dict[str, Any]:
-        """Return an order for `call`.
+        """Return a workload for `start_callers`.
 
         `names` has the name of each function, and whether its calls are idempotent.
         """
@@ -142,19 +144,19 @@ class Harness(ABC):
         while not self.callers_are_done():
             ended = self.callers_output()
             assert ended is None or self.callers_are_done(), f"the callers failed: {ended}"
-            assert time.monotonic() < deadline, "the callers go on and on"
+            assert time.monotonic() < deadline, "the callers haven't finished"
             threading.Event().wait(0.1)
 
     def calls_made(self) -> int:
         """Count the calls that the callers have started."""
-        return (self.directory / ledger.CALLS).read_bytes().count(b'{"what": "made"')
+        return (self.directory / ledger.CALLS).read_bytes().count(b'{"what": "operation"')
 
     def callers_are_done(self) -> bool:
         """Return whether the callers have made all calls and recorded all outcomes."""
         with (self.directory / ledger.CALLS).open("rb") as calls:
             size = calls.seek(0, os.SEEK_END)
             calls.seek(max(0, size - 200))
-            return b'{"what": "over"' in calls.read()
+            return b'{"what": "end"' in calls.read()
 
     # Faults
 
@@ -232,9 +234,11 @@ class Harness(ABC):
 
     def status(self, name: str) -> FunctionStatus:
         """Return the router's status of a function."""
+        return self.router_status().functions.get(name, FunctionStatus())
+
+    def router_status(self) -> RouterStatus:
         with self.backend.controller() as controller:
-            functions = RouterStatus.from_json(controller.query("status")).functions
-        return functions.get(name, FunctionStatus())
+            return RouterStatus.from_json(controller.query("status"))
 
     def wait_for_status(self, name: str, **counts: int) -> None:
         """Wait until the router's counts for a function match: free=3."""
@@ -243,7 +247,7 @@ class Harness(ABC):
             status = self.status(name)
             if {key: getattr(status, key) for key in counts} == counts:
                 return
-            assert time.monotonic() < deadline, f"{name} never came to {counts}: {status}"
+            assert time.monotonic() < deadline, f"{name} never reached {counts}: {status}"
             threading.Event().wait(0.05)
 
     def wait_until_idle(self, name: str) -> None:
@@ -254,14 +258,14 @@ class Harness(ABC):
             status = self.status(name)
             if (status.queued, status.busy, status.free) == (0, 0, wanted):
                 return
-            assert time.monotonic() < deadline, f"{name} shall have {wanted} replicas: {status}"
+            assert time.monotonic() < deadline, f"{name} should have {wanted} replicas: {status}"
             threading.Event().wait(0.2)
 
     def wait_for_events(self, what: str, count: int) -> None:
-        """Wait until the ledger has this many events of a kind."""
+        """Wait until the ledger has this many records in its list `what`."""
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while (seen := len(getattr(self.ledger(), what))) < count:
-            assert time.monotonic() < deadline, f"{seen} of {count} calls {what}"
+            assert time.monotonic() < deadline, f"{seen} of {count} {what}"
             threading.Event().wait(0.02)
 
     def close(self) -> None:
@@ -272,5 +276,5 @@ def python(*words: str) -> list[str]:
     return [sys.executable, "-W", "error", *words]
 
 
-def as_word(workload: dict[str, Any]) -> str:
+def as_argument(workload: dict[str, Any]) -> str:
     return json.dumps(workload)

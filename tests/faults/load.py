@@ -34,7 +34,7 @@ from funker.client.transport.ticketed import Ticketed
 
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)
-#: One in this many calls that aren't idempotent gets a streamed answer.
+#: One in this many calls that aren't idempotent gets a streamed result.
 STREAM_ONE_IN = 3
 #: With more unfinished jobs than this, a client waits for the oldest before it submits the next.
 MAX_PENDING_JOBS = 200
@@ -47,7 +47,7 @@ REQUESTED_FAILURE = "LookupError: "
 
 
 class Callers:
-    """Makes calls as `order` says. Its keys:
+    """Makes calls as `workload` says. Its keys:
 
     - directory: of the ledger
     - seed: for the random choices
@@ -91,7 +91,7 @@ class Callers:
 
     def record_end(self) -> None:
         """Record the end of the load, after the last outcome."""
-        self._record(what="over")
+        self._record(what="end")
 
     def _wait(self, callers: list[Future[None]]) -> None:
         """Wait until the time is over, the file `enough` exists, or all calls are made."""
@@ -126,22 +126,23 @@ class Callers:
         called = funker.function(function["name"], deadline=self._workload["deadline"])
         self._record_call(key, function["name"], text, idempotent=function["idempotent"])
         arguments = {"key": key, "text": text, "seconds": seconds}
-        # A streamed answer can't be retried, so idempotent calls would fail with every fault.
+        # A streamed result can't be retried, so idempotent calls would fail with every fault.
         in_parts = not function["idempotent"] and zlib.crc32(key.encode()) % STREAM_ONE_IN == 0
         try:
             value = called(**arguments) if not in_parts else "".join(_chunks_of(called, arguments))
         except funker.CallError as error:
             self._record_error(key, error.fields())
         else:
-            self._record(what="ended", key=key, code="ok", value=value)
+            self._record(what="outcome", key=key, code="ok", value=value)
 
     def _record_call(self, key: str, function: str, text: str, *, idempotent: bool) -> None:
-        self._record(what="made", key=key, function=function, idempotent=idempotent, text=text)
+        fields = {"function": function, "idempotent": idempotent, "expected": f"{key} {text[::-1]}"}
+        self._record(what="operation", key=key, **fields)
 
     def _record_error(self, key: str, error: dict[str, Any], **more) -> None:
         fields = ("code", "message", "replica", "retry_safe")
         details = {name: error[name] for name in fields if name in error}
-        self._record(what="ended", key=key, **details, **more)
+        self._record(what="outcome", key=key, **details, **more)
 
     def _record(self, **event) -> None:
         event.setdefault("at", time.time())
@@ -207,9 +208,9 @@ class Submitters(Callers):
         return self._with_retries(lambda: send_jobs_request(request))
 
     def _with_retries(self, send: Callable[[], Any]):
-        """Ask until the jobs process and its database answer.
+        """Repeat a request until the job service and its database respond.
 
-        Asking again creates no second job or event.
+        A repetition creates no second job or event.
         """
         while True:
             try:
@@ -228,14 +229,14 @@ class Submitters(Callers):
         key, id, state = ended
         job = self._request({"do": "inspect", "id": id})
         if job["state"] != state:
-            self._record(what="ended", key=key, code=f"{state}, then {job['state']}")
+            self._record(what="outcome", key=key, code=f"{state}, then {job['state']}")
         at = datetime.fromisoformat(job["ended_at"]).timestamp() + 0.001  # whole milliseconds
         try:
             value = decode_job_result(job)
         except funker.CallError as error:
             self._record_error(key, error.fields(), at=at)
         else:
-            self._record(what="ended", key=key, code="ok", value=value, at=at)
+            self._record(what="outcome", key=key, code="ok", value=value, at=at)
 
 
 def record_ticket_use(ledger: int) -> None:
@@ -248,7 +249,7 @@ def record_ticket_use(ledger: int) -> None:
     run = Ticketed.run
 
     def recording_run(self: Ticketed, call, routed: Callable[[Any], Any]):
-        event = {"what": "requested", "used_ticket": True}
+        event = {"what": "job request", "used_ticket": True}
 
         def route(call):
             event["used_ticket"] = False
@@ -267,7 +268,7 @@ class HttpClients(Callers):
     - gateway: its address, as `HOST:PORT`
     - rare: a list of arguments for the handler. Each is added to one in `one_in` calls
 
-    A call that fails as it was asked to counts as `ok`, with the answer from the error's message.
+    A call that fails as it was asked to counts as `ok`, with the result from the error's message.
     """
 
     def __init__(self, workload: dict[str, Any]) -> None:
@@ -284,9 +285,8 @@ class HttpClients(Callers):
     def _make(self, function: dict[str, Any], key: str, text: str, seconds: float) -> None:
         text = text[-100:]  # an error's message must have room for it
         arguments = {"key": key, "text": text, "seconds": seconds}
-        if (index := zlib.crc32(key.encode()) % self._workload["one_in"]) < len(
-            self._workload["rare"]
-        ):
+        index = zlib.crc32(key.encode()) % self._workload["one_in"]
+        if index < len(self._workload["rare"]):
             arguments |= self._workload["rare"][index]
         self._record_call(key, function["name"], text, idempotent=function["idempotent"])
         connection = self._connection()
@@ -302,7 +302,7 @@ class HttpClients(Callers):
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             outcome = {"code": "connection_lost", "message": repr(error)}
-        self._record(what="ended", key=key, **outcome)
+        self._record(what="outcome", key=key, **outcome)
 
     def _connection(self) -> http.client.HTTPConnection:
         """Return an open connection. Waits for a gateway that is restarting."""
@@ -332,7 +332,7 @@ def _http_outcome(response: http.client.HTTPResponse, body: str) -> dict[str, An
 
 
 def main(workload: dict[str, Any]) -> None:
-    """Run all clients, each in its own process if the order has several."""
+    """Run all clients, each in its own process if the workload has several."""
     kind = Submitters if workload.get("jobs") else HttpClients if "gateway" in workload else Callers
     number = workload.get("clients", 1)
     if number == 1:

@@ -17,14 +17,17 @@ from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from tests.faults import processes
-from tests.faults.harness import Harness, as_word, python
+from tests.faults.harness import Harness, as_argument, python
+from tests.faults.kinds import AGENT_OUTAGE, DATABASE
 from tests.faults.processes import Process
-from tests.faults.schedule import DATABASE, KINDS
+from tests.faults.schedule import KINDS
 from tests.ports import free_port
 from tests.postgres import Postgres
 
 
 class LocalHarness(Harness):
+    engine_fault = AGENT_OUTAGE
+
     def __init__(self, postgres: Postgres | None = None) -> None:
         """With `postgres`, the jobs are in a new database of this server."""
         self._postgres = postgres
@@ -44,7 +47,7 @@ class LocalHarness(Harness):
     def start_callers(self, workload: dict[str, Any]) -> None:
         self._discard_callers()
         self._callers = subprocess.Popen(
-            python(self._load, as_word(workload)),
+            python(self._load, as_argument(workload)),
             env=self.environ,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

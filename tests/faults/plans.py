@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from tests.faults.harness import Harness
-from tests.faults.schedule import DATABASE, ENGINE, JOBS, JOBS_OUTAGE, KILLS, PARTITION, Target
+from tests.faults.judge.verdict import Rules
+from tests.faults.kinds import DATABASE, ENGINE, JOBS, JOBS_OUTAGE, PARTITION
+from tests.faults.schedule import KILLS, Target
 
-#: The hammer makes at least this many calls per second, on two cores with other work.
+#: The stress test makes at least this many calls per second, on two cores with other work.
 STRESS_RATE = 200.0
-#: Callers hear of any fault within this many seconds. A silent replica is lost after 10 s, and a
-#: router that was killed at the same time has to restart first.
+#: Callers have their outcomes after any fault within this many seconds. A silent replica is lost
+#: after 10 s, and a router that was killed at the same time has to restart first.
 OUTCOME_TIMEOUT_S = 15.0
 #: The least number of jobs submitted per second, and the number of clients.
 JOBS_RATE, CLIENTS = 20.0, 4
-#: Seconds until a job's outcome is stored. The jobs process may be down for a minute, more than
+#: Seconds until a job's outcome is stored. The job service may be down for a minute, more than
 #: once.
 STORE_TIMEOUT_S = 150.0
 
@@ -32,12 +33,9 @@ class Plan:
     kinds: Sequence[str]
     #: Callers make at least this many calls per second.
     rate: float
-    #: Fields for the order of `load.Callers`, in addition to the ground's defaults.
+    #: Fields for the workload of `load.Callers`, in addition to the harness's defaults.
     load: Mapping[str, Any] = field(default_factory=dict)
-    #: The most seconds from the last fault to an outcome.
-    soon: float = math.inf
-    #: Extra seconds after a fault in which callers may record errors.
-    late: float = 0.0
+    rules: Rules = field(default_factory=Rules)
     #: Seconds of the longest calls.
     longest: float = 0.0
 
@@ -62,13 +60,13 @@ def all_faults(harness: Harness, seed: int) -> Plan:
 
 def stress(harness: Harness, seed: int) -> Plan:
     """As many calls as possible while processes are killed. No call may run twice."""
-    target = Target(f"hammer-{seed}", idempotent=False, replicas=2, slots=4)
+    target = Target(f"stress-{seed}", idempotent=False, replicas=2, slots=4)
     return Plan(
         {target: {"replicas": 2, "isolation": "process", "slots": 4}},
         kinds=[kind for kind in harness.kinds if kind in (*KILLS, ENGINE, PARTITION)],
         rate=STRESS_RATE,
         load={"callers": 16, "takes": (0.0, 0.02), "pause": 0.0},
-        soon=OUTCOME_TIMEOUT_S,
+        rules=Rules(outcome_timeout_s=OUTCOME_TIMEOUT_S),
     )
 
 
@@ -82,7 +80,7 @@ def prefetching(harness: Harness, seed: int) -> Plan:
         kinds=[kind for kind in harness.kinds if kind in KILLS],
         rate=STRESS_RATE,
         load={"callers": callers, "takes": (0.001, 0.003), "pause": 0.0},
-        soon=OUTCOME_TIMEOUT_S,
+        rules=Rules(outcome_timeout_s=OUTCOME_TIMEOUT_S),
     )
 
 
@@ -117,6 +115,6 @@ def jobs_and_events(harness: Harness, seed: int, *, longest: float) -> Plan:
         kinds=(*KILLS, JOBS, JOBS_OUTAGE, ENGINE, *({DATABASE} & set(harness.kinds))),
         rate=JOBS_RATE,
         load={**load, "takes": (0.0, 0.02), "pause": 0.0},
-        late=STORE_TIMEOUT_S,
+        rules=Rules(report_delay_s=STORE_TIMEOUT_S),
         longest=longest,
     )

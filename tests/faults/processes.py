@@ -57,7 +57,7 @@ def main_processes(processes: dict[int, Process], function: str) -> list[Process
 
 
 def workers(processes: dict[int, Process], main_processes: list[Process]) -> list[Process]:
-    """Return all descendants of these fronts.
+    """Return all descendants of these main processes.
 
     With `isolation: process`, this includes the process that forks workers.
     """

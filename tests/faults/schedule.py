@@ -6,6 +6,20 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from tests.faults.kinds import (
+    DATABASE,
+    ENGINE,
+    JOBS_OUTAGE,
+    PARTITION,
+    RECONCILER,
+    REDEPLOY,
+    REPLICA,
+    ROUTER,
+    ROUTER_OUTAGE,
+    SCALE,
+    WORKER,
+)
+
 #: Seconds of load before the first fault, and after the last one.
 QUIET_S = 2.0
 #: The least and the most seconds between two faults.
@@ -15,32 +29,13 @@ DOWNTIME_S = (1.0, 6.0)
 #: Seconds for which a node is cut off. After a short cut, the node's calls go on. In a long cut the
 #: calls are lost, and the swarm declares the node dead and starts new replicas elsewhere.
 SHORT_PARTITION_S, LONG_PARTITION_S = DOWNTIME_S, (12.0, 25.0)
+#: Seconds for which the job service or its database is down, and the greatest share of a campaign.
+JOBS_OUTAGE_S, DATABASE_S, MAX_OUTAGE_SHARE = (1.0, 60.0), (1.0, 30.0), 0.1
 
-#: Kill one process.
-KILLS = ("front", "worker", "router", "reconciler")
-#: Kill all processes of the gateway.
-GATEWAY = "gateway"
-#: Kill the router again and again, so that no router runs for a while.
-OUTAGE = "outage"
-#: Kill the jobs process: once, or again and again for `ABSENT_S` seconds. An absence takes at most
-#: the share `ABSENT` of the campaign.
-JOBS, JOBS_OUTAGE = "jobs", "absence"
-JOBS_OUTAGE_S, MAX_OUTAGE_SHARE = (1.0, 60.0), 0.1
-#: The jobs database crashes, and starts again after this many seconds.
-DATABASE, DATABASE_S = "database", (1.0, 30.0)
-#: Nothing can start replicas or the controller for a while: the swarm's engine is suspended, or the
-#: local agent is dead.
-ENGINE = "engine"
-#: A node is cut off from all others, with its replicas and their calls.
-PARTITION = "partition"
-#: A function is deployed again, with a changed setting.
-REDEPLOY = "redeploy"
-#: A function's number of replicas changes.
-SCALE = "scale"
-
-KINDS = (*KILLS, OUTAGE, ENGINE, REDEPLOY, SCALE)
+KILLS = (REPLICA, WORKER, ROUTER, RECONCILER)
+KINDS = (*KILLS, ROUTER_OUTAGE, ENGINE, REDEPLOY, SCALE)
 #: Faults that last for `amount` seconds. No other fault starts meanwhile.
-LASTING = (OUTAGE, JOBS_OUTAGE, DATABASE, ENGINE, PARTITION)
+LASTING = (ROUTER_OUTAGE, JOBS_OUTAGE, DATABASE, ENGINE, PARTITION)
 
 
 @dataclass(frozen=True)
@@ -82,8 +77,8 @@ def schedule(
 ) -> tuple[PlannedFault, ...]:
     """Plan the faults for this many seconds of load.
 
-    Each kind occurs once before any kind repeats. The faults cost at most `harm` calls. Calls are
-    lost when a fault kills a front or worker of a function without idempotent calls, and in long
+    Each kind occurs once before any kind repeats. The faults cost at most `loss_budget` calls.
+    Calls are lost with a replica or worker of a function that isn't idempotent, and in long
     partitions.
     """
     rng = random.Random(seed)
@@ -110,7 +105,7 @@ def calls_at_risk(fault: PlannedFault, targets: Sequence[Target]) -> int:
     slots = {target.name: target.slots for target in targets if not target.idempotent}
     if fault.kind == PARTITION:
         return sum(slots.values()) if fault.amount > SHORT_PARTITION_S[1] else 0
-    return slots.get(fault.target, 0) if fault.kind in ("front", "worker") else 0
+    return slots.get(fault.target, 0) if fault.kind in (REPLICA, WORKER) else 0
 
 
 def _fault(
@@ -121,30 +116,22 @@ def _fault(
     pick = round(rng.random(), 3)
     downtime_s = round(rng.uniform(*DOWNTIME_S), 1)
     now = round(now, 2)
-    match kind:
-        case "front" | "worker":
-            candidates = [
-                PlannedFault(now, kind, each.name, pick=pick) for each in (target, *targets)
-            ]
-            affordable = [
-                each for each in candidates if calls_at_risk(each, targets) <= loss_budget
-            ]
-            return affordable[0] if affordable else None
-        case "redeploy":
-            return PlannedFault(now, kind, target.name)
-        case "scale":
-            fixed = rng.choice([each for each in targets if not each.scaled])
-            return PlannedFault(now, kind, fixed.name, amount=rng.randint(1, fixed.replicas))
-        case "outage" | "engine":
-            return PlannedFault(now, kind, amount=downtime_s)
-        case "absence":
-            return PlannedFault(now, kind, amount=round(rng.uniform(*JOBS_OUTAGE_S), 1))
-        case "database":
-            return PlannedFault(now, kind, amount=round(rng.uniform(*DATABASE_S), 1))
-        case "partition":
-            long = PlannedFault(
-                now, kind, amount=round(rng.uniform(*LONG_PARTITION_S), 1), pick=pick
-            )
-            is_long = rng.random() < 0.5 and calls_at_risk(long, targets) <= loss_budget
-            return long if is_long else replace(long, amount=downtime_s)
+    if kind in (REPLICA, WORKER):
+        candidates = (PlannedFault(now, kind, each.name, pick=pick) for each in (target, *targets))
+        affordable = (each for each in candidates if calls_at_risk(each, targets) <= loss_budget)
+        return next(affordable, None)
+    if kind == REDEPLOY:
+        return PlannedFault(now, kind, target.name)
+    if kind == SCALE:
+        fixed = rng.choice([each for each in targets if not each.scaled])
+        return PlannedFault(now, kind, fixed.name, amount=rng.randint(1, fixed.replicas))
+    if kind in (ROUTER_OUTAGE, ENGINE):
+        return PlannedFault(now, kind, amount=downtime_s)
+    if kind in (JOBS_OUTAGE, DATABASE):
+        limits = JOBS_OUTAGE_S if kind == JOBS_OUTAGE else DATABASE_S
+        return PlannedFault(now, kind, amount=round(rng.uniform(*limits), 1))
+    if kind == PARTITION:
+        long = PlannedFault(now, kind, amount=round(rng.uniform(*LONG_PARTITION_S), 1), pick=pick)
+        is_long = rng.random() < 0.5 and calls_at_risk(long, targets) <= loss_budget
+        return long if is_long else replace(long, amount=downtime_s)
     return PlannedFault(now, kind)

@@ -11,7 +11,7 @@ import secrets
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,9 +24,10 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
 from tests.faults import processes
-from tests.faults.harness import PROGRAM, Harness, as_word
+from tests.faults.harness import PROGRAM, Harness, as_argument
+from tests.faults.kinds import PARTITION
 from tests.faults.processes import Process
-from tests.faults.schedule import KINDS, PARTITION
+from tests.faults.schedule import KINDS
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 LAB = Path(__file__).parents[2] / "scripts" / "lab"
@@ -113,7 +114,7 @@ class SwarmHarness(Harness):
         self._discard_callers()
         self._callers = self._engine.client.containers.run(
             prepared.image,
-            ["-W", "error", f"{LEDGER_MOUNT}/load.py", as_word(workload)],
+            ["-W", "error", f"{LEDGER_MOUNT}/load.py", as_argument(workload)],
             name=f"callers-{secrets.token_hex(4)}",
             entrypoint=["python3"],
             network="funker",
@@ -237,16 +238,24 @@ class SwarmHarness(Harness):
         finally:
             _change(self._engine.client, node, Availability="active")
 
-    def lose_node(self, node: str, seconds: float) -> None:
-        """Cut a node off, kill its engine and containers, and start the engine again later."""
+    @contextlib.contextmanager
+    def without_node(self, node: str) -> Iterator[dict[int, Process]]:
+        """Cut a node off and kill its engine and containers, until the end of the block.
+
+        Yields the processes that the node had when it was cut off.
+        """
         number = node.removeprefix("node")
         self._lab("link", number, "down")
+        running = self.processes(node)
         self._lab("kill", number)
         try:
-            time.sleep(seconds)
+            yield running
         finally:
             self._lab("link", number, "up")
             self._lab("restart", number)
+
+    def is_leader(self, node: str) -> bool:
+        return bool(_node(self._engine.client, node).attrs.get("ManagerStatus", {}).get("Leader"))
 
     def _discard_callers(self) -> None:
         if self._callers is not None:

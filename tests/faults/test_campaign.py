@@ -32,7 +32,7 @@ def campaign(
     verdict = run.run()
 
     log(str(verdict))
-    assert not verdict.problems, f"FUNKER_FAULT_SEED={seed}: {verdict}"
+    assert not verdict.violations, f"FUNKER_FAULT_SEED={seed}: {verdict}"
 
 
 @pytest.mark.smoke

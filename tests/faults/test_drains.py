@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.faults.checker import check
 from tests.faults.harness import Harness
+from tests.faults.judge import judge
 from tests.faults.swarm_harness import SwarmHarness
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -35,16 +35,16 @@ def test_no_call_fails_during_deploys_scaling_and_drains(
         [(function, False)], takes=(0.01, LONG_S), pause=0.0, seconds=10_000
     )
     harness.start_callers(workload)
-    harness.wait_for_events("ended", 2)
+    harness.wait_for_events("outcomes", 2)
 
     for drain in drains:
-        before = len(harness.ledger().started)
+        before = len(harness.ledger().runs)
         drain()
-        harness.wait_for_events("started", before + 2)
+        harness.wait_for_events("runs", before + 2)
 
     harness.stop_callers()
     harness.wait_for_callers(WAIT_TIMEOUT_S + LONG_S)
-    verdict = check(harness.ledger(), [])
+    verdict = judge(harness.ledger())
     log(str(verdict))
-    assert not verdict.problems, str(verdict)
+    assert not verdict.violations, str(verdict)
     assert verdict.outcomes["ok"] == verdict.calls

@@ -18,13 +18,13 @@ from funker.client.transport.base import invoke
 from funker.spec import Triggers
 from tests.effort import by_tier
 from tests.faults import ledger, plans
-from tests.faults.checker import check_ticks
 from tests.faults.harness import Harness
+from tests.faults.judge.operations import check_schedule
 from tests.faults.local_harness import LocalHarness
 from tests.faults.test_campaign import campaign
 from tests.waiting import WAIT_TIMEOUT_S
 
-#: Seconds of load, and of the longest jobs. For a thorough run by hand, set `LONG` to 120.
+#: Seconds of load, and of the longest jobs. For a thorough run by hand, set the latter to 120.
 SECONDS = by_tier(8.0, release=20.0)
 LONG_S = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
 #: Seconds between two scheduled runs. `funker.jobs` lists at most 1000 jobs at a time.
@@ -54,7 +54,7 @@ def test_each_job_event_and_scheduled_run_happens_while_processes_are_killed(
 
 def check_ticket_use(harness: Harness, log: Callable[[str], None]) -> None:
     """Check that at least half of the requests that may use a ticket have used one."""
-    requests = harness.ledger().requested
+    requests = harness.ledger().job_requests
     ticketed = sum(request.used_ticket for request in requests)
     log(f"{ticketed} of {len(requests)} requests used a ticket")
     assert 2 * ticketed >= len(requests) > 0
@@ -83,8 +83,8 @@ def scheduled_function(harness: Harness, name: str) -> Iterator[None]:
     finally:
         harness.backend.remove(name)
     jobs = jobs[: jobs.index(last) + 1]
-    runs = [run for run in ledger.read(directory).started if run.at <= at(last["ended_at"])]
-    assert check_ticks(jobs, runs, SCHEDULE_INTERVAL_S) == []
+    runs = [run for run in ledger.read(directory).runs if run.at <= at(last["ended_at"])]
+    assert check_schedule(jobs, runs, SCHEDULE_INTERVAL_S) == []
 
 
 def jobs_of(harness: Harness, function: str) -> list[dict[str, Any]]:

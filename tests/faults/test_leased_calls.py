@@ -14,16 +14,16 @@ from funker.backends.errors import NoController
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 from tests.effort import by_tier
-from tests.faults import processes, schedule
+from tests.faults import kinds, processes
 from tests.faults.campaign import Campaign
-from tests.faults.checker import Verdict
 from tests.faults.harness import GATEWAY, Harness
+from tests.faults.judge.verdict import FAILED, Rules, Verdict, Violation
 from tests.faults.plans import OUTCOME_TIMEOUT_S, STRESS_RATE, Plan
 from tests.faults.schedule import PlannedFault, Target
 from tests.waiting import WAIT_TIMEOUT_S
 
 CLIENTS = 8
-KINDS = ("worker", "front", schedule.GATEWAY, "router", schedule.JOBS)
+KINDS = (kinds.WORKER, kinds.REPLICA, kinds.GATEWAY, kinds.ROUTER, kinds.JOBS)
 #: How often each kind of fault occurs.
 ROUNDS = int(os.environ.get("FUNKER_FAULT_ROUNDS") or by_tier(1, release=3))
 #: The number of leased calls before each fault, and after the last. A fault may cost each client a
@@ -57,7 +57,7 @@ def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
         kinds=KINDS,
         rate=STRESS_RATE,
         load={**load, "takes": (0.0, 0.0), "pause": 0.0},
-        soon=OUTCOME_TIMEOUT_S,
+        rules=Rules(outcome_timeout_s=OUTCOME_TIMEOUT_S),
     )
 
 
@@ -76,7 +76,8 @@ class LeaseCampaign(Campaign):
         verdict = super().run()
         verdict.leased = sum(self._leased_by_router.values())
         if verdict.leased < verdict.calls / 2:  # all calls are eligible
-            verdict.problems.append(f"only {verdict.leased} of {verdict.calls} calls used a lease")
+            message = f"only {verdict.leased} of {verdict.calls} calls used a lease"
+            verdict.violations.append(Violation(0.0, "", FAILED, message))
         return verdict
 
     def _schedule(self) -> tuple[PlannedFault, ...]:
@@ -93,22 +94,22 @@ class LeaseCampaign(Campaign):
             self._harness.stop_callers()
 
     def _inject_one(self, fault: PlannedFault) -> None:
-        if fault.kind == schedule.GATEWAY:
-            with self._recorded(fault) as fields:
+        if fault.kind == kinds.GATEWAY:
+            with self._recorded(fault) as record:
                 # A client may reconnect to the next process just before that one is killed.
-                fields["calls"] = CLIENTS * self._harness.kill_modules(GATEWAY)
+                record.callers = CLIENTS * self._harness.kill_modules(GATEWAY)
         else:
             super()._inject_one(
                 replace(fault, pick=self._busiest(fault)) if fault.target else fault
             )
-        if fault.kind == "front":
-            self.injected[-1] = replace(self.injected[-1], unnoticed_s=UNNOTICED_S)
+        if fault.kind == kinds.REPLICA:
+            self._injected[-1].unnoticed_s = UNNOTICED_S
 
     def _busiest(self, fault: PlannedFault) -> float:
         """Return the `pick` for a process of the first replica by name, which gateways prefer."""
         running = self._harness.processes()
         victims = processes.main_processes(running, fault.target)
-        if fault.kind == "worker":
+        if fault.kind == kinds.WORKER:
             victims = processes.workers(running, victims)
         if not victims:
             return fault.pick
@@ -152,5 +153,5 @@ def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
         verdict = LeaseCampaign(harness, leased_calls(handler, gateway, seed), seed, log).run()
 
     log(str(verdict))
-    assert not verdict.problems, f"FUNKER_FAULT_SEED={seed}: {verdict}"
+    assert not verdict.violations, f"FUNKER_FAULT_SEED={seed}: {verdict}"
     assert verdict.faults == dict.fromkeys(KINDS, ROUNDS)

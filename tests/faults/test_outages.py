@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.faults.checker import check
 from tests.faults.harness import RECONCILER, ROUTER, Harness
+from tests.faults.judge import judge
 from tests.waiting import WAIT_TIMEOUT_S
 
 #: Seconds without a controller.
@@ -29,15 +29,15 @@ def start_calls(harness: Harness, function: str) -> int:
     harness.clear_ledger()
     ends = [1 + (DOWNTIME_S + 2) * n / CALLS for n in range(CALLS)]
     harness.start_callers(harness.workload([(function, False)], at_once=ends))
-    harness.wait_for_events("started", replicas)
+    harness.wait_for_events("runs", replicas)
     return replicas
 
 
 def check_results(harness: Harness) -> None:
-    """Check that each call ran once and got the correct answer."""
+    """Check that each call ran once and got the correct result."""
     harness.wait_for_callers(WAIT_TIMEOUT_S)
-    verdict = check(harness.ledger(), [])
-    assert not verdict.problems, str(verdict)
+    verdict = judge(harness.ledger())
+    assert not verdict.violations, str(verdict)
     assert verdict.outcomes == {"ok": CALLS}
 
 

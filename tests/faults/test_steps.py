@@ -151,7 +151,7 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
     jobs = jobs_of(harness, name)
     harness.backend.remove(name)
 
-    ran = Counter(run.key for run in harness.ledger().started)
+    ran = Counter(run.key for run in harness.ledger().runs)
     states = dict(Counter(job["state"] for job in jobs))
     log(f"\n{ran.total()} steps, {KILLS} kills: {states}, drained in {drain_s:.0f} s")
     assert max(ran.values()) == 1

@@ -4,16 +4,18 @@ import base64
 import contextlib
 import itertools
 import json
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
-from tests.faults import ledger
-from tests.journeys.day import symptoms
-from tests.journeys.day.judge import COSTS, judge, judge_jobs
-from tests.journeys.day.ledger import Fault, Job, Operation
+from tests.faults import kinds, ledger, symptoms
+from tests.faults.judge import excuses, judge
+from tests.faults.judge.verdict import LOST, Rules
+from tests.faults.ledger import OK, Fault, Job, Ledger, Operation, Outcome
 from tests.journeys.day.users.jobs import NOTE
 from tests.journeys.day.users.workflows import PURCHASE
 from tests.journeys.three_nodes import NODES, three_nodes
@@ -22,12 +24,20 @@ from tests.waiting import result_of, until
 
 pytestmark = [pytest.mark.swarm, pytest.mark.release]
 
-#: Seconds from the loss of a node until everything answers again.
-RECOVERY_S = COSTS["node"].seconds
+#: Seconds from the loss of a node until everything works again.
+RECOVERY_S = excuses.RECOVERY_S[kinds.NODE_LOSS]
 SCHEDULE_S = 20
 #: Seconds between two requests of the visitor, and two jobs of the submitter.
 VISIT_PAUSE_S = 1.0
 SUBMIT_PAUSE_S = 4.0
+#: The default slots of a replica of a web app, and of a function with a process for each call.
+WEB_SLOTS, SLOTS = 100, os.cpu_count() or 1
+#: The threads that send requests: two in the background, and four that wait for the recovery.
+CLIENTS = 6
+#: The job service calls two functions.
+CALLERS = CLIENTS + 2 * SLOTS
+#: Each client retries about once a second.
+RULES = Rules(min_success_share=0.0, max_errors_per_s=CLIENTS)
 SHOP = """
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -56,24 +66,23 @@ class Users:
 
     def __init__(self, swarm):
         self.swarm = swarm
-        self.operations = []
-        self.faults = []
+        self.ledger = Ledger()
         self._numbers = itertools.count()
 
     def attempt(self, user, action, *, runs=1):
-        """Call `act` with a new promise, and return the promise with its outcome."""
-        operation = Operation(user, f"{user}-{next(self._numbers)}", time.time(), runs)
-        self.operations.append(operation)
+        """Call `action` with a new operation, record its outcome, and return whether it worked."""
+        key = f"{user}-{next(self._numbers)}"
+        operation = Operation(key=key, at=time.time(), user=user, runs=runs)
+        self.ledger.operations.append(operation)
         try:
             action(operation)
         except Exception as error:  # noqa: BLE001 - the judge decides whether a fault excuses it
-            operation.symptom = symptoms.of_exception(error)
-            operation.error = f"{type(error).__name__}: {error}"
-            print(
-                time.strftime("%X"), operation.key, operation.symptom, f"{operation.error!r:.200}"
-            )
-        operation.ended = time.time()
-        return operation
+            outcome = symptoms.failed_outcome(operation, error, time.time())
+            print(time.strftime("%X"), key, outcome.code, f"{outcome.message!r:.200}")
+        else:
+            outcome = Outcome(key=key, at=time.time())
+        self.ledger.outcomes.append(outcome)
+        return outcome.code == OK
 
     def request(self, path, body=None, **options):
         began = time.time()
@@ -95,7 +104,7 @@ class Users:
         def action(_):
             assert self.request("/", host="shop.example.com") == "https://shop.example.com"
 
-        return self.attempt("visitor", action, runs=None)
+        return self.attempt("visitor", action, runs=0)
 
     def call(self, function):
         def action(operation):
@@ -116,16 +125,17 @@ class Users:
 
     def start_workflow(self):
         """Return the ID of a workflow that has charged, and waits for an approval."""
-        operation = self.submit("purchase")
-        assert not operation.error
+        assert self.submit("purchase")
+        *_, operation = (each for each in self.ledger.operations if each.user == "purchase")
         (job,) = operation.jobs
         until(lambda: self.status(job)["awaits"] == "approved", "a waiting workflow")
         return job
 
     def approver(self, job):
         """Return a function that approves a workflow and fetches its result. It may be repeated."""
-        approval = Operation("purchase", f"approval-of-{job}", time.time(), jobs=[job])
-        self.operations.append(approval)
+        approval = Operation(key=f"approval-of-{job}", at=time.time(), user="purchase", jobs=[job])
+        self.ledger.operations.append(approval)
+        self.ledger.outcomes.append(Outcome(key=approval.key, at=approval.at))
 
         def action(_):
             if self.status(job)["awaits"]:
@@ -134,10 +144,10 @@ class Users:
             result = json.loads(self.jobs("result", id=job))
             assert base64.b64decode(result["body"]).decode() == approval.key
 
-        return lambda: self.attempt("approver", action, runs=None)
+        return lambda: self.attempt("approver", action, runs=0)
 
     def runs(self):
-        return {run.key: run for run in ledger.read(self.swarm.ledger).started}
+        return {run.key: run for run in ledger.read(self.swarm.ledger).runs}
 
     @contextlib.contextmanager
     def background_load(self):
@@ -165,8 +175,8 @@ def swarm(engine, tmp_path):  # noqa: F811
 def test_each_node_can_be_lost_one_after_the_other(swarm):
     deploy_everything(swarm)
     users = Users(swarm)
-    until(lambda: not users.visit_app().error, "the app behind HAProxy")
-    users.operations.clear()
+    until(users.visit_app, "the app behind HAProxy")
+    users.ledger = Ledger()
     first_due = (time.time() // SCHEDULE_S + 1) * SCHEDULE_S
 
     with users.background_load():
@@ -177,11 +187,7 @@ def test_each_node_can_be_lost_one_after_the_other(swarm):
     times = range(int(first_due), int(last_due) + 1, SCHEDULE_S)
     until(lambda: is_settled(swarm), "the last node's return", within=180)
     with contextlib.suppress(AssertionError):  # the assertion below shows what is missing
-        until(
-            lambda: (
-                not any(violation.kind == "lost" for violation in violations(swarm, users, times))
-            )
-        )
+        until(lambda: all(each.kind != LOST for each in violations(swarm, users, times)))
     assert [violation.message for violation in violations(swarm, users, times)] == []
 
 
@@ -215,7 +221,7 @@ def deploy_everything(swarm):
 def lose_node(swarm, users, node):
     until(lambda: is_settled(swarm), "two gateways, and a sleeping function", within=180)
     approve = users.approver(users.start_workflow())
-    assert not users.call("archive").error
+    assert users.call("archive")
     reports = swarm.nodes()
     assert {name: report["takes_down"] for name, report in reports.items()} == {
         "node1": ["the registry"],
@@ -225,20 +231,16 @@ def lose_node(swarm, users, node):
     assert [report["lacks"] for report in reports.values()] == [[], [], []]
     predicted = reports[node]["takes_down"]
 
-    fault = Fault("node", node, time.time())
-    users.faults.append(fault)
+    fault = node_loss(node, reports[node])
+    users.ledger.faults.append(fault)
     with swarm.without(node):
-        checks = {
+        conditions = {
             "the app": users.visit_app,
             "the sleeping function": lambda: users.call("sleeper"),
             "the workflow": approve,
         }
         if "the only node for archive" not in predicted:
-            checks["the function with a volume"] = lambda: users.call("archive")
-
-        conditions = {
-            name: lambda action=action: not action().error for name, action in checks.items()
-        }
+            conditions["the function with a volume"] = lambda: users.call("archive")
         due = fault.began + SCHEDULE_S
         conditions["the schedule"] = lambda: has_scheduled_run(users, due)
 
@@ -262,6 +264,20 @@ def lose_node(swarm, users, node):
     fault.ended = time.time()
 
 
+def node_loss(node, report):
+    """Return the record of a fault that begins now, given the node's entry in `funker nodes`."""
+    slots = sum(WEB_SLOTS if name == "shop" else SLOTS for name in report["functions"])
+    return Fault(
+        kind=kinds.NODE_LOSS,
+        began=time.time(),
+        node=node,
+        roles=[kinds.HAD_ROUTER] if "router" in report["controller"] else [],
+        # The job service has a slot for each client.
+        slots=slots + (CLIENTS if "jobs" in report["controller"] else 0),
+        callers=CALLERS,
+    )
+
+
 def is_settled(swarm):
     listed = swarm.funker("nodes", "--json")
     if listed.code:  # a manager that returns may force an election
@@ -282,8 +298,8 @@ def listing_with(swarm, warning):
 
 
 def violations(swarm, users, times):
-    """Return the broken promises. Each of the schedule's `times` has to have one job and run."""
-    runs = ledger.read(swarm.ledger).started
+    """Return the judge's violations. Each of the schedule's `times` needs one job and one run."""
+    runs = ledger.read(swarm.ledger).runs
     jobs = [
         Job.from_json(job)
         for state in ("waiting", "running", "done", "lost", "dead")
@@ -294,13 +310,17 @@ def violations(swarm, users, times):
         for job in jobs
         if job.source.startswith("schedule:")
     }
-    scheduled = [Operation("schedule", f"schedule-{due}", due, due=due) for due in times]
+    scheduled = [Operation(key=f"schedule-{due}", at=due, due=due) for due in times]
     judged_runs = [
-        ledger.Started(key=f"schedule-{due_times[run.key]}", run=run.run, at=run.at, node=run.node)
-        if run.key in due_times
-        else run
+        replace(run, key=f"schedule-{due_times[run.key]}") if run.key in due_times else run
         for run in runs
         if run.key not in due_times or due_times[run.key] in times
     ]
-    operations = [*users.operations, *scheduled]
-    return [*judge(operations, judged_runs, users.faults, jobs), *judge_jobs(jobs, users.faults)]
+    whole_ledger = replace(
+        users.ledger,
+        operations=[*users.ledger.operations, *scheduled],
+        outcomes=[*users.ledger.outcomes, *(Outcome(key=one.key, at=one.at) for one in scheduled)],
+        runs=judged_runs,
+        jobs=jobs,
+    )
+    return judge(whole_ledger, RULES).violations

@@ -8,7 +8,7 @@ import os
 import time
 from collections.abc import Iterator
 
-#: Parts of a streamed answer.
+#: Chunks of a streamed result.
 CHUNKS = 7
 # Opened while the module loads, because a worker may have no permission to open the file later.
 _RUNS = os.open(os.environ["LEDGER"] + "/runs.jsonl", os.O_WRONLY | os.O_APPEND)
@@ -41,7 +41,7 @@ async def handle_async(key: str, text: str, seconds: float, fails: bool = False)
 
 
 def _finish(result: str, key: str, run: str, *, fails: bool) -> str:
-    _record("finished", key, run)
+    _record("run end", key, run)
     if fails:
         raise LookupError(result)
     return result
@@ -50,7 +50,7 @@ def _finish(result: str, key: str, run: str, *, fails: bool) -> str:
 def begin(key: str) -> str:
     """Record the start of a run, and return the run's ID."""
     run = os.urandom(6).hex()
-    _record("started", key, run, **_LOCATION)
+    _record("run", key, run, **_LOCATION)
     return run
 
 
@@ -59,9 +59,9 @@ def _chunks(result: str, key: str, run: str, seconds: float) -> Iterator[str]:
     for start in range(0, len(result), size):
         yield result[start : start + size]
         time.sleep(seconds / CHUNKS)
-    _record("finished", key, run)
+    _record("run end", key, run)
 
 
 def _record(what: str, key: str, run: str, **more: str) -> None:
-    line = json.dumps({"what": what, "key": key, "run": run, "at": time.time(), **more})
+    line = json.dumps({"what": what, "key": key, "id": run, "at": time.time(), **more})
     os.write(_RUNS, line.encode() + b"\n")

@@ -11,26 +11,36 @@ from benchmarks.programs.usage import usage
 from funker.protocol.key_files import CONTROL_PORT
 from tests.faults import processes
 from tests.faults.harness import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
+from tests.faults.judge.leaks import ENGINES, SAMPLE_INTERVAL_S, SLACK
+from tests.faults.ledger import Listing, Usage
 from tests.faults.swarm_harness import NODE_VARIABLE
-from tests.journeys.day.growth import ENGINES, SLACK
-from tests.journeys.day.ledger import Listing, Usage
 from tests.journeys.day.user import User
 
 CONTROLLER = (ROUTER, RECONCILER, JOBS, GATEWAY, AGENT)
 
 
-class Monitor(User):
-    """Takes part in every day."""
+class StatusMonitor(User):
+    """Records the output of `funker ls`. Takes part in every run."""
 
     interval_s = 10.0
     has_fixed_rate = True
 
     def step(self) -> None:
-        with self.operation(runs=None) as operation:
+        with self.operation(runs=0) as operation:
             functions = json.loads(self.run("ls", "-o", "json"))
-            self.soak.listings.append(Listing(operation.at, time.time(), functions))
-        if self.soak.listings:
-            self._measure(len(self.soak.listings[-1].functions))
+            self.soak.ledger.listings.append(Listing(operation.at, time.time(), functions))
+
+
+class ResourceMonitor(User):
+    """Records what the controller's processes and the engines hold. Takes part in every run."""
+
+    interval_s = SAMPLE_INTERVAL_S
+    has_fixed_rate = True
+    callers = 0
+
+    def step(self) -> None:
+        if listings := self.soak.ledger.listings:
+            self._measure(len(listings[-1].functions))
 
     def _measure(self, deployed: int) -> None:
         running = self.soak.deployment.harness.processes()
@@ -45,7 +55,7 @@ class Monitor(User):
                 if held["processes"]:  # otherwise the process has just ended
                     amounts = {resource: held[resource] for resource in SLACK}
                     is_standby = module == ROUTER and _is_standby(process)
-                    self.soak.usage.append(
+                    self.soak.ledger.usage.append(
                         Usage(
                             time.time(), module, process.pid, share, amounts, deployed, is_standby
                         )

@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tests.faults import symptoms
 from tests.faults.harness import PROGRAM
+from tests.faults.ledger import CallResult, Fault, FunctionUser, Operation, Outcome
+from tests.faults.symptoms import Failure
 from tests.journeys import hosting
-from tests.journeys.day import symptoms
-from tests.journeys.day.ledger import Call, Fault, Operation
-from tests.journeys.day.symptoms import Failure
 from tests.journeys.website import Response, Website
 
 if TYPE_CHECKING:
@@ -28,18 +28,18 @@ _NUMBERS = itertools.count()
 
 
 class User:
-    """Uses one feature all day: `arrive` once, then a `turn` from time to time.
+    """Uses one feature for the whole run: `set_up` once, then a `step` from time to time.
 
-    Whatever the product has to do is a `promise`. Errors within the promise's block break it.
+    Whatever the product has to do is an `operation`. An exception in its block is its error.
     A failed `assert` is a wrong result, which no fault excuses.
     """
 
-    #: Seconds from the beginning of a turn to the beginning of the next.
+    #: Seconds from the beginning of a step to the beginning of the next.
     interval_s = 20.0
     backends: tuple[str, ...] = ("local", "swarm")
-    #: Whether the user makes processes or nodes fail. Such users wait until the calm period ends.
-    injects_faults = False
-    #: Whether `every` is independent of `--load`. A lower load must not mean fewer faults.
+    #: The most operations that the user has open at once. Error budgets depend on it.
+    callers = 1
+    #: Whether the interval is independent of `--load`. A lower load must not mean fewer faults.
     has_fixed_rate = False
     #: In the ledger, and for `scripts/day NAME`.
     name = ""
@@ -55,48 +55,69 @@ class User:
 
     def __init__(self, soak: Soak) -> None:
         self.soak = soak
+        self._failed_keys: set[str] = set()
 
     def set_up(self) -> None:
-        """Deploy what the turns need."""
+        """Deploy what the steps need."""
 
     def step(self) -> None:
         raise NotImplementedError
 
     def tear_down(self) -> None:
-        """Check what only this user knows, after the last turn."""
+        """Check what only this user knows, after the last step."""
 
-    def expect(self, key: str = "", runs: int | None = 1, **fields) -> Operation:
-        """Note work that the product has accepted."""
-        key = key or f"{self.name}-{next(_NUMBERS)}"
-        operation = Operation(self.name, key, time.time(), runs, **fields)
-        self.soak.operations.append(operation)
+    def first_step_s(self, stagger_s: float) -> float:
+        """Return the seconds from the run's start to the first step, given the proposed ones."""
+        return stagger_s
+
+    def has_time_for_step(self) -> bool:
+        """Whether a whole interval is left of the planned run."""
+        return self.soak.elapsed_s + self.interval_s <= self.soak.plan.seconds
+
+    # The ledger
+
+    @contextmanager
+    def operation(self, **fields) -> Iterator[Operation]:
+        """Record an operation, and its outcome: success, or the exception of the block."""
+        operation = self._begin(f"{self.name}-{next(_NUMBERS)}", **fields)
+        try:
+            yield operation
+        except Exception as error:  # noqa: BLE001 - the judge decides whether a fault excuses it
+            if isinstance(error, Failure):
+                operation.function = error.function
+            self._failed_keys.add(operation.key)
+            outcome = symptoms.failed_outcome(operation, error, time.time())
+        else:
+            outcome = Outcome(key=operation.key, at=time.time())
+        self.soak.ledger.outcomes.append(outcome)
+
+    def has_failed(self, operation: Operation) -> bool:
+        return operation.key in self._failed_keys
+
+    def expect(self, key: str, **fields) -> None:
+        """Record work that the product has accepted without a request of its own."""
+        self._begin(key, **fields)
+        self.soak.ledger.outcomes.append(Outcome(key=key, at=time.time()))
+
+    def _begin(self, key: str, **fields) -> Operation:
+        operation = Operation(key=key, at=time.time(), user=self.name, **fields)
+        self.soak.ledger.operations.append(operation)
         return operation
 
     @contextmanager
-    def operation(self, runs: int | None = 1, **fields) -> Iterator[Operation]:
-        """Note a promise, and the error if the block raises one."""
-        operation = self.expect("", runs, **fields)
-        try:
-            yield operation
-        except Exception as error:  # noqa: BLE001 - whatever users meet belongs into the ledger
-            operation.symptom = symptoms.of_exception(error)
-            operation.ended = time.time()
-            if isinstance(error, Failure):
-                operation.since, operation.error = error.since, str(error)
-            else:
-                operation.error = f"{type(error).__name__}: {error}"
-        else:
-            operation.ended = time.time()
-
-    @contextmanager
-    def fault(self, kind: str, target: str = "") -> Iterator[Fault]:
-        """Note what is done in the block, because the product may fail or complain meanwhile."""
-        fault = Fault(kind, target, time.time())
-        self.soak.faults.append(fault)
+    def fault(self, kind: str, **fields) -> Iterator[Fault]:
+        """Record a fault that lasts for the block."""
+        fault = Fault(kind=kind, began=time.time(), callers=self.soak.callers, **fields)
+        self.soak.ledger.faults.append(fault)
         try:
             yield fault
         finally:
             fault.ended = time.time()
+
+    def uses(self, function: str) -> None:
+        """Record that this user's errors may show in a function's status."""
+        if (record := FunctionUser(function, self.name)) not in self.soak.ledger.function_users:
+            self.soak.ledger.function_users.append(record)
 
     def pause(self, seconds: float) -> None:
         self.soak.interrupted.wait(seconds)
@@ -105,7 +126,7 @@ class User:
 
     def app(self, name: str, *options: str) -> Website:
         """Deploy the web app of `websites/python`."""
-        self.soak.users_of[name].add(self.name)
+        self.uses(name)
         return hosting.deploy(self.soak.hosting, "python", name, *options)
 
     def at_gateway(self, site: Website) -> Website:
@@ -115,11 +136,11 @@ class User:
         return moved
 
     def source(self, name: str, code: str) -> Path:
-        """Write a function that can `note("started", key)`."""
-        self.soak.users_of[name].add(self.name)
-        deployment = self.soak.deployment.write(code, name)  # type: ignore[misc]
-        shutil.copy(PROGRAM / "handler.py", deployment / "notes.py")
-        return deployment
+        """Write a function that can record a run with `notes.begin(key)`."""
+        self.uses(name)
+        directory = self.soak.deployment.write(code, name)  # type: ignore[misc]
+        shutil.copy(PROGRAM / "handler.py", directory / "notes.py")
+        return directory
 
     def deploy(self, name: str, code: str, *options: str) -> None:
         self.run("deploy", self.source(name, code), *self.soak.deployment.ledger_options, *options)
@@ -149,11 +170,13 @@ class User:
                 path, body, token=token or deployment.token, timeout=timeout
             )
         if function := path.partition("/function/")[2]:
-            self.soak.users_of[function].add(self.name)
+            self.uses(function)
             if status in (200, 500):
-                self.soak.calls.append(Call(function, time.time(), failed=status == 500))
+                result = CallResult(function, time.time(), failed=status == 500)
+                self.soak.ledger.call_results.append(result)
         if status not in statuses:
-            raise Failure(symptoms.of_response(status, text), f"{path}: {status}: {text}", began)
+            symptom = symptoms.of_response(status, text)
+            raise Failure(symptom, f"{path}: {status}: {text}", began, function=function)
         return text
 
     def call(self, function: str, **arguments) -> str:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.faults.kinds import JOBS_OUTAGE, PARTITION
 from tests.faults.schedule import (
     DOWNTIME_S,
     GAP_S,
-    JOBS_OUTAGE,
     KINDS,
     LONG_PARTITION_S,
-    PARTITION,
     QUIET_S,
     Target,
     calls_at_risk,
@@ -38,7 +37,7 @@ def test_the_seed_determines_the_schedule(seed: int) -> None:
 @given(seed=SEEDS, loss_budget=st.integers(0, 5))
 def test_faults_do_not_overlap_and_end_before_the_load(seed: int, loss_budget: int) -> None:
     faults = schedule(seed, 100, TARGETS, loss_budget=loss_budget)
-    ends = [QUIET_S, *(f.at + f.amount * (f.kind in ("outage", "engine")) for f in faults)]
+    ends = [QUIET_S, *(f.at + f.amount * (f.kind in ("router outage", "engine")) for f in faults)]
     assert all(fault.at - end >= GAP_S[0] - 0.01 for end, fault in zip(ends, faults, strict=False))
     assert max(fault.at for fault in faults) <= 100 - QUIET_S
 
@@ -55,19 +54,19 @@ def test_all_kinds_of_faults_are_equally_frequent(seed: int) -> None:
 def test_the_faults_put_exactly_the_loss_budget_at_risk(seed: int, loss_budget: int) -> None:
     faults = schedule(seed, 600, TARGETS, loss_budget=loss_budget)
     assert sum(calls_at_risk(fault, TARGETS) for fault in faults) == loss_budget
-    assert any(fault.kind == "front" and fault.target == "again" for fault in faults)
+    assert any(fault.kind == "replica" and fault.target == "again" for fault in faults)
 
 
 @given(seed=SEEDS)
 def test_each_fault_has_a_valid_target_and_amount(seed: int) -> None:
     for fault in schedule(seed, 100, TARGETS, loss_budget=5):
         assert 0 <= fault.pick <= 1
-        if fault.kind in ("front", "worker", "redeploy", "scale"):
+        if fault.kind in ("replica", "worker", "redeploy", "scale"):
             assert fault.target in ("once", "again", "auto", "pool")
         if fault.kind == "scale":
             assert fault.amount in (1, 2, 3)
             assert fault.target != "auto"
-        if fault.kind in ("outage", "engine"):
+        if fault.kind in ("router outage", "engine"):
             assert DOWNTIME_S[0] <= fault.amount <= DOWNTIME_S[1]
 
 
@@ -75,7 +74,7 @@ def test_each_fault_has_a_valid_target_and_amount(seed: int) -> None:
 def test_long_partitions_stay_within_the_loss_budget(seed: int) -> None:
     partitions = schedule(seed, 600, TARGETS, kinds=[PARTITION], loss_budget=8)
     longest = [partition.amount for partition in partitions if partition.amount > DOWNTIME_S[1]]
-    assert len(longest) <= 2  # each node has one replica of three functions, with four places
+    assert len(longest) <= 2  # each node has one replica of three functions, with four slots
     assert all(LONG_PARTITION_S[0] <= amount <= LONG_PARTITION_S[1] for amount in longest)
 
 

@@ -10,8 +10,8 @@ import docker.errors
 
 from funker.protocol.key_permissions import TRAEFIK as TRAEFIK_PERMISSION
 from tests.conda_forge import conda_program
-from tests.journeys.day import symptoms
-from tests.journeys.day.symptoms import Failure
+from tests.faults import symptoms
+from tests.faults.symptoms import Failure
 from tests.journeys.day.user import CLIENT_TIMEOUT_S, User, unexpected
 from tests.ports import free_port
 from tests.swarm import adopted_stacks as stacks
@@ -39,19 +39,20 @@ class StackOwner(User):
 
     interval_s = 30.0
     backends = ("swarm",)
+    callers = CUSTOMERS + 1
 
     def set_up(self) -> None:
         deployment = self.soak.deployment
         self._steps = 0
         self._version = 0
         self._notes = self.source(WEB, "").relative_to(deployment.harness.directory)
-        self.soak.users_of[CACHE].add(self.name)
+        self.uses(CACHE)
         swarm = self._swarm = stacks.Swarm(deployment.environ)
         deployment.cleanups.callback(swarm.close)
         deployment.cleanups.callback(swarm.remove, "edge")
         deployment.cleanups.callback(swarm.remove, STACK)
 
-        deployment.funker("keys", "rm", "traefik")  # of an earlier day on the same swarm
+        deployment.funker("keys", "rm", "traefik")  # of an earlier run on the same swarm
         options = stacks.provider_options(swarm.create_key("traefik", TRAEFIK_PERMISSION))
         program = conda_program("traefik", stacks.TRAEFIK, deployment.harness.directory)
         port = free_port()
@@ -69,9 +70,9 @@ class StackOwner(User):
             if self._steps % 3 != 0:
                 self.pause(4)
                 self._version += self._steps % 3 == 1
-                with self.operation(runs=None):
+                with self.operation(runs=0):
                     self._deploy()
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             self._wait_for_sleep()
             if self._steps % 3 == 0:
                 self._deploy()

@@ -26,7 +26,7 @@ class BackupVerifier(User):
 
     def step(self) -> None:
         deployment = self.soak.deployment
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             began = time.time()
             words = (
                 "backup",

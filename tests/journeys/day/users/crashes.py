@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import time
 
-from tests.journeys.day.judge import BAD_VERSION
+from tests.faults.kinds import BAD_VERSION
 from tests.journeys.day.user import User
 
 #: Seconds until the previous version has to be back: three crashes, and the rollback.
 ROLLBACK_S = 120.0
-STABLE = "def handle(): return {answer!r}"
+STABLE = "def handle(): return {result!r}"
 CRASHING = """
 import os, threading
 
@@ -33,15 +33,15 @@ class CrashLoopUser(User):
     def step(self) -> None:
         options = ("--isolation", ISOLATIONS[self._steps % len(ISOLATIONS)])
         self._steps += 1
-        answer = f"stable {self._steps}"
-        with self.operation(runs=None) as release:
-            self.deploy("kiosk", STABLE.format(answer=answer), *options)
-        if release.error:
+        expected = f"stable {self._steps}"
+        with self.operation(runs=0) as release:
+            self.deploy("kiosk", STABLE.format(result=expected), *options)
+        if self.has_failed(release):
             return
-        with self.fault(BAD_VERSION, "kiosk"), self.operation(runs=None):
+        with self.fault(BAD_VERSION, function="kiosk"), self.operation(runs=0):
             self.deploy("kiosk", CRASHING, *options)
             deadline = time.monotonic() + ROLLBACK_S
-            # `funker ls` shows the last turn's note until the reconciler has seen the deploys.
+            # `funker ls` shows the last step's note until the reconciler has seen the deploys.
             while "crash loop" not in (note := self._rollback_note()) or note == self._last_note:
                 if self.soak.interrupted.is_set():
                     return
@@ -49,10 +49,10 @@ class CrashLoopUser(User):
                 self.pause(3)
             self._last_note = note
             self.pause(5)  # the abandoned replicas stop
-            assert (result := self.call("kiosk")) == answer, f"{result!r} after {note!r}"
+            assert (result := self.call("kiosk")) == expected, f"{result!r} after {note!r}"
 
     def _rollback_note(self) -> str:
         """Return what `funker ls` says about an automatic rollback, or nothing."""
         functions = json.loads(self.run("ls", "-o", "json"))
-        (faults,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
-        return "".join(each["says"] for each in faults if each["kind"] == "rollback")
+        (conditions,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
+        return "".join(each["says"] for each in conditions if each["kind"] == "rollback")

@@ -1,4 +1,4 @@
-"""Developers who deploy all day."""
+"""Developers who keep deploying."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import signal
 import time
 
 from funker.names.canaries import canary_of
-from tests.journeys.day import symptoms
-from tests.journeys.day.judge import BAD_VERSION, REPORT_DELAY_S
+from tests.faults import symptoms
+from tests.faults.judge.listings import REPORT_DELAY_S
+from tests.faults.kinds import BAD_VERSION
 from tests.journeys.day.user import User
 
 QUICK = ("--isolation", "process")
@@ -25,14 +26,14 @@ class Developer(User):
 
     def step(self) -> None:
         self._release += 1
-        with self.operation(runs=None) as release:  # loads for 5 s in every third release
+        with self.operation(runs=0) as release:  # loads for 5 s in every third release
             slow = "import time; time.sleep(5)\n" * (self._release % 3 == 0)
             self.deploy("till", f"{slow}def handle(): return {self._release}", *QUICK)
             result = self.call("till")
-            assert result == str(self._release), f"{result} answers after the deploy"
-        if release.error:
+            assert result == str(self._release), f"{result} is returned after the deploy"
+        if self.has_failed(release):
             return
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             source = self.source("till", "raise SystemError('no database')")
             self.run("deploy", source, *QUICK, exit_code=1)
             assert self.call("till") == str(self._release), "a failing release serves"
@@ -44,7 +45,7 @@ class Customer(User):
     interval_s = 1.5
 
     def step(self) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             result = self.call("till")
             assert result.isdecimal(), result
 
@@ -55,22 +56,22 @@ class RollbackUser(User):
     interval_s = 150.0
 
     def step(self) -> None:
-        with self.operation(runs=None) as release:
+        with self.operation(runs=0) as release:
             self.deploy("menu", "def handle(): return 'soup'", *QUICK)
             for _ in range(25):
                 assert self.call("menu") == "soup"
             self.deploy("menu", "def handle(): raise KeyError('soup')", *QUICK)
-        if release.error:
+        if self.has_failed(release):
             return
-        with self.fault(BAD_VERSION, "menu") as bad_version:
-            # The watcher runs `funker ls` at least twice while it has to report the failures.
+        with self.fault(BAD_VERSION, function="menu") as bad_version:
+            # The monitor runs `funker ls` at least twice while it has to report the failures.
             while time.time() < bad_version.began + REPORT_DELAY_S + 30:
-                with self.operation(runs=None):
+                with self.operation(runs=0):
                     self.post("/function/menu", {}, statuses=(500,))
                 self.pause(1)
                 if self.soak.interrupted.is_set():
                     return
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             self.run("rollback", "menu")
             for _ in range(25):
                 assert self.call("menu") == "soup"
@@ -80,6 +81,7 @@ class CanaryUser(User):
     """Tries new versions on half of the calls first: good ones, and some that fail."""
 
     interval_s = 90.0
+    callers = 2
 
     def set_up(self) -> None:
         self.deploy("tax", "def handle(): return 'old'", *QUICK)
@@ -90,11 +92,15 @@ class CanaryUser(User):
         fails = self._steps % 2 == 0
         code = f"def handle(): return {'1 / 0' if fails else repr(f'v{self._steps}')}"
         source = self.source("tax", code)
-        fault = self.fault(BAD_VERSION, canary_of("tax")) if fails else contextlib.nullcontext()
-        with fault, self.operation(runs=None) as release:
+        fault = (
+            self.fault(BAD_VERSION, function=canary_of("tax"))
+            if fails
+            else contextlib.nullcontext()
+        )
+        with fault, self.operation(runs=0) as release:
             with self.soak.deployment.start("deploy", source, *QUICK, "--canary", "50%") as deploy:
                 while deploy.poll() is None:
-                    with self.operation(runs=None):
+                    with self.operation(runs=0):
                         self.post("/function/tax", {}, statuses=(200, 500) if fails else (200,))
                     self.pause(0.2)
                 output = deploy.communicate()[0]
@@ -122,7 +128,7 @@ class PreviewUser(User):
         branch = ("red", "green", "blue")[self._steps % 3]
         words = ("--environment", f"preview/{branch}")
         options = {"cwd": self.soak.deployment.sources / "site"}
-        with self.operation(runs=None) as change:
+        with self.operation(runs=0) as change:
             if self._has_failed:  # the failed command may have had its effect
                 self._branches = self._listed()
             if branch in self._branches:
@@ -135,7 +141,7 @@ class PreviewUser(User):
             assert listed == self._branches, f"previews of {listed}, not of {self._branches}"
             for branch in self._branches:
                 assert self.call(f"site-{branch}") == branch
-        self._has_failed = bool(change.error)
+        self._has_failed = self.has_failed(change)
 
     def _listed(self) -> set[str]:
         names = self.run("ls", "-q").split()
@@ -160,7 +166,7 @@ class InterruptedDeployer(User):
     def step(self) -> None:
         self._steps += 1
         old, new = f"old {self._steps}", f"new {self._steps}"
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             self.deploy("train", f"def handle(): return {old!r}", *QUICK)
             source = self.source("train", f"def handle(): return {new!r}")
             with self.soak.deployment.start("deploy", source, *QUICK) as deploy:

@@ -6,7 +6,7 @@ import base64
 import json
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.journeys.day import symptoms
+from tests.faults import symptoms
 from tests.journeys.day.user import User
 
 #: `order` calls `price`. For members, `price` asks `order` for the last order.
@@ -30,14 +30,15 @@ class Buyer(User):
     """Sends some orders at once. Every third is a member's."""
 
     interval_s = 6.0
+    callers = 6
 
     def set_up(self) -> None:
         self.deploy("price", PRICE, "--isolation", "process")
         self.deploy("order", ORDER, "--isolation", "process")
 
     def step(self) -> None:
-        with ThreadPoolExecutor(6) as threads:
-            list(threads.map(self._buy, range(6)))
+        with ThreadPoolExecutor(self.callers) as threads:
+            list(threads.map(self._buy, range(self.callers)))
 
     def _buy(self, number: int) -> None:
         member = number % 3 == 0
@@ -59,7 +60,7 @@ class McpClient(User):
         self.deploy("research", code, "--isolation=process", "--no-internet", "--timeout=90s")
 
     def step(self) -> None:
-        for seconds in (0, 0, 65 if self.soak.seconds >= 600 else 6):
+        for seconds in (0, 0, 65 if self.soak.plan.seconds >= 600 else 6):
             with self.operation() as operation:
                 params = {
                     "name": "research",

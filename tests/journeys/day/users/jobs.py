@@ -6,8 +6,8 @@ import json
 import math
 import time
 
-from tests.journeys.day.judge import BAD_VERSION
-from tests.journeys.day.ledger import Call, Fault
+from tests.faults.kinds import BAD_VERSION
+from tests.faults.ledger import CallResult, Fault
 from tests.journeys.day.user import User
 
 NOTE = """
@@ -31,21 +31,19 @@ class Newsletter(User):
 
     def set_up(self) -> None:
         # Engines that share a machine each report all its cores, so the autoscaler overloads it.
-        replicas = math.ceil(self.max_replicas * self.soak.load)
+        replicas = math.ceil(self.max_replicas * self.soak.plan.load)
         self.deploy("letter", NOTE, "--isolation", "process", "--max", str(replicas))
         self.deploy("newsletter", SUBMIT, "--isolation", "process", f"--timeout={self.timeout}s")
 
     def step(self) -> None:
         key, due = f"{self.name}-{time.time():.0f}", time.time() + 30
         for _ in range(5):  # until it is sure that all jobs were accepted
-            with self.operation(runs=None) as request:
+            with self.operation(runs=0) as request:
                 order = {"key": key, "due": due, "jobs": self.jobs}
                 self.post("/function/newsletter", order, timeout=self.timeout + 60)
                 break
         for number in range(self.jobs):
-            self.expect(
-                f"{key}.{number}", due=due, ended=request.ended, optional=bool(request.error)
-            )
+            self.expect(f"{key}.{number}", due=due, optional=self.has_failed(request))
 
 
 SUBMIT = """
@@ -71,7 +69,8 @@ class RetryingJobUser(User):
     def set_up(self) -> None:
         self._jobs: list[tuple[str, str]] = []
         self.deploy("invoice", INVOICE, "--isolation", "process")
-        self.soak.faults.append(Fault(BAD_VERSION, "invoice", time.time()))
+        fault = Fault(kind=BAD_VERSION, function="invoice", began=time.time())
+        self.soak.ledger.faults.append(fault)
 
     def step(self) -> None:
         with self.operation(runs=2, idempotent=True) as operation:
@@ -85,13 +84,14 @@ class RetryingJobUser(User):
         for job in self._jobs:
             self._fetch(*job)
         attempted: set[str] = set()
-        for run in self.soak.deployment.harness.ledger().started:
+        for run in self.soak.deployment.harness.ledger().runs:
             if run.key.startswith(f"{self.name}-"):
-                self.soak.calls.append(Call("invoice", run.at, failed=run.key not in attempted))
+                result = CallResult("invoice", run.at, failed=run.key not in attempted)
+                self.soak.ledger.call_results.append(result)
                 attempted.add(run.key)
 
     def _fetch(self, job: str, key: str) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             assert self.run("jobs", "result", job) == key
 
 
@@ -148,7 +148,7 @@ class Clock(User):
     def step(self) -> None:
         """Expect a run in each minute that has passed."""
         for minute in range(self._last + 1, int(time.time() / 60) + 1):
-            self.expect(f"clock-{minute}", due=60.0 * minute, ended=time.time())
+            self.expect(f"clock-{minute}", due=60.0 * minute)
             self._last = minute
 
     def tear_down(self) -> None:

@@ -26,13 +26,13 @@ class KeyRotator(User):
         self.deploy("payout", PAYOUT, "--isolation", "process")
 
     def step(self) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             old = self._new_token()
             with self.operation(idempotent=True) as payout:
                 submit = {"function": "payout", "value": {"key": payout.key}, "idempotent": True}
                 job = json.loads(self._call_jobs_api(old, do="submit", **submit))["id"]
                 payout.jobs.append(job)
-            if payout.error:
+            if self.has_failed(payout):
                 return
             payout.optional = True  # until the approval is accepted
             try:

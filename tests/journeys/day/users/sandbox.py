@@ -15,13 +15,13 @@ REVERSE = "open('out', 'w').write(open('in').read()[::-1])"
 
 
 class SandboxUser(User):
-    """Uploads a file to a session, runs code on it, and downloads the result a turn later."""
+    """Uploads a file to a session, runs code on it, and downloads the result a step later."""
 
     interval_s = 45.0
 
     def set_up(self) -> None:
         deployment = self.soak.deployment
-        self.soak.users_of["sandbox"].add(self.name)
+        self.uses("sandbox")
         storage = deployment.harness.ledger_path  # all nodes have the ledger's directory
         options = ("--min=0", "--idle=20s", "--slots=1", "-e", f"SESSION_DIRECTORY={storage}")
         if deployment.backend.name == "local":
@@ -37,7 +37,7 @@ class SandboxUser(User):
         self._expected: bytes | None = None
 
     def step(self) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             if self._expected is not None:
                 assert self._transfer("GET", "out") == self._expected
             self._expected = None

@@ -34,7 +34,7 @@ class TypedCaller(User):
         with self.operation() as operation:
             result = self.call("planner", key=operation.key, visit={"day": "2030-12-31"})
             assert json.loads(result) == {"day": "2031-01-01", "nights": 0}, result
-        with self.operation(runs=None) as operation:
+        with self.operation(runs=0) as operation:
             invalid = {"key": operation.key, "visit": {"day": "soon"}}
             error = self.post("/function/planner", invalid, statuses=(400,))
             assert "visit.day" in error, error

@@ -21,7 +21,7 @@ SILENT = ("-e", "UVICORN_WS_PING_INTERVAL=9999")
 
 
 class Chat(User):
-    """Talks over a WebSocket, and is silent for more than a minute (in short days, 35 s)."""
+    """Talks over a WebSocket, and is silent for more than a minute (in short runs, 35 s)."""
 
     interval_s = 10.0
 
@@ -29,9 +29,9 @@ class Chat(User):
         self._site = self.app("chat", *SILENT)
 
     def step(self) -> None:
-        silence = 75 if self.soak.seconds >= 600 else 35
+        silence = 75 if self.soak.plan.seconds >= 600 else 35
         with (
-            self.operation(runs=None),
+            self.operation(runs=0),
             self.at_gateway(self._site).chat(ping_interval=None) as chat,
         ):
             for number, pause in enumerate((0, 2, silence, 1)):
@@ -47,7 +47,7 @@ class Notebook(User):
         self._site = self.app("notebook", "--timeout", "10s")
 
     def step(self) -> None:
-        with self.operation(runs=None), self.at_gateway(self._site).chat() as kernel:
+        with self.operation(runs=0), self.at_gateway(self._site).chat() as kernel:
             for _ in range(3):
                 kernel.send("cell")
                 assert kernel.recv(STEP_TIMEOUT_S) == "cell"
@@ -65,7 +65,7 @@ class Uploader(User):
         self._site = self.app("photos")
 
     def step(self) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             response = self.request(self._site, "PUT", "/upload", PHOTOS)
             assert response.body.decode() == PHOTOS_SUM, "the upload has other bytes"
 
@@ -79,7 +79,7 @@ class SlowDownloader(User):
     def step(self) -> None:
         per_second, received = len(CATALOGUE) // 40, 0
         with (
-            self.operation(runs=None),
+            self.operation(runs=0),
             _stream(self.at_gateway(self._site), "/catalogue.bin") as download,
         ):
             while received < len(CATALOGUE):
@@ -98,7 +98,7 @@ class EventStreamReader(User):
 
     def step(self) -> None:
         with (
-            self.operation(runs=None) as operation,
+            self.operation(runs=0) as operation,
             _stream(self.at_gateway(self._site), "/events") as news,
         ):
             self._read_until(news, b"welcome")
@@ -124,7 +124,7 @@ class ColdStartVisitor(User):
         self._site = self.app("museum", "--min", "0", "--idle", "5s", "-e", "RELEASE=1")
 
     def step(self) -> None:
-        with self.operation(runs=None) as operation:
+        with self.operation(runs=0) as operation:
             while (
                 page := self.at_gateway(self._site).request("GET", "/", **NAVIGATION)
             ).status != 200:
@@ -142,8 +142,8 @@ class InvitedUser(User):
         self._site = self.app("intranet", "--no-public")
 
     def step(self) -> None:
-        self.soak.deployment.funker("keys", "rm", "colleague")  # of a turn that has failed
-        with self.operation(runs=None):
+        self.soak.deployment.funker("keys", "rm", "colleague")  # of a step that has failed
+        with self.operation(runs=0):
             code = self.run("invite", "colleague", "--call", "intranet").partition("#")[2]
             sign_in = (self._site, "GET", "/.funker/sign-in")
             signed_in = self.request(*sign_in, statuses=(204,), Funker_Sign_In=code)

@@ -15,13 +15,14 @@ class GitServerOwner(User):
     """Updates an app that locks and migrates its data, while a webhook keeps arriving."""
 
     interval_s = 90.0
+    callers = 2
     OPTIONS = (
         *("-e", "LOCK=1", "--update-order", "stop-first", "--public-path", "/hooks"),
         *("--release-command", "python3 app.py migrate", "--health-path", "/"),
     )
 
     def set_up(self) -> None:
-        self.soak.users_of["forge"].add(self.name)
+        self.uses("forge")
         self._app = EchoApp(self.soak.hosting.platform, "forge")
         self._versions = itertools.count(1)
         self._deploy(next(self._versions))
@@ -31,12 +32,12 @@ class GitServerOwner(User):
         with ThreadPoolExecutor(1) as thread:
             deploying = thread.submit(self._update, version)
             while not deploying.done():
-                with self.operation(runs=None):
+                with self.operation(runs=0):
                     self.request(self._app, "POST", "/hooks/push", b"{}")
                 time.sleep(1)
 
     def _update(self, version: int) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             self._deploy(version)
             served = json.loads(self.request(self._app, "GET", "/hooks").body)["version"]
             assert served == str(version), f"version {served} serves instead of {version}"
@@ -54,13 +55,13 @@ class StickyVisitor(User):
     interval_s = 5.0
 
     def set_up(self) -> None:
-        self.soak.users_of["salon"].add(self.name)
+        self.uses("salon")
         self._app = EchoApp(self.soak.hosting.platform, "salon")
         self.run("deploy", *self._app.arguments, "--public", "--sticky", "--replicas", "2")
         self._cookie = self._server = ""
 
     def step(self) -> None:
-        with self.operation(runs=None):
+        with self.operation(runs=0):
             response = self.request(self._app, "GET", "/", Cookie=self._cookie)
             server = json.loads(response.body)["server"]
             if cookie := response.headers["set-cookie"]:

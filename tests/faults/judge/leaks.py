@@ -1,4 +1,4 @@
-"""Finds leaks in the measured resource usage of processes. Does no I/O.
+"""Finds leaks in the measured resource usage of processes.
 
 A leak is sustained growth within one process that the numbers of replicas and functions don't
 explain. A restart frees leaked resources, so processes are never compared with their predecessors.
@@ -13,10 +13,11 @@ from statistics import quantiles
 from typing import NamedTuple
 
 from tests.faults.harness import AGENT, GATEWAY, RECONCILER, ROUTER
-from tests.journeys.day.ledger import Usage
+from tests.faults.judge.verdict import LEAK, Violation
+from tests.faults.ledger import Ledger, Usage
 
 #: By resource, how much more a process may hold in the last third of its life than in the first.
-#: Memory and files are in MB. The jobs' process keeps the history of calls for a week.
+#: Memory and files are in MB. The job service keeps the history of calls for a week.
 SLACK = {"rss": 3.0, "descriptors": 4.0, "threads": 2.0, "disk": 50.0}
 ENGINES = ("dockerd", "containerd")
 #: By process and resource, the exceptions from `SLACK`.
@@ -44,6 +45,12 @@ WARM_UP_S = {"rss": 360.0}
 WARM_UP_OVERRIDES_S = {(RECONCILER, "threads"): 360.0, (RECONCILER, "descriptors"): 360.0}
 #: Samples that each third needs.
 MIN_SAMPLES = 5
+#: Seconds between two samples of a process.
+SAMPLE_INTERVAL_S = 10.0
+#: Seconds for which a process has to live until all its resources can be checked.
+MIN_LIFETIME_S = (
+    max(*WARM_UP_S.values(), *WARM_UP_OVERRIDES_S.values()) + 3 * MIN_SAMPLES * SAMPLE_INTERVAL_S
+)
 
 
 class Trend(NamedTuple):
@@ -65,6 +72,20 @@ class Trend(NamedTuple):
     def __str__(self) -> str:
         amounts = f"{self.first:.0f} to {self.middle:.0f} to {self.last:.0f}"
         return f"{self.resource} of {self.module} grew from {amounts}"
+
+
+def check(ledger: Ledger) -> Iterator[Violation]:
+    for trend in trends(ledger.usage):
+        if trend.is_leak:
+            yield Violation(0.0, "resources", LEAK, str(trend))
+
+
+def measured_modules(samples: Iterable[Usage]) -> set[str]:
+    """Return the modules for which each resource has a trend."""
+    resources: defaultdict[str, set[str]] = defaultdict(set)
+    for trend in trends(samples):
+        resources[trend.module].add(trend.resource)
+    return {module for module in resources if resources[module] == SLACK.keys()}
 
 
 def trends(samples: Iterable[Usage]) -> Iterator[Trend]:

@@ -15,6 +15,8 @@ import urllib.error
 
 from websockets.exceptions import ConnectionClosed, InvalidMessage, InvalidStatus
 
+from tests.faults.ledger import Operation, Outcome
+
 #: The product reported success, but the result is wrong. No fault excuses this.
 WRONG = "wrong result"
 #: An HTTP connection was refused, reset, or closed too early, or its gateway was stopping.
@@ -34,21 +36,41 @@ NO_ROUTER = "router_unavailable"
 NOT_YET_KNOWN = "function not yet known"
 #: A deploy has kept the old version, because the new one couldn't be reached.
 UNVERIFIED = "unverified"
+#: A campaign's deploy or scaling has failed for another reason.
+FAILED_CHANGE = "failed change"
+#: All attempts of a job have failed.
+DEAD_JOB = "dead job"
+#: A simulated user has raised an exception outside of an operation. No fault excuses this.
+USER_CRASHED = "user crashed"
+FUNCTION_CRASHED = "function_crashed"
+#: From `load.HttpClients`, which retry refused connections: an open connection broke before the
+#: response, or in the middle of it.
+CONNECTION_LOST, STREAM_BROKEN = "connection_lost", "stream_broken"
 
 #: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
 _LOST_HINT = "The function may have run. Retry only"
 _DEADLOCK_REASON = "deadlock, all replicas are held by waiting calls"
 _GATEWAY_STOPS = "the gateway is shutting down"
 _NO_RECONCILER = "the router doesn't know newly deployed functions"
+_NO_PINGS = "doesn't reply to pings"
 _BROKEN = (ConnectionError, ConnectionClosed, InvalidMessage, http.client.IncompleteRead)
 
 
 class Failure(Exception):
     """An operation failed. `since` is the earliest Unix time at which the cause can have hit it."""
 
-    def __init__(self, symptom: str, message: str, since: float) -> None:
+    def __init__(self, symptom: str, message: str, since: float, *, function: str = "") -> None:
         super().__init__(message)
-        self.symptom, self.since = symptom, since
+        self.symptom, self.since, self.function = symptom, since, function
+
+
+def failed_outcome(operation: Operation, error: Exception, at: float) -> Outcome:
+    """Return the outcome of an operation that has raised an exception."""
+    if isinstance(error, Failure):
+        message, since = str(error), error.since
+    else:
+        message, since = f"{type(error).__name__}: {error}", 0.0
+    return Outcome(key=operation.key, at=at, code=of_exception(error), message=message, since=since)
 
 
 def of_exception(error: BaseException) -> str:
@@ -90,7 +112,12 @@ def of_command(exit_code: int, output: str) -> str:
         return NOT_YET_KNOWN
     if found := re.search(r"^error: ([a-z]+_[a-z_]+): (.*)", output, re.MULTILINE):
         return _of_code(found[1], found[2])
-    return UNVERIFIED if "doesn't reply to pings" in output else f"exit {exit_code}"
+    return UNVERIFIED if _NO_PINGS in output else f"exit {exit_code}"
+
+
+def of_failed_change(message: str) -> str:
+    """Return the symptom of a backend's error in a deploy or scaling."""
+    return UNVERIFIED if _NO_PINGS in message else FAILED_CHANGE
 
 
 def of_tool_error(text: str) -> str:

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from tests.journeys.day.judge import BAD_VERSION
-from tests.journeys.day.judge_notifications import Notification, judge_notifications
-from tests.journeys.day.ledger import Fault, Listing
+from tests.faults import kinds
+from tests.faults.judge import notifications
+from tests.faults.ledger import Fault, Ledger, Listing, Notification
+from tests.unit.faults.ledgers import bad_version
 
-BEGAN = "Problem: pay: Every call fails: KeyError"
+BEGAN = "Problem: pay: Every call fails: KeyError (since 2030-01-01 00:16 UTC)"
 ENDED = "Resolved: pay: Every call fails: KeyError"
-KILL = Fault("reconciler", "", 1076)
+KILL = Fault(kind=kinds.RECONCILER, began=1076)
 
 
 def violations(
     messages: dict[int, str], *, ended: int = 1200, calm_until: int = 600, faults: tuple = ()
 ) -> list[str]:
-    """Judge a day on which `funker ls` shows that `pay` fails from 1000 s until `ended`."""
+    """Judge a run in which `funker ls` shows that `pay` fails from 1000 s until `ended`."""
     failing = [{"level": "bad", "kind": "errors"}]
     listings = [
         Listing(
@@ -26,11 +27,9 @@ def violations(
         )
         for at in range(0, 2400, 10)
     ]
-    notifications = [Notification(*message) for message in messages.items()]
-    found = judge_notifications(
-        notifications, listings=listings, faults=faults, calm_until=calm_until
-    )
-    return [violation.message for violation in found]
+    received = [Notification(*message) for message in messages.items()]
+    ledger = Ledger(listings=listings, notifications=received, faults=[*faults])
+    return [violation.message for violation in notifications.check(ledger, calm_until)]
 
 
 @pytest.mark.parametrize(
@@ -38,6 +37,8 @@ def violations(
     [
         ({1075: BEGAN, 1510: ENDED}, {}, ""),
         ({}, {"ended": 1100}, ""),
+        ({1300: BEGAN.replace("Problem", "Began and ended")}, {}, ""),
+        ({700: "Began and ended: tax: Can't start: x"}, {"ended": 0}, "showed no problem"),
         ({}, {}, "has no message"),
         ({1075: BEGAN}, {}, "has no resolution"),
         ({1075: BEGAN, 1375: BEGAN, 1675: ENDED}, {}, "repeated"),
@@ -49,11 +50,13 @@ def violations(
         ({1075: BEGAN, 1510: ENDED}, {"calm_until": 2000}, "calm period"),
         (
             {1075: BEGAN, 1510: ENDED},
-            {"calm_until": 2000, "faults": (Fault(BAD_VERSION, "pay", 1000, 1200),)},
+            {"calm_until": 2000, "faults": (bad_version("pay", 1000, 1200),)},
             "",
         ),
     ],
 )
-def test_only_mistakes_are_faults(messages: dict[int, str], options: dict, expected: str) -> None:
+def test_a_missing_repeated_or_unfounded_notification_is_a_violation(
+    messages: dict[int, str], options: dict, expected: str
+) -> None:
     found = violations(messages, **options)
     assert [expected in message for message in found] == ([True] if expected else [])
