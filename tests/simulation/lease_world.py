@@ -39,13 +39,13 @@ from funker.protocol.messages import (
 )
 from funker.protocol.retry_policy import CallPolicy
 from funker.telemetry.leased_calls import LEASE_QUERY, LeaseTerms
-from funker_runtime import events as served
+from funker_runtime import events as runtime
 from funker_runtime.replica import MAX_WAIT_S
 from funker_runtime.settings import Settings
 from tests.simulation.world import SimulatedCaller, SimulatedReplica, World
 
 #: The share of calls that are slow, and the share that stream.
-RARELY = 0.003
+RARE_CALL_RATE = 0.003
 #: The time that killing a worker takes, with a margin for rounding.
 KILL_S = 0.005
 HTTP_REQUEST = {"method": "POST", "path": "/", "query": "", "headers": ()}
@@ -70,22 +70,22 @@ class LeasingWorld(World):
         seed: int,
         settings: Settings,
         *,
-        trouble: float = 0.0,
+        fault_rate: float = 0.0,
         deadline: float = 20.0,
-        failures: float = RARELY,
-        rules: Mapping[str, CallPolicy] | None = None,
+        handler_failure_rate: float = RARE_CALL_RATE,
+        call_policies: Mapping[str, CallPolicy] | None = None,
     ) -> None:
         super().__init__(
             seed,
-            trouble=trouble,
+            fault_rate=fault_rate,
             deadline=deadline,
             router_wait=router_session.TAKEOVER_WAIT_S,
-            rules=rules,
-            failures=failures,
+            call_policies=call_policies,
+            handler_failure_rate=handler_failure_rate,
             quick=True,
         )
         self.settings = settings
-        self.rarely = RARELY
+        self.rare_call_rate = RARE_CALL_RATE
         #: All gateways that have ever run, by endpoint.
         self.gateways: dict[str, SimulatedGateway] = {}
         self.connections: list[LeaseConnection] = []
@@ -100,8 +100,8 @@ class LeasingWorld(World):
     def new_id(self) -> str:
         return f"{next(self._ids):032x}"
 
-    def new_replica(self, function: str, place: int) -> SimulatedReplica:
-        return LeasingReplica(self, function, place)
+    def new_replica(self, function: str, task_slot: int) -> SimulatedReplica:
+        return LeasingReplica(self, function, task_slot)
 
     @property
     def eligible(self) -> int:
@@ -126,7 +126,7 @@ class LeasingReplica(SimulatedReplica):
 
     world: LeasingWorld
 
-    def __init__(self, world: LeasingWorld, function: str, place: int) -> None:
+    def __init__(self, world: LeasingWorld, function: str, task_slot: int) -> None:
         self._connections: dict[bytes, LeaseConnection] = {}
         # Each lease with the time at which it ends, by id.
         self._leases: dict[str, tuple[Lease, float]] = {}
@@ -134,28 +134,28 @@ class LeasingReplica(SimulatedReplica):
         self._authorized_at: dict[str, float] = {}
         # The running call of each slot, with the time by which it must have stopped.
         self._runs: dict[int, tuple[str, float]] = {}
-        super().__init__(world, function, place)
+        super().__init__(world, function, task_slot)
 
-    def feed(self, event: served.Event) -> None:
+    def feed(self, event: runtime.Event) -> None:
         now = self.world.now
         match event:
-            case served.Received(served.ROUTER, Lease() as lease):
+            case runtime.Received(runtime.ROUTER, Lease() as lease):
                 self._leases[lease.id] = lease, now + GRANT_TTL_S
-            case served.Received(served.ROUTER, Cancel(id=id)):
+            case runtime.Received(runtime.ROUTER, Cancel(id=id)):
                 self._leases.pop(id, None)
-            case served.RouterConnected():
+            case runtime.RouterConnected():
                 self._leases.clear()
-            case served.Received(peer, Call(lease=id) as call) if id in self._leases:
+            case runtime.Received(peer, Call(lease=id) as call) if id in self._leases:
                 lease, ends_at = self._leases[id]
                 if now < ends_at and self._connections[peer].endpoint == lease.endpoint:
                     self._authorized_at[call.id] = now
-            case served.ResultStreamStarted(slot=slot) if slot in self._runs:
+            case runtime.ResultStreamStarted(slot=slot) if slot in self._runs:
                 self._runs[slot] = self._runs[slot][0], math.inf  # a stream has no deadline
         assert not self.alive or all(now <= limit for _, limit in self._runs.values()), "overran"
         super().feed(event)
 
-    def _do(self, action: served.Action) -> None:
-        if isinstance(action, served.ConnectToGateway):
+    def _do(self, action: runtime.Action) -> None:
+        if isinstance(action, runtime.ConnectToGateway):
             self._connections[action.peer] = LeaseConnection(self, action.peer, action.endpoint)
         super()._do(action)
 
@@ -182,37 +182,39 @@ class LeasingReplica(SimulatedReplica):
         self._runs[slot] = call.id, limit
         super()._handle(call, slot)
 
-    def _answer(self, call: Call, slot: int) -> None:
+    def _run_handler(self, call: Call, slot: int) -> None:
         (self.world.handler or LeasingReplica.work)(self, call, slot)
 
     def work(self, call: Call, slot: int) -> None:
         """The usual handler: nearly always quick and successful."""
-        super()._answer(call, slot)
+        super()._run_handler(call, slot)
 
-    def later(self, seconds: float, event: served.Returned | served.Raised | served.Died) -> None:
-        if isinstance(event, served.Returned):  # so that the network doesn't count as run time
+    def finish_after(
+        self, seconds: float, event: runtime.Returned | runtime.Raised | runtime.Died
+    ) -> None:
+        if isinstance(event, runtime.Returned):  # so that the network doesn't count as run time
             usage = {"uncontended_us": round(seconds * 1e6)}
-            event = served.Returned(event.content_type, event.body, event.slot, process=usage)
-        super().later(seconds, event)
+            event = runtime.Returned(event.content_type, event.body, event.slot, process=usage)
+        super().finish_after(seconds, event)
 
     def return_after(self, seconds: float, call: Call, slot: int) -> None:
-        self.later(seconds, served.Returned("text/plain", call.body or b"", slot))
-        self.later(seconds + 0.001, served.Died("exited with status 0", "", slot))
+        self.finish_after(seconds, runtime.Returned("text/plain", call.body or b"", slot))
+        self.finish_after(seconds + 0.001, runtime.Died("exited with status 0", "", slot))
 
     def raise_error(self, slot: int) -> None:
-        self.later(0.001, served.Raised("ValueError: no", "ValueError", "", slot))
-        self.later(0.002, served.Died("exited with status 0", "", slot))
+        self.finish_after(0.001, runtime.Raised("ValueError: no", "ValueError", "", slot))
+        self.finish_after(0.002, runtime.Died("exited with status 0", "", slot))
 
-    def _over(self, slot: int) -> None:
+    def _on_slot_freed(self, slot: int) -> None:
         if slot in self._runs:
             self.world.stopped_at[self._runs.pop(slot)[0]] = self.world.now
-        super()._over(slot)
+        super()._on_slot_freed(slot)
 
-    def _end(self, *, flushed: bool) -> None:
+    def _exit(self, *, flushed: bool) -> None:
         if self.alive:
             for connection in self._connections.values():
                 connection.close(flushed=flushed)
-        super()._end(flushed=flushed)
+        super()._exit(flushed=flushed)
 
 
 class LeaseConnection:
@@ -229,18 +231,20 @@ class LeaseConnection:
         self.remote = replica
         self._peer = peer
         self._gateway = world.gateways[endpoint]
-        self._unanswered: dict[str, SentCall] = {}
+        self._pending: dict[str, SentCall] = {}
         self._silent_ticks = 0
         self._is_closed_at_gateway = False
         # When the last message in each direction arrives. The first waits for the handshake.
-        self._arrivals = dict.fromkeys(("gateway", "replica"), world.now + world.some(0.002, 0.02))
+        self._arrivals = dict.fromkeys(
+            ("gateway", "replica"), world.now + world.uniform(0.002, 0.02)
+        )
         world.connections.append(self)
         if not self._gateway.alive:
-            self.break_off()
+            self.sever()
 
     @property
     def has_result_in_flight(self) -> bool:
-        return any(id in self._world.stopped_at for id in self._unanswered)
+        return any(id in self._world.stopped_at for id in self._pending)
 
     # The network
 
@@ -249,36 +253,36 @@ class LeaseConnection:
         until = self._world.now + seconds
         self._arrivals = {end: max(at, until) for end, at in self._arrivals.items()}
 
-    def break_off(self, *, is_silent: bool = False) -> None:
+    def sever(self, *, is_silent: bool = False) -> None:
         """Lose the messages in flight. With `is_silent`, both ends notice that only much later."""
         if self.is_broken:
             return
         self.is_broken = True
         world = self._world
-        disconnect = served.PeerDisconnected(self._peer)
+        disconnect = runtime.PeerDisconnected(self._peer)
         for notice in (self._close_at_gateway, lambda: self.remote.feed(disconnect)):
-            world.after(world.some(1, 10) if is_silent else world.latency(), notice)
+            world.after(world.uniform(1, 10) if is_silent else world.latency(), notice)
 
     def close(self, *, flushed: bool) -> None:
         """Close the replica's end, because its process has ended."""
         if flushed:
-            self._world.after(max(self._arrivals["gateway"] - self._world.now, 0), self.break_off)
+            self._world.after(max(self._arrivals["gateway"] - self._world.now, 0), self.sever)
         else:
-            self.break_off(is_silent=self._world.strikes(0.3))
+            self.sever(is_silent=self._world.injects_fault(0.3))
 
     def to_gateway(self, message: Message) -> None:
         self._transmit("gateway", message, self._on_message)
 
     def _to_replica(self, message: Message) -> None:
         feed = self.remote.feed
-        self._transmit("replica", message, lambda sent: feed(served.Received(self._peer, sent)))
+        self._transmit("replica", message, lambda sent: feed(runtime.Received(self._peer, sent)))
 
     def _transmit(self, end: str, message: Message, receive: Callable[[Message], None]) -> None:
         world = self._world
-        if world.strikes(0.02):
-            self.break_off(is_silent=world.random.random() < 0.3)
-        elif world.strikes(0.02):
-            self.stall(world.some(0.3, 6))
+        if world.injects_fault(0.02):
+            self.sever(is_silent=world.random.random() < 0.3)
+        elif world.injects_fault(0.02):
+            self.stall(world.uniform(0.3, 6))
         received = decode(encode(message))
         # The small increment keeps rounding errors from reordering messages.
         at = self._arrivals[end] = max(self._arrivals[end] + 1e-9, world.now + world.latency())
@@ -287,12 +291,12 @@ class LeaseConnection:
     # The gateway's end
 
     def __len__(self) -> int:
-        return len(self._unanswered)
+        return len(self._pending)
 
     def send(self, message: Call, sent: SentCall) -> None:
-        if not self._unanswered:
+        if not self._pending:
             self._silent_ticks = 0
-        self._unanswered[message.id] = sent
+        self._pending[message.id] = sent
         self._to_replica(message)
 
     def _on_message(self, message: Message) -> None:
@@ -300,18 +304,18 @@ class LeaseConnection:
             return
         self._silent_ticks = 0
         match message:
-            case Result() | Busy() | Accept() if message.id in self._unanswered:
+            case Result() | Busy() | Accept() if message.id in self._pending:
                 if isinstance(message, Busy):
                     self._pause(BUSY_PAUSE_S)
-                self._gateway.on_response(self._unanswered.pop(message.id), message)
+                self._gateway.on_response(self._pending.pop(message.id), message)
             case Accept():
                 self._gateway.on_lease_accepted(message, self)
             case Output():
                 self._gateway.reports.add_output(message, self.replica)
             case Bye(session=session):
                 self._pause(math.inf)
-                for id in [*self._unanswered]:
-                    self._gateway.on_response(self._unanswered.pop(id), Busy(id=id))
+                for id in [*self._pending]:
+                    self._gateway.on_response(self._pending.pop(id), Busy(id=id))
                 self._to_replica(Ack(id=session))
             case _:
                 assert isinstance(message, Result | Busy), f"a gateway has received {message}"
@@ -320,27 +324,27 @@ class LeaseConnection:
         """Check the timeouts. Return whether the connection is still open."""
         self._silent_ticks += 1
         silent_s = (self._silent_ticks - 1) * TICK_INTERVAL_S
-        if silent_s >= (SILENCE_TIMEOUT_S if self._unanswered else IDLE_TIMEOUT_S):
-            self.break_off()
+        if silent_s >= (SILENCE_TIMEOUT_S if self._pending else IDLE_TIMEOUT_S):
+            self.sever()
             self._close_at_gateway()
-        elif silent_s and self._unanswered:
+        elif silent_s and self._pending:
             self._pause(2 * TICK_INTERVAL_S)
-            for id in [id for id, sent in self._unanswered.items() if now >= sent.deadline]:
-                self._give_up(id)
+            for id in [id for id, sent in self._pending.items() if now >= sent.deadline]:
+                self._abandon(id)
         return not self._is_closed_at_gateway
 
     def _close_at_gateway(self) -> None:
         self._is_closed_at_gateway = True
         self._pause(math.inf)
-        for id in [*self._unanswered] if self._gateway.alive else ():
-            self._give_up(id)
+        for id in [*self._pending] if self._gateway.alive else ():
+            self._abandon(id)
 
     def _pause(self, seconds: float) -> None:
         self.paused_until = max(self.paused_until, self._world.now + seconds)
 
-    def _give_up(self, id: str) -> None:
-        self._gateway.given_up.add(id)
-        self._gateway.on_response(self._unanswered.pop(id), Accept(id=id, replica=self.replica))
+    def _abandon(self, id: str) -> None:
+        self._gateway.abandoned.add(id)
+        self._gateway.on_response(self._pending.pop(id), Accept(id=id, replica=self.replica))
 
 
 class SimulatedGateway(SimulatedCaller):
@@ -353,7 +357,7 @@ class SimulatedGateway(SimulatedCaller):
         self.endpoint = f"gateway-{len(world.gateways)}"
         self.reports = Reports()
         #: The calls that got no response on their connection.
-        self.given_up: set[str] = set()
+        self.abandoned: set[str] = set()
         #: The calls that were resent to the router because they may have started.
         self.handed_over: set[str] = set()
         self._pools = defaultdict[tuple[str, str, str], LeasePool[LeaseConnection]](LeasePool)
@@ -362,10 +366,10 @@ class SimulatedGateway(SimulatedCaller):
         self._requests: list[tuple[LeasePool[LeaseConnection], CallLease[LeaseConnection]]] = []
         self._callbacks: dict[str, Callable[[], None]] = {}
         self._clients = 0
-        self._unanswered: set[str] = set()
+        self._pending: set[str] = set()
         self._disconnected_clients: set[str] = set()
         world.gateways[self.endpoint] = self
-        world.after(world.some(0, TICK_INTERVAL_S), self._on_tick)
+        world.after(world.uniform(0, TICK_INTERVAL_S), self._on_tick)
 
     def add_clients(
         self,
@@ -384,7 +388,7 @@ class SimulatedGateway(SimulatedCaller):
         world = self.world
 
         def pause() -> None:
-            world.after(world.some(0, 2 * pause_s), request)
+            world.after(world.uniform(0, 2 * pause_s), request)
 
         def request() -> None:
             if self.alive and len(self.calls) < calls and world.now < until:
@@ -421,13 +425,13 @@ class SimulatedGateway(SimulatedCaller):
             assert lease.terms is not None
             no_future = cast("Any", None)
             sent = SentCall(call, lease.id, lease.terms, connection.replica, no_future, world.now)
-            self._unanswered.add(id)
+            self._pending.add(id)
             connection.send(leases.for_replica(call, lease, max_answer=0), sent)
-        if world.strikes(0.5):
-            world.after(world.some(0, 0.003), lambda: self.disconnect_client(id))
+        if world.injects_fault(0.5):
+            world.after(world.uniform(0, 0.003), lambda: self.disconnect_client(id))
 
     def disconnect_client(self, id: str) -> None:
-        if id in self._unanswered:
+        if id in self._pending:
             self._disconnected_clients.add(id)
         else:
             self.feed(router_session.CancelRequested(id))
@@ -436,7 +440,7 @@ class SimulatedGateway(SimulatedCaller):
         super().die()
         for connection in self.world.connections:
             if connection.endpoint == self.endpoint:
-                connection.break_off(is_silent=self.world.random.random() < 0.3)
+                connection.sever(is_silent=self.world.random.random() < 0.3)
 
     def on_lease_accepted(self, accept: Accept, connection: LeaseConnection) -> None:
         if (lease := self._leases.get(accept.id)) is None:
@@ -448,7 +452,7 @@ class SimulatedGateway(SimulatedCaller):
 
     def on_response(self, sent: SentCall, response: Result | Busy | Accept) -> None:
         id, now = response.id, self.world.now
-        self._unanswered.remove(id)
+        self._pending.remove(id)
         if isinstance(response, Result):
             self.reports.add(sent, response, now)
             self._end_call(id, response)
@@ -456,7 +460,7 @@ class SimulatedGateway(SimulatedCaller):
         accepted_by = sent.replica if isinstance(response, Accept) else ""
         if accepted_by:
             self.handed_over.add(id)
-            self.told.add(id)
+            self.sent_ids.add(id)
         elif id in self._disconnected_clients:
             self._end_call(id, Error(id=id, code="cancelled", message="", retry_safe=True))
             return

@@ -10,18 +10,18 @@ from collections.abc import Callable
 
 from funker.protocol.call_ledger import Identity
 from funker.protocol.messages import Call, Message
-from funker_runtime import events as served
+from funker_runtime import events as runtime
 from funker_runtime.replica import Replica
 from funker_runtime.settings import Settings
 
 
-class Time:
+class SimulatedClock:
     """A clock that jumps from event to event, and a single source of chance."""
 
-    def __init__(self, seed: int, *, trouble: float) -> None:
+    def __init__(self, seed: int, *, fault_rate: float) -> None:
         self.random = random.Random(seed)
         #: From 0 to 1: how much goes wrong.
-        self.trouble = trouble
+        self.fault_rate = fault_rate
         self.now = 0.0
         self.schedule: list[tuple[float, int, Callable[[], None]]] = []
         self.order = itertools.count()
@@ -29,112 +29,116 @@ class Time:
     def after(self, seconds: float, then: Callable[[], None]) -> None:
         heapq.heappush(self.schedule, (self.now + seconds, next(self.order), then))
 
-    def strikes(self, weight: float = 1.0) -> bool:
+    def injects_fault(self, weight: float = 1.0) -> bool:
         """Return whether this goes wrong now."""
-        return self.random.random() < self.trouble * weight
+        return self.random.random() < self.fault_rate * weight
 
 
 def replica_settings(isolation: str, slots: int, *, timeout: float = 2.0) -> Settings:
     return Settings(timeout=timeout, max_body=100, slots=slots, isolation=isolation)
 
 
-def _random_settings(time: Time) -> Settings:
-    if not (slots := time.random.choice([0, 0, 1, 3])):
+def _random_settings(clock: SimulatedClock) -> Settings:
+    if not (slots := clock.random.choice([0, 0, 1, 3])):
         return replica_settings("container", 1)
-    return replica_settings("none" if time.random.random() < 0.5 else "process", slots)
+    return replica_settings("none" if clock.random.random() < 0.5 else "process", slots)
 
 
-class SimulatedMachine:
+class BaseSimulatedReplica:
     """A replica's real state machine with simulated workers.
 
     Subclasses provide connections, the handling of calls, and an end.
     """
 
-    def __init__(self, time: Time, identity: Identity, settings: Settings | None = None) -> None:
+    def __init__(
+        self, clock: SimulatedClock, identity: Identity, settings: Settings | None = None
+    ) -> None:
         """Without `settings`, the isolation and the number of slots are random."""
-        self.time = time
+        self.clock = clock
         self.alive = True
-        settings = settings or _random_settings(time)
+        settings = settings or _random_settings(clock)
         # 0: a single call in all.
         self._slots = 0 if settings.isolation == "container" else settings.slots
         # Whether workers wait for another call after an answer.
-        self._stays = settings.isolation == "none"
-        self.machine = Replica(identity, settings, now=time.now)
+        self._reuses_workers = settings.isolation == "none"
+        self.machine = Replica(identity, settings, now=clock.now)
         # The present worker of each slot; 0: none.
         self._workers = Counter[int]()
-        self._births = itertools.count(1)
+        self._worker_numbers = itertools.count(1)
         self._wake_at = float("inf")
 
-    def feed(self, event: served.Event) -> None:
+    def feed(self, event: runtime.Event) -> None:
         if not self.alive:
             return
-        for action in self.machine.on(event, self.time.now):
+        for action in self.machine.on(event, self.clock.now):
             if self.alive:
                 self._do(action)
         if self.alive and (due := self.machine.wakeup()) < self._wake_at:
             self._wake_at = due
-            self.time.after(max(due - self.time.now, 0), self._tick)
+            self.clock.after(max(due - self.clock.now, 0), self._tick)
 
     def load(self, slot: int) -> None:
         """A new worker of this slot has loaded the handler."""
-        self._workers[slot] = next(self._births)
-        self.feed(served.Loaded(slot))
+        self._workers[slot] = next(self._worker_numbers)
+        self.feed(runtime.Loaded(slot))
 
-    def later(self, seconds: float, event: served.Returned | served.Raised | served.Died) -> None:
+    def finish_after(
+        self, seconds: float, event: runtime.Returned | runtime.Raised | runtime.Died
+    ) -> None:
         """Let the slot's worker do something later, if it still exists."""
         slot, worker = event.slot, self._workers[event.slot]
 
-        def happens() -> None:
+        def deliver() -> None:
             if self._workers[slot] != worker or not self.alive:
                 return
-            self._over(slot)
-            if isinstance(event, served.Died):
+            self._on_slot_freed(slot)
+            if isinstance(event, runtime.Died):
                 self._workers[slot] = 0
                 if self._slots:
-                    late = 3.0 if self.time.strikes(0.1) else 0.001
-                    self.time.after(late, lambda: self.load(slot))
+                    late = 3.0 if self.clock.injects_fault(0.1) else 0.001
+                    self.clock.after(late, lambda: self.load(slot))
             self.feed(event)
-            if self._stays and isinstance(event, served.Returned):
+            if self._reuses_workers and isinstance(event, runtime.Returned):
                 self.load(slot)
 
-        self.time.after(seconds, happens)
+        self.clock.after(seconds, deliver)
 
-    def during(
+    def emit_after(
         self,
         seconds: float,
-        event: served.ResultStreamStarted | served.ResultChunk | served.BodyConsumed,
+        event: runtime.ResultStreamStarted | runtime.ResultChunk | runtime.BodyConsumed,
     ) -> None:
         """Let the slot's worker do something before its call ends, if it still exists."""
         worker = self._workers[event.slot]
 
-        def happens() -> None:
+        def deliver() -> None:
             if self._workers[event.slot] == worker:
                 self.feed(event)
 
-        self.time.after(seconds, happens)
+        self.clock.after(seconds, deliver)
 
     def _tick(self) -> None:
         self._wake_at = float("inf")
-        self.feed(served.Tick())
+        self.feed(runtime.Tick())
 
-    def _do(self, action: served.Action) -> None:
+    def _do(self, action: runtime.Action) -> None:
         match action:
-            case served.Send(peer, message):
+            case runtime.Send(peer, message):
                 if not self._send(peer, message):
-                    self.feed(served.PeerDisconnected(peer))
-            case served.Start(call, slot):
+                    self.feed(runtime.PeerDisconnected(peer))
+            case runtime.Start(call, slot):
                 assert self._workers[slot], "it was given to nobody"
                 self._handle(call, slot)
-            case served.Kill(slot):
-                self.later(0.002, served.Died("was killed", "", slot))
-            case served.ExtendWindow(room, slot):
-                self._admit(slot, room)
-            case served.FeedBody(data, last, slot):
-                self._feed(slot, data, last=last)
-            case served.Reconnect():
-                self._relink()
-            case served.Exit():
-                self._end(flushed=True)
+            case runtime.Kill(slot):
+                self.finish_after(0.002, runtime.Died("was killed", "", slot))
+            case runtime.ExtendWindow(window_end, slot):
+                self._extend_window(slot, window_end)
+            case runtime.FeedBody(data, last, slot):
+                self._feed_body(slot, data, last=last)
+            case runtime.Reconnect():
+                self._reconnect()
+            case runtime.Exit():
+                self._exit(flushed=True)
 
     # For subclasses
 
@@ -142,22 +146,22 @@ class SimulatedMachine:
         """Return whether there is a connection to this peer."""
         raise NotImplementedError
 
-    def _relink(self) -> None:
+    def _reconnect(self) -> None:
         """Connect to the router again."""
 
     def _handle(self, call: Call, slot: int) -> None:
         """Decide what the slot's worker does with a call, by `later`."""
         raise NotImplementedError
 
-    def _admit(self, slot: int, room: int) -> None:
+    def _extend_window(self, slot: int, window_end: int) -> None:
         """Let the slot's worker continue a streamed answer up to this place."""
 
-    def _feed(self, slot: int, data: bytes, *, last: bool) -> None:
+    def _feed_body(self, slot: int, data: bytes, *, last: bool) -> None:
         """Give the slot's worker more of its call's body."""
 
-    def _over(self, slot: int) -> None:
+    def _on_slot_freed(self, slot: int) -> None:
         """No call runs in this slot any more."""
 
-    def _end(self, *, flushed: bool) -> None:
+    def _exit(self, *, flushed: bool) -> None:
         """End the process, with or without sending its last messages."""
         raise NotImplementedError

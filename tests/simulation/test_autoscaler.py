@@ -34,10 +34,10 @@ from funker.spec import ScalePolicy
 from tests.deployed import deployed
 
 #: CPU seconds of a start, and cores. Together they limit the starts per second.
-START, CORES = 0.57, 2
-FLOOR = CORES / START
+START_CPU_S, CORES = 0.57, 2
+MAX_STARTS_PER_S = CORES / START_CPU_S
 #: Seconds of a step, and between two decisions with and without waiting calls.
-STEP, BUSY, CALM = 0.05, 0.5, 2.0
+STEP_S, BUSY_INTERVAL_S, IDLE_INTERVAL_S = 0.05, 0.5, 2.0
 
 
 @dataclass
@@ -49,7 +49,7 @@ class Slot:
     work: float
     ends_at: float | None = None
     gone_at: float | None = None
-    leaving: bool = False
+    draining: bool = False
 
     @property
     def is_starting(self) -> bool:
@@ -70,12 +70,12 @@ class World:
     arrived: deque[float] = field(default_factory=deque)
     recycles: deque[float] = field(default_factory=lambda: deque(maxlen=20))
     history: ScaleHistory = field(default_factory=lambda: ScaleHistory(since=0.0))
-    next_look: float = 0.0
+    next_decision_at: float = 0.0
     started: int = 0
     last_end: float = 0.0
     rng: random.Random = field(default_factory=lambda: random.Random(1))
     #: The wanted number of replicas at each step.
-    sizes: list[int] = field(default_factory=list)
+    replica_counts: list[int] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         size = self.policy.min if self.fixed is None else self.fixed
@@ -83,13 +83,13 @@ class World:
 
     @property
     def wanted(self) -> int:
-        return sum(not slot.leaving for slot in self.slots)
+        return sum(not slot.draining for slot in self.slots)
 
     def run(self, arrivals: Sequence[float], until: float) -> None:
         coming = deque(sorted(arrivals))
         while self.now < until or self.queue or coming:
             assert self.now < until + 600, "calls wait for ever"
-            self.now += STEP
+            self.now += STEP_S
             self._start()
             for slot in list(self.slots):
                 self._end(slot)
@@ -101,18 +101,20 @@ class World:
             self._dispatch()
             starting = sum(slot.is_starting for slot in self.slots)
             demand &= len(self.queue) > starting
-            if self.fixed is None and (demand or self.now >= self.next_look):
+            if self.fixed is None and (demand or self.now >= self.next_decision_at):
                 self._scale()
-                self.next_look = self.now + (BUSY if self.queue else CALM)
-            self.sizes.append(self.wanted)
+                self.next_decision_at = self.now + (
+                    BUSY_INTERVAL_S if self.queue else IDLE_INTERVAL_S
+                )
+            self.replica_counts.append(self.wanted)
 
     def _work(self) -> float:
-        return START * self.rng.uniform(0.6, 1.4)
+        return START_CPU_S * self.rng.uniform(0.6, 1.4)
 
     def _start(self) -> None:
         starting = [slot for slot in self.slots if slot.is_starting]
         for slot in starting:
-            slot.work -= STEP * min(1.0, CORES / len(starting))
+            slot.work -= STEP_S * min(1.0, CORES / len(starting))
             if not slot.is_starting:
                 self.started += 1
                 if slot.gone_at is not None:
@@ -123,24 +125,24 @@ class World:
             return
         self.last_end, slot.gone_at = slot.ends_at, slot.ends_at
         slot.ends_at, slot.work = None, self._work()
-        if slot.leaving:
+        if slot.draining:
             self.slots.remove(slot)
 
     def _dispatch(self) -> None:
         for slot in self.slots:
             if not self.queue:
                 return
-            if not slot.is_starting and slot.ends_at is None and not slot.leaving:
+            if not slot.is_starting and slot.ends_at is None and not slot.draining:
                 self.waits.append(self.now - self.queue.popleft())
                 slot.ends_at = self.now + self.service
 
     def stats(self) -> Stats:
         while self.arrived and self.arrived[0] < self.now - 60:
             self.arrived.popleft()
-        here = [slot for slot in self.slots if not slot.leaving]
+        active = [slot for slot in self.slots if not slot.draining]
         return Stats(
             wanted=self.wanted,
-            ready=sum(not slot.is_starting for slot in here),
+            ready=sum(not slot.is_starting for slot in active),
             waiting=len(self.queue),
             inflight=sum(slot.ends_at is not None for slot in self.slots),
             arrivals=len(self.arrived) / 60,
@@ -154,17 +156,17 @@ class World:
 
     def _scale(self) -> None:
         stats = self.stats()
-        there = {name: getattr(stats, name) for name in stats.__slots__}
-        stats = Stats(**{**there, "start_capacity": start_capacity({"add": stats})["add"]})
+        fields = {name: getattr(stats, name) for name in stats.__slots__}
+        stats = Stats(**{**fields, "start_capacity": start_capacity({"add": stats})["add"]})
         wanted = decide(stats, self.policy, self.history, self.now).wanted
         self.slots += [Slot(self._work()) for _ in range(wanted - stats.wanted)]
-        here = [slot for slot in self.slots if not slot.leaving]
+        active = [slot for slot in self.slots if not slot.draining]
         # Like the swarm, end starting replicas first; a busy replica ends after its answer.
-        here.sort(key=lambda slot: (not slot.is_starting, slot.ends_at is not None))
-        for slot in here[: max(0, len(here) - wanted)]:
+        active.sort(key=lambda slot: (not slot.is_starting, slot.ends_at is not None))
+        for slot in active[: max(0, len(active) - wanted)]:
             if slot.ends_at is None:
                 self.slots.remove(slot)
-            slot.leaving = True
+            slot.draining = True
 
 
 def poisson(rate: float, begin: float, end: float, rng: random.Random) -> list[float]:
@@ -183,8 +185,8 @@ def test_a_burst_takes_little_longer_than_the_engine_alone() -> None:
     world = World(ScalePolicy(min=2, max=60))
     world.run([5.0] * 60, until=200)
     assert len(world.waits) == 60
-    assert world.last_end - 5.0 <= 1.35 * 60 / FLOOR
-    assert max(world.sizes) <= 16
+    assert world.last_end - 5.0 <= 1.35 * 60 / MAX_STARTS_PER_S
+    assert max(world.replica_counts) <= 16
     # Hardly more replicas than calls were started.
     assert world.started <= 60 + 16
     assert world.wanted == 2
@@ -193,16 +195,16 @@ def test_a_burst_takes_little_longer_than_the_engine_alone() -> None:
 def test_a_burst_of_long_calls_gets_a_replica_for_each() -> None:
     world = World(ScalePolicy(min=2, max=60), service=60.0)
     world.run([5.0] * 40, until=300)
-    assert 40 <= max(world.sizes) <= 50  # with a few replicas for further calls
-    assert max(world.waits) <= 1.35 * 40 / FLOOR
+    assert 40 <= max(world.replica_counts) <= 50  # with a few replicas for further calls
+    assert max(world.waits) <= 1.35 * 40 / MAX_STARTS_PER_S
     assert world.wanted == 2
 
 
 def test_from_zero_the_first_call_waits_for_one_start() -> None:
     world = World(ScalePolicy(min=0, max=20, idle=30))
     world.run([50.0], until=40 + 30 + 60)
-    assert world.waits[0] <= 1.4 * START + 3 * STEP
-    assert max(world.sizes) == 1
+    assert world.waits[0] <= 1.4 * START_CPU_S + 3 * STEP_S
+    assert max(world.replica_counts) == 1
     assert world.wanted == 0
 
 
@@ -212,14 +214,14 @@ def test_on_a_ramp_calls_wait_less_than_with_a_fixed_pool_of_the_same_size(seed:
     arrivals = [
         at
         for step in range(12)
-        for at in poisson(FLOOR * 0.06 * (step + 1), step * 20, step * 20 + 20, rng)
+        for at in poisson(MAX_STARTS_PER_S * 0.06 * (step + 1), step * 20, step * 20 + 20, rng)
     ]
     scaled = World(ScalePolicy(min=1, max=40))
     scaled.run(arrivals, until=240)
-    mean = round(sum(scaled.sizes) / len(scaled.sizes))
+    mean = round(sum(scaled.replica_counts) / len(scaled.replica_counts))
     fixed = World(scaled.policy, fixed=mean)
     fixed.run(arrivals, until=240)
-    assert p99(scaled.waits) <= p99(fixed.waits) + START
+    assert p99(scaled.waits) <= p99(fixed.waits) + START_CPU_S
     assert sum(scaled.waits) < sum(fixed.waits)
 
 
@@ -227,20 +229,24 @@ def test_on_a_ramp_calls_wait_less_than_with_a_fixed_pool_of_the_same_size(seed:
 def test_loads_that_go_on_and_off_wait_hardly_more_than_with_a_fixed_pool(seed: int) -> None:
     rng = random.Random(seed)
     arrivals = [
-        at for begin in range(0, 480, 120) for at in poisson(FLOOR * 0.6, begin, begin + 60, rng)
+        at
+        for begin in range(0, 480, 120)
+        for at in poisson(MAX_STARTS_PER_S * 0.6, begin, begin + 60, rng)
     ]
     scaled = World(ScalePolicy(min=1, max=40))
     scaled.run(arrivals, until=480)
-    fixed = World(scaled.policy, fixed=round(sum(scaled.sizes) / len(scaled.sizes)))
+    fixed = World(
+        scaled.policy, fixed=round(sum(scaled.replica_counts) / len(scaled.replica_counts))
+    )
     fixed.run(arrivals, until=480)
-    assert p99(scaled.waits) <= p99(fixed.waits) + 1.5 * START
+    assert p99(scaled.waits) <= p99(fixed.waits) + 1.5 * START_CPU_S
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_at_a_constant_rate_the_number_changes_rarely(seed: int) -> None:
     world = World(ScalePolicy(min=1, max=40), service=0.5)
-    world.run(poisson(FLOOR * 0.5, 0, 600, random.Random(seed)), until=600)
-    settled = world.sizes[int(2 * STABILIZATION_WINDOW_S / STEP) :]
+    world.run(poisson(MAX_STARTS_PER_S * 0.5, 0, 600, random.Random(seed)), until=600)
+    settled = world.replica_counts[int(2 * STABILIZATION_WINDOW_S / STEP_S) :]
     changes = sum(a != b for a, b in itertools.pairwise(settled))
     assert changes <= 30
     assert max(settled) - min(settled) <= 10
@@ -248,9 +254,9 @@ def test_at_a_constant_rate_the_number_changes_rarely(seed: int) -> None:
 
 def test_more_calls_than_the_engine_can_serve_dont_grow_the_pool_without_end() -> None:
     world = World(ScalePolicy(min=1, max=1000))
-    world.run([n / (2 * FLOOR) for n in range(400)], until=60)
-    assert max(world.sizes) <= 16
-    assert world.last_end <= 1.1 * 400 / FLOOR
+    world.run([n / (2 * MAX_STARTS_PER_S) for n in range(400)], until=60)
+    assert max(world.replica_counts) <= 16
+    assert world.last_end <= 1.1 * 400 / MAX_STARTS_PER_S
 
 
 @settings(max_examples=30, deadline=None)
@@ -267,7 +273,7 @@ def test_every_call_is_served_and_then_the_pool_is_as_before(
     world.run(arrivals, until=60)
     world.run([], until=world.now + 2 * STABILIZATION_WINDOW_S + 30)
     assert len(world.waits) == len(arrivals)
-    assert max(world.sizes) <= 20
+    assert max(world.replica_counts) <= 20
     assert world.wanted == low
 
 
@@ -368,7 +374,7 @@ class Pool:
                 self.queue.popleft()
                 handler = self.handler
                 self.running.append(RunningCall(handler, self.now, handler.cpu_s, handler.wait_s))
-            interval_s = DEMAND_INTERVAL_S if arrivals > 0 and self.queue else BUSY
+            interval_s = DEMAND_INTERVAL_S if arrivals > 0 and self.queue else BUSY_INTERVAL_S
             if self.now >= self._decided_at + interval_s:
                 self._scale()
         return (self.finished - finished) / seconds
@@ -493,7 +499,7 @@ def test_long_calls_to_a_sleeping_function_scale_out_once_the_first_one_runs(
     if earlier_call_s is not None:
         pool.demand.served(earlier_call_s, {}, now=0.0)
     pool.call(30)
-    pool.run(BUSY + 2.0 + 2 * BUSY + 0.1)
+    pool.run(BUSY_INTERVAL_S + 2.0 + 2 * BUSY_INTERVAL_S + 0.1)
     assert pool.peak * runtime.slots >= 9  # as many as can start at a time
     pool.run(6)
     assert len(pool.running) == min(30, 20 * runtime.slots)

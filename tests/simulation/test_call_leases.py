@@ -27,7 +27,7 @@ from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.scheduling.deadlocks import STUCK_AFTER_S
 from funker.router.core.state.demand import PANIC_WINDOW_S
 from funker.spec import ScalePolicy
-from funker_runtime import events as served
+from funker_runtime import events as runtime
 from funker_runtime.replica import MAX_WAIT_S
 from funker_runtime.settings import Settings
 from tests.effort import by_tier
@@ -46,7 +46,7 @@ from tests.simulation.world import (
     SimulatedReconciler,
     SimulatedRouter,
     World,
-    check,
+    check_invariants,
     check_nothing_is_left,
     leftovers,
 )
@@ -60,10 +60,10 @@ LOAD_S = 3.0
 #: Longer than any message takes on a network without faults.
 LATENCY_S = 0.01
 
-Strike = Callable[[LeaseConnection], None]
+ConnectionFault = Callable[[LeaseConnection], None]
 
 
-class Runs:
+class SeededRuns:
     """Plays the worlds of one test, and checks them."""
 
     def __init__(self, first_seed: int) -> None:
@@ -81,15 +81,15 @@ class Runs:
         assert self.leased >= self.eligible / 2 > 0
 
     def check(self, world: LeasingWorld) -> None:
-        check(world)
+        check_invariants(world)
         check_nothing_is_left(world)
         self.leased += len(world.leased)
         self.eligible += world.eligible
 
 
 @pytest.fixture
-def runs(request: pytest.FixtureRequest) -> Runs:
-    return Runs(zlib.crc32(request.node.name.encode()))
+def runs(request: pytest.FixtureRequest) -> SeededRuns:
+    return SeededRuns(zlib.crc32(request.node.name.encode()))
 
 
 def add_load(world: LeasingWorld, *, gateways: int = 1, replicas: int = 3) -> None:
@@ -100,7 +100,7 @@ def add_load(world: LeasingWorld, *, gateways: int = 1, replicas: int = 3) -> No
     caller = SimulatedCaller(world, len(world.callers))
     for _ in range(20):
         world.after(
-            world.some(0, LOAD_S), lambda: caller.call(world.new_id(), "add", idempotent=False)
+            world.uniform(0, LOAD_S), lambda: caller.call(world.new_id(), "add", idempotent=False)
         )
 
 
@@ -121,23 +121,23 @@ def errors(world: World) -> dict[str, Error]:
 
 
 def break_connection(connection: LeaseConnection) -> None:
-    connection.break_off()
+    connection.sever()
 
 
 def break_connection_silently(connection: LeaseConnection) -> None:
-    connection.break_off(is_silent=True)
+    connection.sever(is_silent=True)
 
 
 def stall_connection_briefly(connection: LeaseConnection) -> None:
-    connection.stall(connection.remote.world.some(0.1, 0.6))
+    connection.stall(connection.remote.world.uniform(0.1, 0.6))
 
 
 def stall_connection_past_the_lease(connection: LeaseConnection) -> None:
-    connection.stall(GRANT_TTL_S + connection.remote.world.some(0, 4))
+    connection.stall(GRANT_TTL_S + connection.remote.world.uniform(0, 4))
 
 
 def terminate_replica(connection: LeaseConnection) -> None:
-    connection.remote.feed(served.Terminate())
+    connection.remote.feed(runtime.Terminate())
 
 
 def stall_connection_and_terminate_replica(connection: LeaseConnection) -> None:
@@ -146,19 +146,19 @@ def stall_connection_and_terminate_replica(connection: LeaseConnection) -> None:
 
 
 def kill_worker_pool(connection: LeaseConnection) -> None:
-    connection.remote.feed(served.PoolDied("is dead", ""))
+    connection.remote.feed(runtime.PoolDied("is dead", ""))
 
 
 def kill_replica(connection: LeaseConnection) -> None:
-    connection.remote._end(flushed=False)
+    connection.remote._exit(flushed=False)
 
 
 def disconnect_replica_from_router(connection: LeaseConnection) -> None:
-    connection.remote.dealer.cut(0)
+    connection.remote.dealer.partition(0)
 
 
 def disconnect_gateway_from_router(connection: LeaseConnection) -> None:
-    connection.remote.world.gateways[connection.endpoint].dealer.cut(0)
+    connection.remote.world.gateways[connection.endpoint].dealer.partition(0)
 
 
 def disconnect_clients(connection: LeaseConnection) -> None:
@@ -177,8 +177,8 @@ def kill_gateway(connection: LeaseConnection) -> None:
 def kill_router(connection: LeaseConnection) -> None:
     world = connection.remote.world
     for router in world.routers:
-        world.after(world.some(0, 0.005), router.die)
-    world.after(world.some(0.1, 1), lambda: world.routers or SimulatedRouter(world))
+        world.after(world.uniform(0, 0.005), router.die)
+    world.after(world.uniform(0.1, 1), lambda: world.routers or SimulatedRouter(world))
 
 
 def kill_router_and_terminate_replica(connection: LeaseConnection) -> None:
@@ -196,20 +196,20 @@ def kill_router_and_break_connection(connection: LeaseConnection) -> None:
     break_connection(connection)
 
 
-def strike_while_busy(world: LeasingWorld, strike: Strike) -> None:
+def inject_while_busy(world: LeasingWorld, inject_fault: ConnectionFault) -> None:
     """Strike a few connections while they have unanswered calls."""
 
-    def look() -> None:
+    def poll() -> None:
         if busy := [connection for connection in world.open_connections if len(connection)]:
-            strike(world.random.choice(busy))
+            inject_fault(world.random.choice(busy))
         elif not world.settled:
-            world.after(0.001, look)
+            world.after(0.001, poll)
 
     for _ in range(3):
-        world.after(world.some(1, LOAD_S), look)
+        world.after(world.uniform(1, LOAD_S), poll)
 
 
-def strike_at_handovers(world: LeasingWorld, strike: Strike) -> None:
+def inject_at_handovers(world: LeasingWorld, inject_fault: ConnectionFault) -> None:
     """Make all leased calls slow for a few moments, and strike at the first handover of each."""
 
     def slow_down() -> None:
@@ -217,15 +217,15 @@ def strike_at_handovers(world: LeasingWorld, strike: Strike) -> None:
         world.on_handover = on_handover
 
     def work_slowly(replica: LeasingReplica, call: Call, slot: int) -> None:
-        replica.return_after(world.some(0.045, 0.07) if call.lease else 0.001, call, slot)
+        replica.return_after(world.uniform(0.045, 0.07) if call.lease else 0.001, call, slot)
 
     def on_handover(connection: LeaseConnection) -> None:
         if world.handler is not None:
             world.handler = None
-            strike(connection)
+            inject_fault(connection)
 
     for _ in range(3):
-        world.after(world.some(1, LOAD_S), slow_down)
+        world.after(world.uniform(1, LOAD_S), slow_down)
 
 
 def two_routers(world: World) -> None:
@@ -233,12 +233,12 @@ def two_routers(world: World) -> None:
     first = SimulatedRouter(world)
     world.after(1.5, lambda: SimulatedRouter(world))
     for _ in range(8):
-        world.after(world.some(1.5, 3), lambda: faults._break_one(world, b"RC"))
-    world.after(world.some(3, 8), first.die)
+        world.after(world.uniform(1.5, 3), lambda: faults._break_random_connection(world, b"RC"))
+    world.after(world.uniform(3, 8), first.die)
 
 
 #: Whether every call must still succeed, for each fault.
-STRIKES: dict[Strike, bool] = {
+CONNECTION_FAULTS: dict[ConnectionFault, bool] = {
     stall_connection_briefly: True,
     terminate_replica: True,
     stall_connection_and_terminate_replica: True,
@@ -257,31 +257,33 @@ STRIKES: dict[Strike, bool] = {
     kill_router_and_break_connection: False,
 }
 ROUTER_FAULTS: dict[Callable[[World], object], bool] = {
-    faults.flaky: True,
-    faults.restarted: True,
-    faults.restarted_elsewhere: True,
-    faults.away: True,
-    faults.moved: True,
+    faults.flaky_connections: True,
+    faults.router_restarts: True,
+    faults.router_restarts_on_other_node: True,
+    faults.router_outage: True,
+    faults.router_moved: True,
     faults.scaled_down: True,
     faults.scaled_down_twice: True,
-    faults.long_away: False,
-    faults.replicas_cut_off: False,
-    faults.callers_cut_off: False,
-    faults.router_cut_off: False,
-    faults.missed: False,
+    faults.long_router_outage: False,
+    faults.replicas_partitioned: False,
+    faults.caller_partitioned: False,
+    faults.router_partitioned: False,
+    faults.callers_miss_a_router: False,
     faults.node_lost: False,
-    faults.taking_turns: False,
-    faults.flaky_and_killed: False,
+    faults.standby_failovers: False,
+    faults.flaky_connections_and_kills: False,
     two_routers: False,
 }
 
 
-def play(runs: Runs, add_faults: Callable[[LeasingWorld], object], *, is_harmless: bool) -> None:
+def simulate(
+    runs: SeededRuns, add_faults: Callable[[LeasingWorld], object], *, is_harmless: bool
+) -> None:
     for seed, settings in runs.seeds():
         world = LeasingWorld(seed, settings)
         world.router_wait = math.inf  # or an outage would use up the calls
         if is_harmless:
-            world.failures = 0.0
+            world.handler_failure_rate = 0.0
             world.deadline = 120.0
         add_faults(world)
         add_load(world)
@@ -291,64 +293,68 @@ def play(runs: Runs, add_faults: Callable[[LeasingWorld], object], *, is_harmles
             assert not errors(world)
 
 
-@pytest.mark.parametrize("timing", [strike_while_busy, strike_at_handovers])
-@pytest.mark.parametrize("strike", STRIKES)
+@pytest.mark.parametrize("timing", [inject_while_busy, inject_at_handovers])
+@pytest.mark.parametrize("inject_fault", CONNECTION_FAULTS)
 def test_each_call_has_one_outcome_and_at_most_one_run_if_a_fault_hits_leased_calls(
-    runs: Runs, strike: Strike, timing: Callable[[LeasingWorld, Strike], None]
+    runs: SeededRuns,
+    inject_fault: ConnectionFault,
+    timing: Callable[[LeasingWorld, ConnectionFault], None],
 ) -> None:
-    struck: list[LeaseConnection] = []
+    faulted: list[LeaseConnection] = []
 
-    def record_and_strike(connection: LeaseConnection) -> None:
-        struck.append(connection)
-        strike(connection)
+    def record_and_inject(connection: LeaseConnection) -> None:
+        faulted.append(connection)
+        inject_fault(connection)
 
     def add_faults(world: LeasingWorld) -> None:
         SimulatedRouter(world)
-        timing(world, record_and_strike)
+        timing(world, record_and_inject)
 
-    play(runs, add_faults, is_harmless=STRIKES[strike])
-    assert struck
+    simulate(runs, add_faults, is_harmless=CONNECTION_FAULTS[inject_fault])
+    assert faulted
 
 
 @pytest.mark.parametrize("fault", ROUTER_FAULTS)
 def test_each_call_has_one_outcome_and_at_most_one_run_if_routers_fail(
-    runs: Runs, fault: Callable[[World], object]
+    runs: SeededRuns, fault: Callable[[World], object]
 ) -> None:
-    play(runs, fault, is_harmless=ROUTER_FAULTS[fault])
+    simulate(runs, fault, is_harmless=ROUTER_FAULTS[fault])
 
 
 @pytest.mark.parametrize("policy", [CallPolicy(), CallPolicy(idempotent=True)])
 def test_calls_run_at_most_as_often_as_they_may_when_everything_fails_at_random(
-    runs: Runs, policy: CallPolicy
+    runs: SeededRuns, policy: CallPolicy
 ) -> None:
     for seed, settings in runs.seeds():
-        world = LeasingWorld(seed, settings, trouble=0.02, deadline=4.0, rules={"add": policy})
-        faults.restarted(world)
+        world = LeasingWorld(
+            seed, settings, fault_rate=0.02, deadline=4.0, call_policies={"add": policy}
+        )
+        faults.router_restarts(world)
         add_load(world, gateways=2)
         world.settle()
         runs.check(world)
 
 
-@pytest.mark.parametrize("strike", [break_connection, kill_replica])
+@pytest.mark.parametrize("inject_fault", [break_connection, kill_replica])
 def test_an_idempotent_call_is_retried_if_its_connection_or_replica_is_lost(
-    runs: Runs, strike: Strike
+    runs: SeededRuns, inject_fault: ConnectionFault
 ) -> None:
     for seed, settings in runs.seeds():
-        rules = {"add": CallPolicy(idempotent=True)}
-        world = LeasingWorld(seed, settings, failures=0.0, rules=rules)
-        world.rarely = 0.0  # a stream can't be retried
+        call_policies = {"add": CallPolicy(idempotent=True)}
+        world = LeasingWorld(seed, settings, handler_failure_rate=0.0, call_policies=call_policies)
+        world.rare_call_rate = 0.0  # a stream can't be retried
         SimulatedRouter(world)
-        strike_while_busy(world, strike)
+        inject_while_busy(world, inject_fault)
         add_load(world)
         world.settle()
         runs.check(world)
-        assert any(gateway.given_up for gateway in world.gateways.values())
+        assert any(gateway.abandoned for gateway in world.gateways.values())
         assert not errors(world)
 
 
-def test_no_call_is_lost_while_the_autoscaler_adds_and_removes_replicas(runs: Runs) -> None:
+def test_no_call_is_lost_while_the_autoscaler_adds_and_removes_replicas(runs: SeededRuns) -> None:
     for seed, settings in runs.seeds():
-        world = LeasingWorld(seed, settings, failures=0.0)
+        world = LeasingWorld(seed, settings, handler_failure_rate=0.0)
         SimulatedRouter(world)
         add_load(world, replicas=0)
         policy = ScalePolicy(min=0, max=3, idle=1.0)
@@ -366,12 +372,14 @@ def test_no_call_is_lost_while_the_autoscaler_adds_and_removes_replicas(runs: Ru
 # Records
 
 
-@pytest.mark.parametrize("strike", [stall_connection_briefly, break_connection, terminate_replica])
-def test_each_call_has_exactly_one_record(runs: Runs, strike: Strike) -> None:
+@pytest.mark.parametrize(
+    "inject_fault", [stall_connection_briefly, break_connection, terminate_replica]
+)
+def test_each_call_has_exactly_one_record(runs: SeededRuns, inject_fault: ConnectionFault) -> None:
     for seed, settings in runs.seeds():
         world = LeasingWorld(seed, settings)
         SimulatedRouter(world)
-        strike_while_busy(world, strike)
+        inject_while_busy(world, inject_fault)
         add_load(world)
         world.settle()
         assert not leftovers(world), "nothing has to expire first"
@@ -391,10 +399,10 @@ def test_each_call_has_exactly_one_record(runs: Runs, strike: Strike) -> None:
 @pytest.mark.parametrize(("deadline", "timeout"), [(1.0, 2.0), (20.0, 2.0)])
 @pytest.mark.parametrize("kill_after_s", [0.0, 0.2, None])
 def test_a_leased_call_that_hangs_is_stopped_even_without_router_and_gateway(
-    runs: Runs, deadline: float, timeout: float, kill_after_s: float | None
+    runs: SeededRuns, deadline: float, timeout: float, kill_after_s: float | None
 ) -> None:
     for seed, settings in runs.seeds(timeout=timeout):
-        world = LeasingWorld(seed, settings, deadline=deadline, failures=0.0)
+        world = LeasingWorld(seed, settings, deadline=deadline, handler_failure_rate=0.0)
         id = hang_one_call(world, kill_after_s)
         runs.check(world)
         ran_s = world.stopped_at[id] - world.leased[id].at
@@ -422,7 +430,7 @@ def hang_one_call(world: LeasingWorld, kill_after_s: float | None) -> str:
             world.after(10, lambda: SimulatedRouter(world))
 
     world.handler = hang_once
-    world.rarely = 0.0
+    world.rare_call_rate = 0.0
     world.scale("add", 2)
     gateway.add_clients(until=2.5)
     world.settle()
@@ -441,11 +449,11 @@ class KeyedWorld(LeasingWorld):
     """A world with authentication, in which the client `ann` calls with a token."""
 
     def __init__(self, seed: int, settings: Settings) -> None:
-        super().__init__(seed, settings, failures=0.0)
-        self.rarely = 0.0  # so that no call waits in a replica
+        super().__init__(seed, settings, handler_failure_rate=0.0)
+        self.rare_call_rate = 0.0  # so that no call waits in a replica
         self.fields = Catalogue({"add": ()}, keys=[GATEWAY, ANN], access_tags=frozenset({"tag"}))
         self.router = SimulatedRouter(self)
-        self.router.learn()
+        self.router.load_catalogue()
         self.scale("add", 2)
         SimulatedGateway(self).add_clients(
             until=RECALL_AT + 1, credential=ANN.token, access_tag="tag"
@@ -463,7 +471,7 @@ class KeyedWorld(LeasingWorld):
 
     def change_catalogue(self, changes: dict[str, object]) -> None:
         self.fields = self.fields._replace(**changes)  # type: ignore[arg-type]
-        self.router.learn()
+        self.router.load_catalogue()
 
     def last_start_as_ann(self) -> float:
         return max(start.at for start in self.leased.values() if start.caller == "ann")
@@ -481,7 +489,7 @@ RECALLS: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("change", RECALLS)
-def test_no_call_starts_under_a_lease_after_its_recall(runs: Runs, change: str) -> None:
+def test_no_call_starts_under_a_lease_after_its_recall(runs: SeededRuns, change: str) -> None:
     for seed, settings in runs.seeds():
         world = KeyedWorld(seed, settings)
         world.run(until=RECALL_AT)
@@ -492,7 +500,7 @@ def test_no_call_starts_under_a_lease_after_its_recall(runs: Runs, change: str) 
 
 
 def test_a_key_counts_as_valid_until_its_lease_expires_in_an_unreachable_replica(
-    runs: Runs,
+    runs: SeededRuns,
 ) -> None:
     for seed, settings in runs.seeds():
         world = KeyedWorld(seed, settings)
@@ -500,7 +508,7 @@ def test_a_key_counts_as_valid_until_its_lease_expires_in_an_unreachable_replica
         gateway.add_clients(6, until=8, credential=ANN.token, access_tag="tag")
         world.run(until=RECALL_AT)
         for client in (gateway, *world.replicas):
-            client.dealer.cut(10)
+            client.dealer.partition(10)
         world.change_catalogue({"keys": [GATEWAY]})
         while world.router.machine.grants.outlive_key(ANN.public, world.now):
             world.run(until=world.now + 0.01)
@@ -510,7 +518,7 @@ def test_a_key_counts_as_valid_until_its_lease_expires_in_an_unreachable_replica
         assert RECALL_AT + LATENCY_S < world.last_start_as_ann() < revoked_at
 
 
-def test_a_call_does_not_run_again_while_a_new_router_waits_for_the_keys(runs: Runs) -> None:
+def test_a_call_does_not_run_again_while_a_new_router_waits_for_the_keys(runs: SeededRuns) -> None:
     """Without the caller's key, the router can't look up the function, and so its retry policy."""
     for seed, settings in runs.seeds():
         world = KeyedWorld(seed, settings)
@@ -518,7 +526,7 @@ def test_a_call_does_not_run_again_while_a_new_router_waits_for_the_keys(runs: R
         while not (busy := [link for link in world.connections if link.has_result_in_flight]):
             world.run(until=world.now + 0.0002)
         world.router.die()
-        busy[0].break_off()
+        busy[0].sever()
         world.router = SimulatedRouter(world)
         world.change_catalogue({"keys": [GATEWAY], "is_cached": True})
         world.run(until=world.now + 6)
@@ -533,11 +541,11 @@ def test_a_call_does_not_run_again_while_a_new_router_waits_for_the_keys(runs: R
 
 @pytest.mark.parametrize(("gateways", "are_jobs"), [(1, False), (1, True), (3, False)])
 def test_routed_calls_and_jobs_are_served_while_leased_calls_saturate_the_replica(
-    runs: Runs, gateways: int, are_jobs: bool
+    runs: SeededRuns, gateways: int, are_jobs: bool
 ) -> None:
     """Three gateways also overflow into the router's queue, in which jobs always come last."""
     for seed, settings in runs.seeds():
-        world = LeasingWorld(seed, settings, failures=0.0)
+        world = LeasingWorld(seed, settings, handler_failure_rate=0.0)
         waits = saturate(world, gateways, are_jobs=are_jobs)
         runs.check(world)
         assert not errors(world)
@@ -553,25 +561,25 @@ def saturate(world: LeasingWorld, gateways: int, *, are_jobs: bool) -> list[floa
         replica.return_after(work_s, call, slot)
 
     world.handler = work
-    world.rarely = 0.0
+    world.rare_call_rate = 0.0
     router = SimulatedRouter(world)
     world.scale("add", 1)
     for _ in range(gateways):
         SimulatedGateway(world).add_clients(6 if gateways == 1 else 4, until=4, pause_s=0.0)
     caller = SimulatedCaller(world, gateways)
     caller.feed(router_session.RouterRecorded(router.epoch))
-    made_at = {}
+    submitted_at = {}
     for number in range(20):
         world.run(until=2 + number / 20)
         id = world.new_id()
-        made_at[id] = world.now
+        submitted_at[id] = world.now
         caller.submit(
             Call(id=id, function="add", keep_ms=60_000 if are_jobs else 0, body=id.encode())
         )
     world.settle()
-    for id in made_at:
+    for id in submitted_at:
         caller.feed(router_session.Settled(id))
-    return [caller.ended_at[id] - at for id, at in made_at.items()]
+    return [caller.ended_at[id] - at for id, at in submitted_at.items()]
 
 
 # Deadlocks
@@ -602,9 +610,9 @@ class NestingCaller(SimulatedCaller):
             replica.raise_error(slot)
 
 
-def test_a_deadlock_of_leased_calls_is_detected_and_broken(runs: Runs) -> None:
+def test_a_deadlock_of_leased_calls_is_detected_and_broken(runs: SeededRuns) -> None:
     for seed, settings in runs.seeds(timeout=60.0):
-        world = LeasingWorld(seed, settings, deadline=60.0, failures=0.0)
+        world = LeasingWorld(seed, settings, deadline=60.0, handler_failure_rate=0.0)
         nested = deadlock(world, at=3.0)
         (router,) = world.routers
         assert router.machine.status(world.now)["add"].circle == FUNCTIONS
@@ -632,7 +640,7 @@ def deadlock(world: LeasingWorld, *, at: float) -> NestingCaller:
             replica.work(call, slot)
 
     world.handler = handle
-    world.rarely = 0.0
+    world.rare_call_rate = 0.0
     for function in FUNCTIONS:
         world.scale(function, 1)
         gateway.add_clients(8, until=at + STUCK_AFTER_S + 2, function=function)

@@ -34,13 +34,13 @@ from funker.router.core.events import Action, Received, Send, Tick, Unreachable
 from funker.router.core.router import Router
 from funker.router.core.scheduling.deadlocks import AVOIDANCE_IDLE_S, STUCK_AFTER_S
 from tests.effort import case_count
-from tests.simulation.simulated import Time
+from tests.simulation.simulated import SimulatedClock
 
 CALLER = b"caller"
 #: Seconds until a message arrives, of a function's own work, and until a handler calls again.
 LATENCY_S, WORK_S, PAUSE_S = 0.0005, 0.01, 0.05
 #: How often a handler calls again.
-TRIES = 3
+MAX_RETRIES = 3
 FUNCTIONS = ("order", "price", "stock", "shop", "log")
 
 
@@ -50,57 +50,57 @@ class Plan(NamedTuple):
     function: str
     steps: Sequence[Sequence[Plan]] = ()
     #: Whether the handler makes failed calls again.
-    insists: bool = False
+    retries: bool = False
     work_s: float = WORK_S
 
 
-Make = Callable[[Random], Plan]
+PlanFactory = Callable[[Random], Plan]
 
 
-class World(Time):
+class World(SimulatedClock):
     def __init__(self, seed: int, slots: Mapping[str, int]) -> None:
-        super().__init__(seed, trouble=0.0)
+        super().__init__(seed, fault_rate=0.0)
         self.router = Router(epoch="epoch", now=0.0)
         self.outcomes: list[Result | Error] = []
         #: How many calls the router has ended because of a circle.
-        self.ended = 0
+        self.deadlock_victims = 0
         #: The longest time in which no call started or ended.
-        self.still_s = 0.0
+        self.longest_stall_s = 0.0
         #: The longest time that a caller has waited for an outcome.
         self.slowest_s = 0.0
-        self._moved_at = 0.0
+        self._progress_at = 0.0
         self._numbers = itertools.count(1)
         self._plans: dict[str, Plan] = {}
-        self._then: dict[str, Callable[[Result | Error], None]] = {}
+        self._callbacks: dict[str, Callable[[Result | Error], None]] = {}
         # The running calls of each replica, and the calls that these have made.
         self._running: dict[bytes, set[str]] = {}
-        self._made: dict[str, set[str]] = {}
+        self._nested_calls: dict[str, set[str]] = {}
         self._stamp = 0
         self._wake_at = float("inf")
         for function, number in slots.items():
             for _ in range(number):
                 self.join(function)
-        self._beat()
+        self._send_heartbeats()
 
     def join(self, function: str) -> None:
         id = f"{next(self._numbers):032x}"
         name = f"{function}.{id}"
         self._running[name.encode()] = set()
-        self._hear(name.encode(), Ready(function=function, replica=name, session=id))
+        self._send_to_router(name.encode(), Ready(function=function, replica=name, session=id))
 
-    def lose(self) -> None:
+    def lose_replica(self) -> None:
         """Lose a replica with its call. Another one replaces it later."""
         peer = self.random.choice(list(self._running))
         for id in self._running.pop(peer):
-            self._cancel_made(id)
+            self._cancel_nested_calls(id)
         self._do(self.router.on(Unreachable(peer, ""), self.now))
         function = peer.decode().partition(".")[0]
         self.after(self.random.uniform(0, 10), lambda: self.join(function))
 
-    def _cancel_made(self, id: str) -> None:
+    def _cancel_nested_calls(self, id: str) -> None:
         """The handler is gone, and so is the caller of its calls."""
-        for made in self._made.pop(id, ()):
-            self._hear(CALLER, Cancel(id=made))
+        for nested in self._nested_calls.pop(id, ()):
+            self._send_to_router(CALLER, Cancel(id=nested))
 
     def call(
         self,
@@ -109,22 +109,22 @@ class World(Time):
         parent: str | None = None,
         **fields,
     ) -> None:
-        said: dict[str, Any] = {
+        call_fields: dict[str, Any] = {
             "id": f"{next(self._numbers):032x}",
             "deadline_ms": 3_600_000,
         } | fields
-        call = Call(function=plan.function, parent=parent, **said)
-        self._plans[call.id], self._then[call.id] = plan, then
+        call = Call(function=plan.function, parent=parent, **call_fields)
+        self._plans[call.id], self._callbacks[call.id] = plan, then
         if parent is not None:
-            self._made.setdefault(parent, set()).add(call.id)
-        self._hear(CALLER, call)
+            self._nested_calls.setdefault(parent, set()).add(call.id)
+        self._send_to_router(CALLER, call)
 
-    def load(self, make: Make, *, callers: int, seconds: float) -> None:
+    def run_load(self, make_plan: PlanFactory, *, callers: int, seconds: float) -> None:
         """Let callers make one call after another, and wait until the last calls have ended."""
 
         def again() -> None:
             if self.now < seconds:
-                self.call(make(self.random), functools.partial(ended, self.now))
+                self.call(make_plan(self.random), functools.partial(ended, self.now))
 
         def ended(since: float, outcome: Result | Error) -> None:
             self.slowest_s = max(self.slowest_s, self.now - since)
@@ -133,19 +133,19 @@ class World(Time):
 
         for _ in range(callers):
             self.after(self.random.uniform(0, 0.1), again)
-        while self.now < seconds or (self._then and self.now < seconds + 600):
+        while self.now < seconds or (self._callbacks and self.now < seconds + 600):
             self.now, _, happens = heapq.heappop(self.schedule)
             happens()
-        assert not self._then, f"{len(self._then)} calls wait for good"
+        assert not self._callbacks, f"{len(self._callbacks)} calls wait for good"
 
-    def _beat(self) -> None:
+    def _send_heartbeats(self) -> None:
         """All peers show that they are alive."""
-        self._hear(CALLER, Ping(number=1, echo=self._stamp))
+        self._send_to_router(CALLER, Ping(number=1, echo=self._stamp))
         for peer in self._running:
-            self._hear(peer, Ping(number=0))
-        self.after(0.5, self._beat)
+            self._send_to_router(peer, Ping(number=0))
+        self.after(0.5, self._send_heartbeats)
 
-    def _hear(self, peer: bytes, message: Message) -> None:
+    def _send_to_router(self, peer: bytes, message: Message) -> None:
         frames = cast(Sequence[bytes], (message, b""))
         self._do(self.router.on(Received(peer, message, frames), self.now))
 
@@ -170,28 +170,28 @@ class World(Time):
         match message:
             case Pong() if peer == CALLER:
                 self._stamp = message.stamp
-            case (Result(id=id) | Error(id=str(id))) as outcome if id in self._then:
-                self._note_move()
+            case (Result(id=id) | Error(id=str(id))) as outcome if id in self._callbacks:
+                self._record_progress()
                 if isinstance(outcome, Error) and "all replicas are held" in outcome.message:
                     assert outcome.code == "queue_full"
                     assert outcome.retry_safe
-                    self.ended += 1
-                self._hear(CALLER, Ack(id=id))
-                self._then.pop(id)(outcome)
+                    self.deadlock_victims += 1
+                self._send_to_router(CALLER, Ack(id=id))
+                self._callbacks.pop(id)(outcome)
             case Call(id=id) if peer in self._running:
-                self._note_move()
+                self._record_progress()
                 self._running[peer].add(id)
                 steps = iter(self._plans[id].steps)
-                self.after(self._plans[id].work_s, lambda: self._go_on(peer, id, steps))
+                self.after(self._plans[id].work_s, lambda: self._run_next_step(peer, id, steps))
             case Cancel(id=id):
-                self._cancel_made(id)
+                self._cancel_nested_calls(id)
                 self._end(peer, Error(id=id, code="cancelled", message="cancelled"))
 
-    def _note_move(self) -> None:
-        self.still_s = max(self.still_s, self.now - self._moved_at)
-        self._moved_at = self.now
+    def _record_progress(self) -> None:
+        self.longest_stall_s = max(self.longest_stall_s, self.now - self._progress_at)
+        self._progress_at = self.now
 
-    def _go_on(self, peer: bytes, id: str, steps: Iterator[Sequence[Plan]]) -> None:
+    def _run_next_step(self, peer: bytes, id: str, steps: Iterator[Sequence[Plan]]) -> None:
         """The handler makes its next calls, or returns."""
         step = next(steps, None)
         if step is None:
@@ -205,24 +205,24 @@ class World(Time):
 
         def ended(plan: Plan, left: int, outcome: Result | Error) -> None:
             nonlocal waiting
-            if isinstance(outcome, Error) and self._plans[id].insists and left:
+            if isinstance(outcome, Error) and self._plans[id].retries and left:
                 self.after(PAUSE_S, lambda: call(plan, left - 1))
             elif isinstance(outcome, Error):
-                self._cancel_made(id)
+                self._cancel_nested_calls(id)
                 self._end(peer, Error(id=id, code="function_error", message="a call failed"))
             else:
                 waiting -= 1
                 if not waiting:
-                    self._go_on(peer, id, steps)
+                    self._run_next_step(peer, id, steps)
 
         for plan in step:
-            call(plan, TRIES)
+            call(plan, MAX_RETRIES)
 
     def _end(self, peer: bytes, outcome: Result | Error) -> None:
         id = outcome.id
         if id is not None and id in self._running.get(peer, ()):
             self._running[peer].remove(id)
-            self._hear(peer, outcome)
+            self._send_to_router(peer, outcome)
 
 
 def ring(*functions: str, calls: int) -> Plan:
@@ -235,33 +235,35 @@ def both_ways(random: Random, *, calls: int = 2) -> Plan:
     return ring(*random.choice([("order", "price"), ("price", "order")]), calls=calls)
 
 
-def any_plan(random: Random, *, depth: int, insists: float = 0.0, is_first: bool = True) -> Plan:
+def any_plan(random: Random, *, depth: int, retries: float = 0.0, is_first: bool = True) -> Plan:
     """`order`, `price` and `stock` call each other. `shop` calls them, and they call `log`."""
     function = random.choice(["order", "price", "stock", "shop" if is_first else "log"])
     steps: list[list[Plan]] = []
     if depth > 1 and function != "log":
         for _ in range(random.choice([0, 1, 1, 2])):
             number = random.choice([1, 1, 3])
-            made = (
-                any_plan(random, depth=depth - 1, insists=insists, is_first=False)
+            nested = (
+                any_plan(random, depth=depth - 1, retries=retries, is_first=False)
                 for _ in range(number)
             )
-            steps.append(list(made))
-    return Plan(function, steps, random.random() < insists)
+            steps.append(list(nested))
+    return Plan(function, steps, random.random() < retries)
 
 
 def errors(world: World) -> int:
     return sum(isinstance(outcome, Error) for outcome in world.outcomes)
 
 
-@pytest.mark.parametrize(("slots", "calls", "most"), [(1, 2, 1), (2, 2, 1), (2, 3, 3), (4, 5, 6)])
+@pytest.mark.parametrize(
+    ("slots", "calls", "max_errors"), [(1, 2, 1), (2, 2, 1), (2, 3, 3), (4, 5, 6)]
+)
 def test_functions_that_call_each_other_go_on_after_a_few_errors(
-    slots: int, calls: int, most: int
+    slots: int, calls: int, max_errors: int
 ) -> None:
     world = World(1, {"order": slots, "price": slots})
-    world.load(lambda random: both_ways(random, calls=calls), callers=20, seconds=20)
+    world.run_load(lambda random: both_ways(random, calls=calls), callers=20, seconds=20)
     assert len(world.outcomes) > 100
-    assert 1 <= errors(world) <= most
+    assert 1 <= errors(world) <= max_errors
     assert world.slowest_s < 2 * STUCK_AFTER_S
     assert world.router.status(world.now)["order"].circle == ("order", "price")
 
@@ -269,11 +271,11 @@ def test_functions_that_call_each_other_go_on_after_a_few_errors(
 @pytest.mark.parametrize("has_chains", [False, True])
 def test_slots_stay_reserved_only_while_the_functions_make_nested_calls(has_chains: bool) -> None:
     world = World(1, {"order": 2, "price": 2})
-    world.load(both_ways, callers=20, seconds=20)
-    assert world.ended
+    world.run_load(both_ways, callers=20, seconds=20)
+    assert world.deadlock_victims
 
     later = both_ways if has_chains else lambda _: Plan("order", work_s=0.5)
-    world.load(later, callers=1, seconds=world.now + AVOIDANCE_IDLE_S + 1)
+    world.run_load(later, callers=1, seconds=world.now + AVOIDANCE_IDLE_S + 1)
 
     assert bool(world.router.status(world.now)["order"].circle) is has_chains
 
@@ -282,20 +284,20 @@ def test_callers_of_one_function_dont_keep_the_others_from_their_turn() -> None:
     world = World(1, {"order": 1, "price": 1})
     ended: list[float] = []
 
-    def make(random: Random) -> Plan:
+    def make_plan(random: Random) -> Plan:
         return both_ways(random) if world.now < 1 else ring("order", "price", calls=2)
 
     def call() -> None:
         world.call(ring("price", "order", calls=2), lambda _: ended.append(world.now))
 
     world.after(15, call)
-    world.load(make, callers=20, seconds=20)
+    world.run_load(make_plan, callers=20, seconds=20)
     assert ended[0] < 17
 
 
 def test_a_chain_that_needs_more_slots_than_there_are_ends_soon() -> None:
     world = World(1, {"order": 1, "price": 1})
-    world.load(lambda _: ring("order", "price", calls=3), callers=1, seconds=1)
+    world.run_load(lambda _: ring("order", "price", calls=3), callers=1, seconds=1)
     (outcome,) = world.outcomes
     assert isinstance(outcome, Error)
     assert world.now < STUCK_AFTER_S + 1
@@ -312,11 +314,11 @@ def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     seed: int, depth: int, spare: int, callers: int
 ) -> None:
     world = World(seed, dict.fromkeys(FUNCTIONS, depth + spare))
-    world.load(lambda random: any_plan(random, depth=depth), callers=callers, seconds=8)
-    assert world.ended <= 3 * (depth + spare)
-    assert world.still_s < STUCK_AFTER_S + 1
-    circles = [world.router.status(world.now)[name].circle for name in ("shop", "log")]
-    assert circles == [(), ()]
+    world.run_load(lambda random: any_plan(random, depth=depth), callers=callers, seconds=8)
+    assert world.deadlock_victims <= 3 * (depth + spare)
+    assert world.longest_stall_s < STUCK_AFTER_S + 1
+    deadlocks = [world.router.status(world.now)[name].circle for name in ("shop", "log")]
+    assert deadlocks == [(), ()]
 
 
 @given(
@@ -324,25 +326,25 @@ def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     depth=st.integers(2, 4),
     slots=st.lists(st.sampled_from([1, 2, 4]), min_size=5, max_size=5),
     callers=st.sampled_from([3, 30]),
-    insists=st.sampled_from([0.0, 0.3]),
+    retries=st.sampled_from([0.0, 0.3]),
     lost=st.sampled_from([0, 5]),
 )
 @settings(max_examples=case_count(1000))
 def test_each_call_ends_even_if_replicas_get_lost_and_handlers_call_again(
-    seed: int, depth: int, slots: list[int], callers: int, insists: float, lost: int
+    seed: int, depth: int, slots: list[int], callers: int, retries: float, lost: int
 ) -> None:
     world = World(seed, dict(zip(FUNCTIONS, slots, strict=True)))
     for _ in range(lost):
-        world.after(world.random.uniform(0, 10), world.lose)
-    make = functools.partial(any_plan, depth=depth, insists=insists)
-    world.load(make, callers=callers, seconds=5)
+        world.after(world.random.uniform(0, 10), world.lose_replica)
+    make_plan = functools.partial(any_plan, depth=depth, retries=retries)
+    world.run_load(make_plan, callers=callers, seconds=5)
 
 
 def test_functions_that_only_wait_for_others_lose_nothing() -> None:
     """More callers than slots, and calls that wait for long, but no circle."""
     world = World(1, {"shop": 4, "order": 2, "price": 1})
-    world.load(lambda _: ring("shop", "order", "price", calls=3), callers=200, seconds=20)
-    assert errors(world) == world.ended == 0
+    world.run_load(lambda _: ring("shop", "order", "price", calls=3), callers=200, seconds=20)
+    assert errors(world) == world.deadlock_victims == 0
     assert not any(status.circle for status in world.router.status(world.now).values())
 
 
@@ -352,8 +354,8 @@ def test_callers_may_name_any_parent() -> None:
     ids = [f"{number:032x}" for number in range(10**9, 10**9 + 400)]
     for number, id in enumerate(ids):
         world.call(Plan("order"), lambda _: None, ids[number - 1], id=id)
-    world.load(lambda _: Plan("order"), callers=1, seconds=20)
-    assert world.ended == 0
+    world.run_load(lambda _: Plan("order"), callers=1, seconds=20)
+    assert world.deadlock_victims == 0
 
 
 def test_a_function_need_not_wait_for_its_jobs() -> None:
@@ -361,8 +363,12 @@ def test_a_function_need_not_wait_for_its_jobs() -> None:
     world = World(1, {"order": 1})
     world.call(Plan("order", work_s=3 * STUCK_AFTER_S), lambda _: None, id="1" * 32)
     world.call(Plan("order"), lambda _: None, "1" * 32, keep_ms=60_000)
-    world.load(lambda _: Plan("order"), callers=1, seconds=4 * STUCK_AFTER_S)
-    assert (errors(world), world.ended, world.router.status(world.now)["order"].circle) == (
+    world.run_load(lambda _: Plan("order"), callers=1, seconds=4 * STUCK_AFTER_S)
+    assert (
+        errors(world),
+        world.deadlock_victims,
+        world.router.status(world.now)["order"].circle,
+    ) == (
         0,
         0,
         (),

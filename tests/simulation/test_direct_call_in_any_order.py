@@ -82,18 +82,18 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
 )
 IDLE = Pong(number=1, function="add", names=("add",), session=OLD, state="idle")
 #: First the caller connects to all replicas, and usually hears that all are idle.
-CALM: list[tuple[float, Event]] = [
+SETUP_EVENTS: list[tuple[float, Event]] = [
     (0.001, Resolved(tuple(ADDRESSES))),
     *[(0.0, ConnectedTo(address)) for address in ADDRESSES],
     *[(0.0, ReceivedFrom(address, IDLE)) for address in ADDRESSES],
 ]
-STORM = st.tuples(
-    st.sampled_from([CALM, CALM, CALM[:-3]]),
+EVENT_SEQUENCES = st.tuples(
+    st.sampled_from([SETUP_EVENTS, SETUP_EVENTS, SETUP_EVENTS[:-3]]),
     st.lists(st.tuples(st.sampled_from([0.0, 0.0, 0.01, 0.3, 1.6]), EVENTS), max_size=20),
-).map(lambda parts: parts[0] + parts[1])
+).map(lambda halves: halves[0] + halves[1])
 
 
-class Witness:
+class InvariantChecker:
     """Watches a call, and fails the test at the first broken promise."""
 
     def __init__(self, *, idempotent: bool) -> None:
@@ -113,36 +113,40 @@ class Witness:
         end, idle_ticks = self.now + seconds, 0
         while self.finished is None and (due := self.machine.wakeup()) <= end:
             self.now = max(self.now, due)
-            idle_ticks = 0 if self.see(Tick()) else idle_ticks + 1
+            idle_ticks = 0 if self.feed(Tick()) else idle_ticks + 1
             assert idle_ticks < 3, "it would spin"
         self.now = end
 
-    def see(self, event: Event) -> list[Action]:
-        self.learn(event)
+    def feed(self, event: Event) -> list[Action]:
+        self.track_holder(event)
         actions = self.machine.on(event, self.now)
         for action in actions:
             assert self.finished is None, "something follows its outcome"
             self.check(event, action)
         return actions
 
-    def learn(self, event: Event) -> None:
+    def track_holder(self, event: Event) -> None:
         """Note which replica has the call now, by the rules of the protocol."""
         if isinstance(event, CallerCancelled):
             self.cancelled = True
         if self.holder is None:
             return
         address, session = self.holder
-        asking = self.machine.state is DirectCallState.RECONNECTING
+        is_reconnecting = self.machine.state is DirectCallState.RECONNECTING
         match event:
             case DisconnectedFrom(address=at) if at == address:
                 self.cut_off = True
-            case ReceivedFrom(address=at) if at != address or asking:
+            case ReceivedFrom(address=at) if at != address or is_reconnecting:
                 pass
             case ReceivedFrom(message=Accept(id=id)) if id == ID:
                 self.accepted = True
-            case ReceivedFrom(message=Busy(id=id, session=said)) if id == ID and said == session:
+            case ReceivedFrom(message=Busy(id=id, session=sender_session)) if (
+                id == ID and sender_session == session
+            ):
                 self.refused()
-            case ReceivedFrom(message=Bye(session=said, held=())) if said == session:
+            case ReceivedFrom(message=Bye(session=sender_session, held=())) if (
+                sender_session == session
+            ):
                 self.refused()
             case ReceivedFrom(message=Error(id=id, code="init_failed" | "function_not_found")):
                 if id == ID:
@@ -177,37 +181,37 @@ class Witness:
                 assert address == self.holder[0]
             case EndWith(outcome):
                 self.finished = outcome
-                told = isinstance(event, ReceivedFrom) and event.message == outcome
-                if isinstance(outcome, Error) and outcome.retry_safe and not told:
+                is_from_replica = isinstance(event, ReceivedFrom) and event.message == outcome
+                if isinstance(outcome, Error) and outcome.retry_safe and not is_from_replica:
                     assert self.holder is None, "it may have run"
             case _:
                 pass
 
 
-@given(STORM, st.booleans())
+@given(EVENT_SEQUENCES, st.booleans())
 @settings(max_examples=400)
 def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
-    storm, idempotent: bool
+    events, idempotent: bool
 ) -> None:
-    witness = Witness(idempotent=idempotent)
-    for seconds, event in storm:
-        witness.wait(seconds)
-        witness.see(event)
-    witness.wait(DEADLINE_S + GRACE_PERIOD_S + 0.001)
-    assert witness.finished is not None
-    assert witness.machine.on(Tick(), witness.now + 100) == []
+    checker = InvariantChecker(idempotent=idempotent)
+    for seconds, event in events:
+        checker.wait(seconds)
+        checker.feed(event)
+    checker.wait(DEADLINE_S + GRACE_PERIOD_S + 0.001)
+    assert checker.finished is not None
+    assert checker.machine.on(Tick(), checker.now + 100) == []
 
 
-@given(STORM, st.booleans())
-def test_it_asks_only_for_connections_that_make_sense(storm, idempotent: bool) -> None:
-    witness = Witness(idempotent=idempotent)
-    looking_up = False
+@given(EVENT_SEQUENCES, st.booleans())
+def test_it_asks_only_for_connections_that_make_sense(events, idempotent: bool) -> None:
+    checker = InvariantChecker(idempotent=idempotent)
+    is_resolving = False
     wanted: set[str] = set()
-    for _, event in [(0.0, Tick()), *storm]:
+    for _, event in [(0.0, Tick()), *events]:
         if isinstance(event, Resolved):
-            if not looking_up:
+            if not is_resolving:
                 continue
-            looking_up = False
+            is_resolving = False
         if (
             isinstance(event, ConnectedTo | ReceivedFrom | DisconnectedFrom)
             and event.address not in wanted
@@ -215,11 +219,11 @@ def test_it_asks_only_for_connections_that_make_sense(storm, idempotent: bool) -
             continue
         if isinstance(event, DisconnectedFrom):
             wanted.discard(event.address)
-        for action in witness.see(event):
+        for action in checker.feed(event):
             match action:
                 case Resolve():
-                    assert not looking_up, "two look-ups at once"
-                    looking_up = True
+                    assert not is_resolving, "two look-ups at once"
+                    is_resolving = True
                 case ConnectTo(address):
                     wanted.add(address)
                 case DisconnectFrom(address):

@@ -21,33 +21,33 @@ from hypothesis import strategies as st
 from funker.client.transport import direct_call
 from funker.protocol.call_ledger import Identity
 from funker.protocol.messages import Call, Error, Message, Result
-from funker_runtime import events as served
+from funker_runtime import events as runtime
 from tests.effort import case_count
-from tests.simulation.simulated import SimulatedMachine, Time
+from tests.simulation.simulated import BaseSimulatedReplica, SimulatedClock
 
 NAME = "add"
 
 
-class World(Time):
-    def __init__(self, seed: int, *, replicas: int, trouble: float, reuse: bool) -> None:
-        super().__init__(seed, trouble=trouble)
+class World(SimulatedClock):
+    def __init__(self, seed: int, *, replicas: int, fault_rate: float, reuse: bool) -> None:
+        super().__init__(seed, fault_rate=fault_rate)
         self.reuse = reuse
-        self.births = itertools.count()
+        self.replica_numbers = itertools.count()
         self.replicas: dict[str, SimulatedReplica] = {}
         self.callers: list[SimulatedCaller] = []
         self.started: Counter[str] = Counter()
         for _ in range(replicas):
-            self.bear(None)
+            self.start_replica(None)
 
-    def bear(self, address: str | None) -> None:
+    def start_replica(self, address: str | None) -> None:
         """Start a replica at a new address, or at this address in worlds that reuse addresses."""
-        number = next(self.births)
+        number = next(self.replica_numbers)
         if address is None or not self.reuse or address in self.replicas:
             address = f"10.0.0.{number}:5570"
         self.replicas[address] = SimulatedReplica(self, address, number)
 
     def latency(self) -> float:
-        return self.random.choice([0.0002, 0.001, 0.001, 0.02, 0.2 * self.trouble])
+        return self.random.choice([0.0002, 0.001, 0.001, 0.02, 0.2 * self.fault_rate])
 
     def run(self, until: float) -> None:
         while self.schedule and self.now <= until:
@@ -72,8 +72,8 @@ class Connection:
             return False
         if direction == "down" and self.caller_closed:
             return False
-        if self.world.strikes(0.1):
-            self.break_off()
+        if self.world.injects_fault(0.1):
+            self.sever()
             return True  # the message is written, but never arrives
         now = self.world.now
         arrival = max(self._arrival[direction], now + self.world.latency())
@@ -85,55 +85,55 @@ class Connection:
         if self.cut:
             return
         if direction == "up" and self.replica.alive:
-            self.replica.feed(served.Received(self.peer, message))
+            self.replica.feed(runtime.Received(self.peer, message))
         elif direction == "down" and not self.caller_closed:
             self.caller.feed(direct_call.ReceivedFrom(self.replica.address, message))
 
-    def break_off(self) -> None:
+    def sever(self) -> None:
         self.cut = True
-        self.world.after(self.world.latency(), self._tell)
+        self.world.after(self.world.latency(), self._notify_caller)
 
-    def _tell(self) -> None:
+    def _notify_caller(self) -> None:
         if not self.caller_closed:
             self.caller.lost(self)
 
     def close_replica_end(self, *, flushed: bool) -> None:
         """Close the end of an exiting replica. If `flushed`, all sent messages still arrive."""
         if not flushed:
-            self.break_off()
+            self.sever()
             return
         self.replica_closed = True
         wait = max(self._arrival["down"] - self.world.now, 0) + self.world.latency()
-        self.world.after(wait, self._tell)
+        self.world.after(wait, self._notify_caller)
 
 
-class SimulatedReplica(SimulatedMachine):
+class SimulatedReplica(BaseSimulatedReplica):
     def __init__(self, world: World, address: str, number: int) -> None:
         super().__init__(world, Identity(NAME, (NAME,), f"{NAME}.{number}", f"5e55{number:028x}"))
         self.world, self.address = world, address
         self.in_dns = False
         self.connections: dict[bytes, Connection] = {}
-        world.after(0.1, self._listed)
-        fate = "fail" if world.strikes(0.1) else "load"
-        world.after(world.random.uniform(0.02, 0.3), lambda: self._booted(fate))
-        if world.strikes(0.5):
-            world.after(world.random.uniform(0, 3), lambda: self.feed(served.Terminate()))
-        if world.strikes(0.2):
+        world.after(0.1, self._add_to_dns)
+        boot_result = "fail" if world.injects_fault(0.1) else "load"
+        world.after(world.random.uniform(0.02, 0.3), lambda: self._booted(boot_result))
+        if world.injects_fault(0.5):
+            world.after(world.random.uniform(0, 3), lambda: self.feed(runtime.Terminate()))
+        if world.injects_fault(0.2):
             world.after(world.random.uniform(0, 3), self._killed)
 
-    def _listed(self) -> None:
+    def _add_to_dns(self) -> None:
         self.in_dns = True
 
-    def _booted(self, fate: str) -> None:
-        if fate == "load":
+    def _booted(self, boot_result: str) -> None:
+        if boot_result == "load":
             for slot in range(self._slots or 1):
                 self.load(slot)
         else:
-            self.feed(served.LoadFailed("ImportError: no", "Traceback"))
+            self.feed(runtime.LoadFailed("ImportError: no", "Traceback"))
 
     def _killed(self) -> None:
         if self.alive:
-            self._end(flushed=False)
+            self._exit(flushed=False)
 
     def _send(self, peer: bytes, message: Message) -> bool:
         return self.connections[peer].send("down", message)
@@ -141,24 +141,26 @@ class SimulatedReplica(SimulatedMachine):
     def _handle(self, call: Call, slot: int) -> None:
         self.world.started[call.id] += 1
         took = self.world.random.choice([0.001, 0.01, 0.5])
-        event: served.Returned | served.Raised | served.Died
-        event = served.Returned("text/plain", call.id.encode(), slot)
-        if self.world.strikes(0.1):
-            event = served.Died("exited with status 3", "", slot)
-        elif self.world.strikes(0.1):
-            event = served.Raised("ValueError: no", "ValueError", "Traceback", slot)
-        elif self.world.strikes(0.05):
+        event: runtime.Returned | runtime.Raised | runtime.Died
+        event = runtime.Returned("text/plain", call.id.encode(), slot)
+        if self.world.injects_fault(0.1):
+            event = runtime.Died("exited with status 3", "", slot)
+        elif self.world.injects_fault(0.1):
+            event = runtime.Raised("ValueError: no", "ValueError", "Traceback", slot)
+        elif self.world.injects_fault(0.05):
             return  # hangs
-        self.later(took, event)
-        self.later(took + 0.003, served.Died("exited with status 0", "", slot))
+        self.finish_after(took, event)
+        self.finish_after(took + 0.003, runtime.Died("exited with status 0", "", slot))
 
-    def _end(self, *, flushed: bool) -> None:
+    def _exit(self, *, flushed: bool) -> None:
         self.alive = False
         for connection in self.connections.values():
             connection.close_replica_end(flushed=flushed)
         del self.world.replicas[self.address]
         address = self.address if self.world.random.random() < 0.5 else None
-        self.world.after(self.world.random.uniform(0.05, 0.6), lambda: self.world.bear(address))
+        self.world.after(
+            self.world.random.uniform(0.05, 0.6), lambda: self.world.start_replica(address)
+        )
 
 
 class SimulatedCaller:
@@ -169,7 +171,7 @@ class SimulatedCaller:
         self.links: dict[str, Connection] = {}
         self._wake_at = float("inf")
         self.machine = direct_call.DirectCall(call, now=world.now, jitter=world.random.random)
-        if world.strikes(0.1):
+        if world.injects_fault(0.1):
             wait = world.random.uniform(0, 2)
             world.after(wait, lambda: self.feed(direct_call.CallerCancelled()))
         self.feed(direct_call.Tick())
@@ -206,9 +208,9 @@ class SimulatedCaller:
                     link.caller_closed = True
 
     def _resolved(self) -> None:
-        found = [a for a, replica in self.world.replicas.items() if replica.in_dns]
-        self.world.random.shuffle(found)
-        self.feed(direct_call.Resolved(tuple(found)))
+        addresses = [a for a, replica in self.world.replicas.items() if replica.in_dns]
+        self.world.random.shuffle(addresses)
+        self.feed(direct_call.Resolved(tuple(addresses)))
 
     def _connect(self, address: str) -> None:
         replica = self.world.replicas.get(address)
@@ -227,9 +229,9 @@ class SimulatedCaller:
 
 
 def simulate(
-    seed: int, *, replicas: int, callers: int, trouble: float, reuse: bool = True
+    seed: int, *, replicas: int, callers: int, fault_rate: float, reuse: bool = True
 ) -> tuple[World, list[SimulatedCaller]]:
-    world = World(seed, replicas=replicas, trouble=trouble, reuse=reuse)
+    world = World(seed, replicas=replicas, fault_rate=fault_rate, reuse=reuse)
     deadline = 8.0
     for number in range(callers):
         call = Call(
@@ -251,16 +253,18 @@ def simulate(
     seed=st.integers(0, 2**32),
     replicas=st.integers(1, 4),
     callers=st.integers(1, 12),
-    trouble=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
+    fault_rate=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
     reuse=st.booleans(),
 )
 @settings(max_examples=case_count(3000))
 def test_each_call_has_one_outcome_and_runs_at_most_once_whatever_the_network_does(
-    seed: int, replicas: int, callers: int, trouble: float, reuse: bool
+    seed: int, replicas: int, callers: int, fault_rate: float, reuse: bool
 ) -> None:
-    world, made = simulate(seed, replicas=replicas, callers=callers, trouble=trouble, reuse=reuse)
-    assert len(made) == callers
-    for caller in made:
+    world, simulated_callers = simulate(
+        seed, replicas=replicas, callers=callers, fault_rate=fault_rate, reuse=reuse
+    )
+    assert len(simulated_callers) == callers
+    for caller in simulated_callers:
         assert len(caller.outcomes) == 1
         outcome = caller.outcomes[0]
         starts = world.started[caller.call.id]
@@ -279,7 +283,9 @@ def test_on_a_sound_network_every_call_is_answered_and_runs_exactly_once(
     seed: int, replicas: int, callers: int
 ) -> None:
     # 16 callers on one replica that takes up to 1.4 s for each turn would outlast the deadline.
-    world, made = simulate(seed, replicas=replicas, callers=min(callers, 4 * replicas), trouble=0.0)
-    for caller in made:
+    world, simulated_callers = simulate(
+        seed, replicas=replicas, callers=min(callers, 4 * replicas), fault_rate=0.0
+    )
+    for caller in simulated_callers:
         assert isinstance(caller.outcomes[0], Result), caller.outcomes
         assert world.started[caller.call.id] == 1

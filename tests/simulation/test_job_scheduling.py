@@ -20,7 +20,7 @@ from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.state.job_load import BACKLOG_TTL_S, JOB_TURN_AFTER_S
 from funker.telemetry.job_backlog import Backlog
-from tests.unit.router.core.desk import Desk
+from tests.unit.router.core.harness import RouterHarness
 
 SERVICE, CLIENT = b"service", b"client"
 
@@ -30,7 +30,7 @@ class World:
 
     def __init__(self, store):
         self.store = store
-        self.desk = Desk()
+        self.router = RouterHarness()
         #: By function: the label and the start time of each run.
         self.starts = defaultdict(list)
         self.is_reporting = True
@@ -40,7 +40,7 @@ class World:
         self._policies = {}
         self._results = []
         self._order = itertools.count()
-        self._report_at = self.desk.now
+        self._report_at = self.router.now
 
     def deploy(self, function, *, replicas=1, slots=1, **policy):
         self._policies[function] = CallPolicy(**policy)
@@ -48,24 +48,24 @@ class World:
         catalogue = Catalogue(
             names, desired_replicas=dict.fromkeys(names, 0), policies=dict(self._policies)
         )
-        self._handle(self.desk.sees(catalogue))
+        self._handle(self.router.feed(catalogue))
         for _ in range(replicas):
             session = secrets.token_hex(16)
             self._replicas.append(session.encode())
             ready = Ready(
                 function=function, replica=session, session=session, slots=slots, free=slots
             )
-            self._handle(self.desk.hears(session.encode(), ready))
+            self._handle(self.router.receive(session.encode(), ready))
 
     def submit(self, function, label, seconds, count=1, **options):
         job = NewJob(function, json.dumps([label, seconds]).encode(), **options)
-        return self.store.add([job] * count, self.desk.now)
+        return self.store.add([job] * count, self.router.now)
 
     def call(self, function, seconds):
         """Start a client that makes one call after another."""
         body = json.dumps(["call", seconds]).encode()
         call = Call(id=secrets.token_hex(16), function=function, deadline_ms=600_000, body=body)
-        self._handle(self.desk.hears(CLIENT, call))
+        self._handle(self.router.receive(CLIENT, call))
 
     def labels(self, function):
         return [label for label, _ in self.starts[function]]
@@ -74,45 +74,45 @@ class World:
         return self.store.count(function=function)[State.RUNNING]
 
     def run(self, seconds):
-        desk = self.desk
-        end = desk.now + seconds
+        router = self.router
+        end = router.now + seconds
         self._start_jobs()
         while (at := min(self._report_at, self._results[0][0] if self._results else end)) < end:
-            self._handle(desk.waits(max(0.0, at - desk.now)))
+            self._handle(router.advance(max(0.0, at - router.now)))
             if at == self._report_at:
                 self._report_at += REPORT_INTERVAL_S
                 self._report()
             else:
                 _, _, replica, call = heapq.heappop(self._results)
-                self._handle(desk.hears(replica, Result(id=call.id)))
+                self._handle(router.receive(replica, Result(id=call.id)))
                 if not call.keep_ms:
                     self.call(call.function, json.loads(call.body)[1])
             self._start_jobs()
-        self._handle(desk.waits(max(0.0, end - desk.now)))
+        self._handle(router.advance(max(0.0, end - router.now)))
 
     def _report(self):
         for peer in (SERVICE, CLIENT):
-            self._handle(self.desk.attach(peer))
+            self._handle(self.router.attach_caller(peer))
         for replica in self._replicas:
-            self.desk.hears(replica, Ping(number=0))
+            self.router.receive(replica, Ping(number=0))
         if self.is_reporting:
             backlogs = {
                 name: Backlog(self.store.count_due(name, MAX_COUNTED_JOBS))
-                for name in {*self._policies, *self.store.heads(self.desk.now, lambda _: 0)}
+                for name in {*self._policies, *self.store.heads(self.router.now, lambda _: 0)}
             }
-            self._capacities = self.desk.dispatch.job_capacities(SERVICE, backlogs, self.desk.now)
+            self._capacities = self.router.core.job_capacities(SERVICE, backlogs, self.router.now)
 
     def _start_jobs(self):
         selection = Selection(self._capacities, [*self._in_flight.values()])
         with self.store.transaction():
-            started = rounds.begin(self.store, selection, {}, self.desk.now).started
+            started = rounds.begin(self.store, selection, {}, self.router.now).started
         for job in started:
-            call = _build_call(job, self.desk.now, resend=False)
+            call = _build_call(job, self.router.now, resend=False)
             self._in_flight[call.id] = job
-            self._handle(self.desk.hears(SERVICE, call))
+            self._handle(self.router.receive(SERVICE, call))
 
     def _handle(self, messages):
-        now = self.desk.now
+        now = self.router.now
         for peer, message in messages:
             if isinstance(message, Call):
                 label, seconds = json.loads(message.body)
@@ -121,7 +121,7 @@ class World:
             elif isinstance(message, Result | Error):
                 if job := self._in_flight.pop(message.id, None):
                     self.store.end(job, retries.after_call(job, message, now), now)
-                self._handle(self.desk.hears(peer, Ack(id=message.id)))
+                self._handle(self.router.receive(peer, Ack(id=message.id)))
 
 
 @pytest.fixture
@@ -142,7 +142,7 @@ def test_twenty_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(wo
     world.run(3)
     assert [world.running(function) for function in backlogged] == [0] * 5 + [1] * 15
 
-    submitted_at = world.desk.now
+    submitted_at = world.router.now
     world.submit("mail", "mail", 1)
     world.submit("import9", "urgent", 1, priority=1)
     world.run(2)
@@ -179,7 +179,7 @@ def test_the_running_jobs_follow_the_capacity_and_the_others_count_as_queued(
     world.submit("add", "bulk", 60, count=700)
     world.run(0.5)
     assert world.running("add") == len(world.starts["add"]) == running
-    assert world.desk.state().queued == 700 - running
+    assert world.router.status().queued == 700 - running
 
 
 def test_a_canary_adds_its_slots(world):
@@ -192,16 +192,16 @@ def test_a_canary_adds_its_slots(world):
 
 def test_a_backlog_wakes_a_function_but_jobs_that_cannot_run_do_not(world):
     world.deploy("add", replicas=0)
-    world.submit("add", "later", 1, count=50, due_at=world.desk.now + 999)
+    world.submit("add", "later", 1, count=50, due_at=world.router.now + 999)
     world.run(0.5)
-    assert not world.desk.dispatch.has_demand
+    assert not world.router.core.has_demand
     world.submit("add", "keyed", 1, count=50, share="acme", at_once=2)
     world.run(0.5)
-    assert world.desk.dispatch.take_demand(world.desk.now)["add"].queued == 2
+    assert world.router.core.take_demand(world.router.now)["add"].queued == 2
 
     world.is_reporting = False
     world.run(BACKLOG_TTL_S + 1)
-    assert world.desk.state().queued == 0
+    assert world.router.status().queued == 0
 
 
 @pytest.mark.parametrize("job_s", [0.02, 3])

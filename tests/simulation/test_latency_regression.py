@@ -30,59 +30,59 @@ class Traffic:
     """
 
     def __init__(self, seed: int, median_ms: float) -> None:
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self.median_ms = median_ms
         self.version = 1
         self._log = CallLog()
         self._stored = 0
 
     def minute(self, at: int) -> Sequence[Rollup]:
-        chance = self._chance
-        told = {"image": "", "created": 1.0, "version": self.version, "digest": ""}
-        self._log.update({"shop": told})
-        load = chance.lognormvariate(0, 0.1) * (1 + 0.15 * ((at // 3600) % 3 - 1))
+        rng = self._rng
+        report = {"image": "", "created": 1.0, "version": self.version, "digest": ""}
+        self._log.update({"shop": report})
+        load = rng.lognormvariate(0, 0.1) * (1 + 0.15 * ((at // 3600) % 3 - 1))
         for second in range(MINUTE_S):
-            took = self.median_ms * load * chance.lognormvariate(0, 0.5)
-            took *= 10 if chance.random() < 0.03 else 1
-            outcome = "function_error" if chance.random() < 0.003 else "ok"
+            took = self.median_ms * load * rng.lognormvariate(0, 0.5)
+            took *= 10 if rng.random() < 0.03 else 1
+            outcome = "function_error" if rng.random() < 0.003 else "ok"
             call = CallRecord(
                 f"{at + second:032x}", "shop", outcome, "shop.1", None, 0, 0, round(took)
             )
             self._log.add(call, at=at + second)
         self._log.end_minute(at + MINUTE_S)
-        handover = self._log.outboxes["minutes"]
-        handover.hold(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
-        answer, self._stored = handover.next_batch()
-        (minute,) = answer["rows"]  # type: ignore[misc, attr-defined]
+        outbox = self._log.outboxes["minutes"]
+        outbox.hold(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
+        batch, self._stored = outbox.next_batch()
+        (minute,) = batch["rows"]  # type: ignore[misc, attr-defined]
         return [minute]
 
 
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Store]:
-    made = Store(str(tmp_path / "jobs.db"))
-    yield made
-    made.close()
+    opened = Store(str(tmp_path / "jobs.db"))
+    yield opened
+    opened.close()
 
 
-def follow(
-    store: Store, traffic: Traffic, begin: int, minutes: int, *, paces: Baselines | None = None
+def latency_by_minute(
+    store: Store, traffic: Traffic, begin: int, minutes: int, *, baselines: Baselines | None = None
 ) -> Iterator[Latency]:
     """Yield what is said after each minute. Without `paces`, the jobs process has just started."""
-    kept = RollupStore(store)
-    paces = paces or Baselines(kept)
+    rollups = RollupStore(store)
+    baselines = baselines or Baselines(rollups)
     for at in range(begin, begin + minutes * MINUTE_S, MINUTE_S):
-        kept.add(traffic.minute(at), "0e" * 16)
-        paces.refresh(at + MINUTE_S, {"shop": CurrentVersion(traffic.version, created=1.0)})
-        yield paces.latencies["shop"]
+        rollups.add(traffic.minute(at), "0e" * 16)
+        baselines.refresh(at + MINUTE_S, {"shop": CurrentVersion(traffic.version, created=1.0)})
+        yield baselines.latencies["shop"]
 
 
 @pytest.mark.parametrize("median_ms", [3, 40, 900])
 def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
     traffic = Traffic(median_ms, median_ms)
-    for number, pace in enumerate(follow(store, traffic, START, MINUTES)):
-        assert not pace.is_slower, f"in minute {number}"
-        assert not pace.failing_since
-        assert not pace.recovered_at
+    for number, latency in enumerate(latency_by_minute(store, traffic, START, MINUTES)):
+        assert not latency.is_slower, f"in minute {number}"
+        assert not latency.failing_since
+        assert not latency.recovered_at
         traffic.version += number % 45 == 44  # a harmless deploy
 
 
@@ -92,16 +92,18 @@ def test_a_doubled_time_is_named_within_five_minutes(
     store: Store, median_ms: float, seed: int
 ) -> None:
     traffic = Traffic(seed, median_ms)
-    for pace in follow(store, traffic, START, 30):
-        assert not pace.is_slower
+    for latency in latency_by_minute(store, traffic, START, 30):
+        assert not latency.is_slower
     traffic.version, traffic.median_ms = 2, 2 * median_ms
-    paces = Baselines(RollupStore(store))
-    found = [*follow(store, traffic, START + 30 * MINUTE_S, 90, paces=paces)]
-    named = [pace.slower_since == 2 for pace in found]
-    assert True in named[:5]
-    assert sum(named) > 80, "half an hour later, being slow isn't usual"
+    baselines = Baselines(RollupStore(store))
+    latencies = [*latency_by_minute(store, traffic, START + 30 * MINUTE_S, 90, baselines=baselines)]
+    detected = [latency.slower_since == 2 for latency in latencies]
+    assert True in detected[:5]
+    assert sum(detected) > 80, "half an hour later, being slow isn't usual"
     traffic.version, traffic.median_ms = 3, median_ms
-    first, *_, last = follow(store, traffic, START + 120 * MINUTE_S, 6, paces=paces)
+    first, *_, last = latency_by_minute(
+        store, traffic, START + 120 * MINUTE_S, 6, baselines=baselines
+    )
     assert (first.slow_version, first.recovered_at) == (2, START + 120 * MINUTE_S)
     assert not last.is_slower
     assert not last.recovered_at
@@ -109,18 +111,20 @@ def test_a_doubled_time_is_named_within_five_minutes(
 
 def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
     traffic = Traffic(1, 100)
-    for pace in follow(store, traffic, START, 60):
-        assert not pace.is_slower
+    for latency in latency_by_minute(store, traffic, START, 60):
+        assert not latency.is_slower
     traffic.median_ms = 300
-    found = [*follow(store, traffic, START + 3600, 10)]
-    assert (found[-1].is_slower, found[-1].slower_since) == (True, 0)
-    assert found[-1].baseline_ms == pytest.approx(100, rel=0.25)
+    latencies = [*latency_by_minute(store, traffic, START + 3600, 10)]
+    assert (latencies[-1].is_slower, latencies[-1].slower_since) == (True, 0)
+    assert latencies[-1].baseline_ms == pytest.approx(100, rel=0.25)
 
 
 def test_the_rows_of_a_deploy_s_minute_come_one_after_another(store: Store) -> None:
-    kept = RollupStore(store)
-    paces = Baselines(kept)
+    rollups = RollupStore(store)
+    baselines = Baselines(rollups)
     for version, ms in ((1, 20), (2, 200)):
-        kept.add([Rollup("shop", version, START, 30, 0, 0, 30 * ms, {bucket_of(ms): 30}, {})], "")
-        paces.refresh(START + MINUTE_S, {"shop": CurrentVersion(2, created=1.0)})
-    assert paces.latencies["shop"].slower_since == 2
+        rollups.add(
+            [Rollup("shop", version, START, 30, 0, 0, 30 * ms, {bucket_of(ms): 30}, {})], ""
+        )
+        baselines.refresh(START + MINUTE_S, {"shop": CurrentVersion(2, created=1.0)})
+    assert baselines.latencies["shop"].slower_since == 2

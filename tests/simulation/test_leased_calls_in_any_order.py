@@ -53,7 +53,7 @@ SESSION = "5e55" * 8
 MAX_RESPONSE_S = MAX_WAIT_S + HANDOVER_AFTER_S + 1e-6
 
 
-class Witness:
+class InvariantChecker:
     """Plays the router, two gateways and the workers, and checks each action of the replica."""
 
     def __init__(self, seed: int, isolation: str, slots: int) -> None:
@@ -72,7 +72,7 @@ class Witness:
         # The gateway of each lease and the time at which the lease ends, by id.
         self._leases: dict[str, tuple[bytes, float]] = {}
         # The gateway of each call without a response and the time of the call, by id.
-        self._unanswered: dict[str, tuple[bytes, float]] = {}
+        self._pending: dict[str, tuple[bytes, float]] = {}
         self._routed: set[str] = set()
         self._rejected: set[str] = set()
         self._handed_over: set[str] = set()
@@ -111,7 +111,7 @@ class Witness:
             self._leases[ended] = self._leases[ended][0], 0.0
         if isinstance(event, PeerDisconnected):
             self._gateways = {at: peer for at, peer in self._gateways.items() if peer != gateway}
-            self._handed_over |= self._take_unanswered(gateway)
+            self._handed_over |= self._take_pending(gateway)
         self.feed(event)
 
     def _call(self) -> None:
@@ -122,7 +122,7 @@ class Witness:
         call = self._new_call().replace(lease=lease)
         if self.now < ends_at and not self._is_closed:
             self.eligible.add(call.id)
-        self._unanswered[call.id] = gateway, self.now
+        self._pending[call.id] = gateway, self.now
         self.feed(Received(gateway, call))
 
     def _call_through_router(self) -> None:
@@ -177,7 +177,7 @@ class Witness:
     def feed(self, event: Event) -> None:
         if self.has_exited:
             return
-        assert all(self.now <= at + MAX_RESPONSE_S for _, at in self._unanswered.values())
+        assert all(self.now <= at + MAX_RESPONSE_S for _, at in self._pending.values())
         for action in self._replica.on(event, self.now):
             self._check(action)
 
@@ -198,30 +198,30 @@ class Witness:
             case Send(peer, Result(id=id) | Error(id=str(id)) | Part(id=id)) if peer == ROUTER:
                 assert id in self._routed or id in self._handed_over
             case Exit():
-                assert not self._unanswered
+                assert not self._pending
                 self.has_exited = True
 
     def _check_response(self, gateway: bytes, message: Message) -> None:
         match message:
-            case Accept(id=id) if id not in self._unanswered:
+            case Accept(id=id) if id not in self._pending:
                 assert id not in self.started, "a call has had two responses"  # or it is a lease
             case Accept(id=id) | Result(id=id):
-                assert self._unanswered.pop(id)[0] == gateway
+                assert self._pending.pop(id)[0] == gateway
                 assert id in self.started
                 if isinstance(message, Accept):
                     self._handed_over.add(id)
             case Busy(id=id):
-                assert self._unanswered.pop(id)[0] == gateway
+                assert self._pending.pop(id)[0] == gateway
                 assert id not in self.started
                 self._rejected.add(id)
             case Bye():
-                assert not self._take_unanswered(gateway), "the gateway would route them anew"
+                assert not self._take_pending(gateway), "the gateway would route them anew"
             case _:
                 pytest.fail(f"a gateway has received {message}")
 
-    def _take_unanswered(self, gateway: bytes) -> set[str]:
-        ids = {id for id, (peer, _) in self._unanswered.items() if peer == gateway}
-        self._unanswered = {id: sent for id, sent in self._unanswered.items() if id not in ids}
+    def _take_pending(self, gateway: bytes) -> set[str]:
+        ids = {id for id, (peer, _) in self._pending.items() if peer == gateway}
+        self._pending = {id: sent for id, sent in self._pending.items() if id not in ids}
         return ids
 
 
@@ -230,13 +230,13 @@ def test_each_leased_call_gets_one_truthful_response_soon(isolation: str, slots:
     leased = eligible = 0
     for seed in range(case_count(1000)):
         print(f"seed {seed}")
-        witness = Witness(seed, isolation, slots)
+        checker = InvariantChecker(seed, isolation, slots)
         for _ in range(200):
-            witness.step()
-        witness.feed(Terminate())
-        witness.wait(3 * OUTCOME_RETENTION_S)
-        assert witness.has_exited
-        leased += len(witness.started & witness.eligible)
-        eligible += len(witness.eligible)
+            checker.step()
+        checker.feed(Terminate())
+        checker.wait(3 * OUTCOME_RETENTION_S)
+        assert checker.has_exited
+        leased += len(checker.started & checker.eligible)
+        eligible += len(checker.eligible)
     print(f"{leased} of {eligible} eligible calls used a lease")
     assert leased >= eligible / 2 > 0

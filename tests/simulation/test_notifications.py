@@ -35,13 +35,13 @@ def with_router(base: Status, **fields: object) -> Status:
 
 
 #: Ways in which problems vanish from the status although they haven't ended.
-SILENCES = {
+COMPONENT_OUTAGES = {
     "router": Status(None, router_error="no reply"),
     "new router": with_router(status(), uptime_s=5, snapshot_age_s=None, functions={}),
     "reconciler": with_router(status(), snapshot_age_s=99, functions={}),
     "engine": with_router(status(), functions={})._replace(engine_error="no reply"),
 }
-JOB_SILENCES = {
+JOB_SERVICE_OUTAGES = {
     "job service": with_router(status(), jobs_age_s=99)._replace(failed_jobs=None),
     "job counts": status()._replace(failed_jobs=None),
     "store": with_router(status(), facts=[HealthReport("store", why="full", age_s=5)]),
@@ -73,7 +73,7 @@ class Simulation:
                 self.state = stored_state.decode(stored_state.encode(state))
             self.now += STEP_S
 
-    def told(self, function: str = "pay", channel: str = "chat") -> list[ChangeKind]:
+    def notified(self, function: str = "pay", channel: str = "chat") -> list[ChangeKind]:
         changes = (change for _, changes in self.sent[channel] for change in changes)
         return [kind for kind, problem in changes if problem.key.function == function]
 
@@ -95,7 +95,7 @@ def test_an_outage_gives_one_message_and_one_resolution(simulation: Simulation) 
     simulation.run(2 * MINUTE, status(pay=FAILING))
     simulation.run(HOUR, status())
     assert [at for at, _ in simulation.sent["chat"]] == [MINUTE, 7 * MINUTE]
-    assert simulation.told() == [BEGAN, ENDED]
+    assert simulation.notified() == [BEGAN, ENDED]
     assert not simulation.state.alerts
 
 
@@ -105,7 +105,7 @@ def test_an_hour_of_flapping_gives_two_messages(simulation: Simulation, period_s
         simulation.run(period_s, status(pay=CANT_START))
         simulation.run(period_s, status())
     simulation.run(HOUR, status())
-    assert simulation.told() == [BEGAN, ENDED]
+    assert simulation.notified() == [BEGAN, ENDED]
 
 
 def test_fifty_failing_functions_give_a_few_short_messages(simulation: Simulation) -> None:
@@ -118,29 +118,29 @@ def test_fifty_failing_functions_give_a_few_short_messages(simulation: Simulatio
     assert bodies[-1].endswith("And 40 resolved: see `funker ls`")
 
 
-@pytest.mark.parametrize("silence", SILENCES)
-def test_a_silent_component_resolves_nothing(simulation: Simulation, silence: str) -> None:
+@pytest.mark.parametrize("outage", COMPONENT_OUTAGES)
+def test_a_silent_component_resolves_nothing(simulation: Simulation, outage: str) -> None:
     simulation.run(5 * MINUTE, status(pay=CANT_START))
-    simulation.run(HOUR, SILENCES[silence])
+    simulation.run(HOUR, COMPONENT_OUTAGES[outage])
     simulation.run(HOUR, status(pay=CANT_START))
-    assert simulation.told() == [BEGAN]
+    assert simulation.notified() == [BEGAN]
 
 
-@pytest.mark.parametrize("silence", SILENCES | JOB_SILENCES)
-def test_failed_jobs_stay_open_while_they_are_unknown(simulation: Simulation, silence: str) -> None:
+@pytest.mark.parametrize("outage", COMPONENT_OUTAGES | JOB_SERVICE_OUTAGES)
+def test_failed_jobs_stay_open_while_they_are_unknown(simulation: Simulation, outage: str) -> None:
     simulation.run(5 * MINUTE, status(failed_at=(1,)))
-    simulation.run(HOUR, (SILENCES | JOB_SILENCES)[silence])
+    simulation.run(HOUR, (COMPONENT_OUTAGES | JOB_SERVICE_OUTAGES)[outage])
     simulation.run(HOUR, status(failed_at=(1,)))
-    assert simulation.told() == [BEGAN]
+    assert simulation.notified() == [BEGAN]
 
 
 def test_a_new_router_doesn_t_resolve_a_missing_gateway(simulation: Simulation) -> None:
     simulation.run(5 * MINUTE, with_router(status(), gateway_age_s=99))
     simulation.run(HOUR, with_router(status(), gateway_age_s=None, uptime_s=5))
     simulation.run(HOUR, with_router(status(), gateway_age_s=None))
-    assert simulation.told("") == [BEGAN]
+    assert simulation.notified("") == [BEGAN]
     simulation.run(HOUR, with_router(status(), gateway_age_s=None)._replace(has_gateway=False))
-    assert simulation.told("") == [BEGAN, ENDED]
+    assert simulation.notified("") == [BEGAN, ENDED]
 
 
 @pytest.mark.parametrize("repaired", [WORKING, replace(IDLE, version=2)])
@@ -149,32 +149,32 @@ def test_errors_don_t_end_just_because_the_calls_stop(
 ) -> None:
     simulation.run(5 * MINUTE, status(pay=FAILING))
     simulation.run(HOUR, status(pay=IDLE))
-    assert simulation.told() == [BEGAN]
+    assert simulation.notified() == [BEGAN]
     simulation.run(MINUTE, status(pay=repaired))
     simulation.run(HOUR, status(pay=replace(repaired, recent=RecentCalls())))
-    assert simulation.told() == [BEGAN, ENDED]
+    assert simulation.notified() == [BEGAN, ENDED]
 
 
 def test_a_further_failed_job_is_reported_but_at_most_hourly(simulation: Simulation) -> None:
     simulation.run(5 * HOUR, status(failed_at=(1,)))
     simulation.run(2 * HOUR, status(failed_at=(2,)))  # one was retried, and another has failed
-    assert simulation.told() == [BEGAN] * 2
+    assert simulation.notified() == [BEGAN] * 2
     simulation.run(3 * HOUR, lambda: status(failed_at=(2, simulation.now)))
-    assert simulation.told() == [BEGAN] * 5
+    assert simulation.notified() == [BEGAN] * 5
 
 
 def test_open_problems_are_repeated_together_once_a_day(simulation: Simulation) -> None:
     simulation.run(HOUR, status(pay=FAILING))
     simulation.run(2 * DAY + HOUR, status(pay=FAILING, tax=FAILING))
     assert len(simulation.sent["chat"]) == 4
-    assert simulation.told("tax") == [BEGAN, ChangeKind.REMINDER, ChangeKind.REMINDER]
+    assert simulation.notified("tax") == [BEGAN, ChangeKind.REMINDER, ChangeKind.REMINDER]
 
 
 def test_each_rollback_is_reported_once_and_never_resolved(simulation: Simulation) -> None:
     simulation.run(STEP_S, status(pay=replace(WORKING, rolled_back="Rolled back from version 2")))
     simulation.run(STEP_S, status(pay=replace(WORKING, rolled_back="Rolled back from version 4")))
     simulation.run(HOUR, status())
-    assert simulation.told() == [BEGAN, BEGAN]
+    assert simulation.notified() == [BEGAN, BEGAN]
     assert not simulation.state.alerts
 
 
@@ -186,8 +186,8 @@ def test_a_failing_channel_catches_up_and_causes_no_repeats_on_others() -> None:
     assert alerts.is_delivery_failing(simulation.state, simulation.now)
     simulation.failing = set()
     simulation.run(HOUR, status())
-    assert simulation.told() == [BEGAN, ENDED]
-    assert simulation.told(channel="mail") == [ChangeKind.MISSED]
+    assert simulation.notified() == [BEGAN, ENDED]
+    assert simulation.notified(channel="mail") == [ChangeKind.MISSED]
     assert not alerts.is_delivery_failing(simulation.state, simulation.now)
 
 
@@ -195,39 +195,39 @@ def test_a_new_channel_is_told_about_open_problems(simulation: Simulation) -> No
     simulation.run(HOUR, status(pay=FAILING))
     simulation.sent["mail"] = []
     simulation.run(HOUR, status(pay=FAILING))
-    assert simulation.told() == simulation.told(channel="mail") == [BEGAN]
+    assert simulation.notified() == simulation.notified(channel="mail") == [BEGAN]
 
 
 def test_setting_the_clock_back_suppresses_no_message(simulation: Simulation) -> None:
     simulation.run(HOUR, status(tax=FAILING))
     simulation.now -= 10 * HOUR
     simulation.run(2 * MINUTE, status(tax=FAILING, pay=FAILING))
-    assert simulation.told() == [BEGAN]
+    assert simulation.notified() == [BEGAN]
 
 
 @pytest.mark.parametrize("seed", range(40))
 def test_random_faults_keep_the_guarantees(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     simulation = Simulation(("chat", "mail"))
     outages: dict[str, list[tuple[float, float]]] = {"pay": [], "tax": []}
     visible_outages = []
     while simulation.now < 6 * HOUR:
-        broken = [name for name in outages if chance.random() < 0.3]
-        silence = chance.choice([*SILENCES.values()]) if chance.random() < 0.2 else None
-        # An outage that begins and ends during a silence can't be known.
-        if silence and simulation.now:
+        broken = [name for name in outages if rng.random() < 0.3]
+        outage = rng.choice([*COMPONENT_OUTAGES.values()]) if rng.random() < 0.2 else None
+        # A failure that begins and ends while a component is down stays unknown.
+        if outage and simulation.now:
             broken = [
                 name
                 for name in outages
                 if outages[name][-1:] and outages[name][-1][1] == simulation.now
             ]
-        simulation.failing = {"mail"} if chance.random() < 0.4 else set()
+        simulation.failing = {"mail"} if rng.random() < 0.4 else set()
         began = simulation.now
-        seconds = chance.choice([15, 30, 60, 135, 600])
-        simulation.run(seconds, silence or status(**dict.fromkeys(broken, CANT_START)))
+        seconds = rng.choice([15, 30, 60, 135, 600])
+        simulation.run(seconds, outage or status(**dict.fromkeys(broken, CANT_START)))
         for name in broken:
             outages[name].append((began, simulation.now))
-            if seconds > 2 * MINUTE and not silence:
+            if seconds > 2 * MINUTE and not outage:
                 visible_outages.append((name, began + alerts.FIRING_DELAY_S))
     simulation.failing = set()
     simulation.run(HOUR, status())
@@ -237,8 +237,10 @@ def test_random_faults_keep_the_guarantees(seed: int) -> None:
         for (earlier, _), (later, _) in itertools.pairwise(sent):
             assert later - earlier >= alerts.MESSAGE_INTERVAL_S
         for name in outages:
-            told = [kind for kind in simulation.told(name, channel) if kind != ChangeKind.MISSED]
-            assert told == [BEGAN, ENDED] * (len(told) // 2)
+            kinds = [
+                kind for kind in simulation.notified(name, channel) if kind != ChangeKind.MISSED
+            ]
+            assert kinds == [BEGAN, ENDED] * (len(kinds) // 2)
         for name, at in visible_outages:  # something about it was still to be sent
             later = [change for when, changes in sent if when >= at for change in changes]
             assert any(change.problem.key.function == name for change in later)

@@ -84,7 +84,7 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
 PINGS = [Received(peer, Ping(number=1)) for peer in (b"ann", b"bob", b"eve")]
 RUN = Received(b"ann", Call(id="1d" * 16, function="add", session=SESSION))
 #: Events before the random events.
-BEFORE: list[list[Event]] = [
+SETUP_EVENTS: list[list[Event]] = [
     [],
     [Loaded()],
     [Loaded(), *PINGS],
@@ -93,15 +93,15 @@ BEFORE: list[list[Event]] = [
     [LoadFailed("ImportError: no", "Traceback")],
 ]
 STEPS = st.tuples(
-    st.sampled_from(BEFORE).map(lambda events: [(0.0, event) for event in events]),
+    st.sampled_from(SETUP_EVENTS).map(lambda events: [(0.0, event) for event in events]),
     st.lists(
         st.tuples(st.sampled_from([0.0, 0.0, 0.001, 0.2, 0.5, 1.0, 5.0, 31.0]), EVENTS),
         max_size=25,
     ),
-).map(lambda parts: parts[0] + parts[1])
+).map(lambda halves: halves[0] + halves[1])
 
 
-class Witness:
+class InvariantChecker:
     """Watches a replica, and fails the test at the first broken promise."""
 
     def __init__(self) -> None:
@@ -111,7 +111,7 @@ class Witness:
         self.started: list[str] = []
         self.accepted: set[str] = set()
         self.outcomes: dict[str, Result | Error] = {}
-        self.told_idle: dict[bytes, float] = {}
+        self.idle_pong_sent_at: dict[bytes, float] = {}
         self.terminated = False
         self.exited = False
 
@@ -120,11 +120,11 @@ class Witness:
         end = self.now + seconds
         while not self.exited and (due := self.replica.wakeup()) <= end:
             self.now = max(self.now, due)
-            self.see(Tick())
+            self.feed(Tick())
             assert self.exited or self.replica.wakeup() > self.now, "it would spin"
         self.now = end
 
-    def see(self, event: Event) -> list[Action]:
+    def feed(self, event: Event) -> list[Action]:
         assert not self.exited
         before = self.replica.state
         match event:
@@ -133,14 +133,16 @@ class Witness:
             case PeerDisconnected(peer) | Received(
                 peer, Ack(id="5e555e555e555e555e555e555e555e55")
             ):
-                self.told_idle.pop(peer, None)
+                self.idle_pong_sent_at.pop(peer, None)
             case _:
                 pass
         actions = self.replica.on(event, self.now)
         for action in actions:
             self.check(event, action)
         if before is State.IDLE is not self.replica.state:
-            late = [p for p, at in self.told_idle.items() if self.now - at <= IDLE_PEER_TTL_S]
+            late = [
+                p for p, at in self.idle_pong_sent_at.items() if self.now - at <= IDLE_PEER_TTL_S
+            ]
             assert not late, "some were told idle, and not told that it is over"
         return actions
 
@@ -154,7 +156,7 @@ class Witness:
                 self.started.append(call.id)
             case Send(peer, Accept(id=id)):
                 self.accepted.add(id)
-                self.told_idle.pop(peer, None)
+                self.idle_pong_sent_at.pop(peer, None)
                 assert len(self.accepted) == 1, "it accepted two calls"
             case Send(peer, Busy(id=id)):
                 assert id not in self.accepted, "it doesn't know its own call any more"
@@ -169,9 +171,9 @@ class Witness:
                     assert isinstance(outcome, Error)
                     assert outcome.retry_safe
             case Send(peer, Pong(state="idle")):
-                self.told_idle[peer] = self.now
+                self.idle_pong_sent_at[peer] = self.now
             case Send(peer, Bye()):
-                del self.told_idle[peer]  # KeyError: the peer never heard «idle»
+                del self.idle_pong_sent_at[peer]  # KeyError: the peer never heard «idle»
             case Exit():
                 self.exited = True
             case _:
@@ -181,13 +183,13 @@ class Witness:
 @given(STEPS)
 @settings(max_examples=300)
 def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps) -> None:
-    witness = Witness()
+    checker = InvariantChecker()
     for seconds, event in steps:
-        witness.wait(seconds)
-        if witness.exited:
+        checker.wait(seconds)
+        if checker.exited:
             return
-        witness.see(event)
-        if witness.exited:
+        checker.feed(event)
+        if checker.exited:
             return
 
 
@@ -196,24 +198,24 @@ def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps) 
 def test_after_sigterm_it_exits_in_time_whatever_it_has_seen_and_if_the_worker_never_dies(
     steps, killable: bool
 ) -> None:
-    witness = Witness()
+    checker = InvariantChecker()
     for seconds, event in [*steps, (0.0, Terminate())]:
-        witness.wait(seconds)
-        if witness.exited:
+        checker.wait(seconds)
+        if checker.exited:
             return
-        killed = Kill() in witness.see(event)
-        if killable and killed and not witness.exited:
-            witness.see(Died("was killed by SIGKILL", ""))
-        if witness.exited:
+        killed = Kill() in checker.feed(event)
+        if killable and killed and not checker.exited:
+            checker.feed(Died("was killed by SIGKILL", ""))
+        if checker.exited:
             return
-    witness.wait(
+    checker.wait(
         max(
             TIMEOUT_S + 2 * WORKER_EXIT_TIMEOUT_S + OUTCOME_RETENTION_S + BYE_ACK_TIMEOUT_S,
             LOAD_FAILURE_DELAY_S,
         )
         + 0.001
     )
-    assert witness.exited
+    assert checker.exited
 
 
 SLOT = st.integers(0, 2)
@@ -229,7 +231,7 @@ IN_SLOTS: st.SearchStrategy[Event] = st.one_of(
 )
 
 
-class SlotWitness(Witness):
+class SlotInvariantChecker(InvariantChecker):
     """Watches a replica with three slots and a new worker for each call."""
 
     def __init__(self) -> None:
@@ -243,7 +245,7 @@ class SlotWitness(Witness):
         self.waiting: set[int] = set()
         self.running: set[str] = set()
 
-    def see(self, event: Event) -> list[Action]:
+    def feed(self, event: Event) -> list[Action]:
         match event:
             case Loaded(slot):
                 self.waiting.add(slot)
@@ -252,7 +254,7 @@ class SlotWitness(Witness):
             case PeerDisconnected(peer) | Received(
                 peer, Ack(id="5e555e555e555e555e555e555e555e55")
             ):
-                self.told_idle.pop(peer, None)
+                self.idle_pong_sent_at.pop(peer, None)
             case _:
                 pass
         actions = self.replica.on(event, self.now)
@@ -266,12 +268,14 @@ class SlotWitness(Witness):
                 case Send(_, Result(id=str(id)) | Error(id=str(id))):
                     self.running.discard(id)
                 case Send(peer, Pong(state="idle")):
-                    self.told_idle[peer] = self.now
+                    self.idle_pong_sent_at[peer] = self.now
                 case Send(peer, Bye()):
-                    self.told_idle.pop(peer, None)
+                    self.idle_pong_sent_at.pop(peer, None)
                 case Exit():
                     late = [
-                        p for p, at in self.told_idle.items() if self.now - at <= IDLE_PEER_TTL_S
+                        p
+                        for p, at in self.idle_pong_sent_at.items()
+                        if self.now - at <= IDLE_PEER_TTL_S
                     ]
                     booted = self.replica.state is State.DRAINING
                     assert not (booted and late), "some were told idle, and not that it is over"
@@ -289,15 +293,15 @@ class SlotWitness(Witness):
 def test_with_slots_each_worker_has_one_call_and_after_sigterm_it_exits_in_time(
     steps: list[tuple[float, Event]],
 ) -> None:
-    witness = SlotWitness()
+    checker = SlotInvariantChecker()
     for seconds, event in [*[(0.0, Loaded(slot)) for slot in range(3)], *steps, (0.0, Terminate())]:
-        witness.wait(seconds)
-        if witness.exited:
+        checker.wait(seconds)
+        if checker.exited:
             return
-        witness.see(event)
-        if witness.exited:
+        checker.feed(event)
+        if checker.exited:
             return
-    witness.wait(
+    checker.wait(
         max(
             TIMEOUT_S + 2 * WORKER_EXIT_TIMEOUT_S + OUTCOME_RETENTION_S + BYE_ACK_TIMEOUT_S,
             LOAD_FAILURE_DELAY_S,
@@ -305,4 +309,4 @@ def test_with_slots_each_worker_has_one_call_and_after_sigterm_it_exits_in_time(
         + REFILL_TIMEOUT_S
         + 0.001
     )
-    assert witness.exited
+    assert checker.exited

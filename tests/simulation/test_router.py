@@ -38,7 +38,7 @@ from funker.router.core.takeover import (
     should_step_down,
 )
 from funker.spec import ScalePolicy
-from funker_runtime import events as served
+from funker_runtime import events as runtime
 from tests.effort import by_tier, case_count
 from tests.simulation.world import (
     FUNCTIONS,
@@ -47,9 +47,9 @@ from tests.simulation.world import (
     SimulatedReplica,
     SimulatedRouter,
     World,
-    check,
+    check_invariants,
     check_nothing_is_left,
-    play,
+    simulate,
 )
 
 #: Seconds that callers wait for a router. If they wait forever, a router answers each call.
@@ -57,7 +57,7 @@ ROUTER_WAITS = st.sampled_from([0.0, 0.5, 3.0, float("inf")])
 #: Seconds after which routers that live for 4 s each have reported every lost call.
 SHORT_LIVED_S = 30.0
 #: The policy of each function.
-RULES = st.fixed_dictionaries(
+CALL_POLICIES = st.fixed_dictionaries(
     {
         function: st.builds(
             CallPolicy,
@@ -71,100 +71,102 @@ RULES = st.fixed_dictionaries(
 )
 
 
-def troubled(world: World) -> None:
+def random_router_faults(world: World) -> None:
     """Routers die, sleep and run in pairs. A single router remains in the end."""
     SimulatedRouter(world)
     at = 0.0
-    while world.strikes(0.6) and at < 8:
-        at += world.some(0.2, 4)
-        fate = world.random.choice(["killed", "joined", "asleep"])
-        if fate == "asleep":
-            seconds = world.some(0.5, 4)
+    while world.injects_fault(0.6) and at < 8:
+        at += world.uniform(0.2, 4)
+        fault = world.random.choice(["killed", "joined", "asleep"])
+        if fault == "asleep":
+            seconds = world.uniform(0.5, 4)
             world.after(at, lambda s=seconds: world.routers and world.routers[0].sleep(s))  # type: ignore[misc]
-        elif fate == "killed":
-            down = world.some(0.05, 3)
+        elif fault == "killed":
+            down = world.uniform(0.05, 3)
             world.after(at, lambda: world.routers and world.routers[0].die())
             world.after(at + down, lambda: world.routers or SimulatedRouter(world))
         else:
             world.after(at, lambda: SimulatedRouter(world))
-            end = world.some(0.5, 5)
+            end = world.uniform(0.5, 5)
             world.after(at + end, lambda: len(world.routers) > 1 and world.routers[0].die())
     world.after(at + 4, lambda: world.routers or SimulatedRouter(world))
 
 
-def restarted(world: World) -> None:
+def router_restarts(world: World) -> None:
     """A router is killed and restarted, on a sound network."""
     _restart(world, lambda: None)
 
 
-def restarted_elsewhere(world: World) -> None:
+def router_restarts_on_other_node(world: World) -> None:
     """As `restarted`, each time on another node."""
-    _restart(world, world.handouts.move)
+    _restart(world, world.dispatch_logs.move)
 
 
 def _restart(world: World, move: Callable[[], None]) -> None:
     SimulatedRouter(world)
     at = 0.0
     for _ in range(world.random.randrange(1, 4)):
-        at += world.some(0.2, 5)
-        down = world.random.choice([0.05, 1, 4, world.some(0, 10)])
+        at += world.uniform(0.2, 5)
+        down = world.random.choice([0.05, 1, 4, world.uniform(0, 10)])
         world.after(at, lambda: world.routers[0].die())
         at += down
         world.after(at, move)
         world.after(at, lambda: SimulatedRouter(world))
 
 
-def away(world: World, seconds: float = 30) -> None:
+def router_outage(world: World, seconds: float = 30) -> None:
     """The router is killed with calls waiting, running and answered. The next router comes much
     later.
     """
     SimulatedRouter(world)
-    at = world.some(0.2, 3)
+    at = world.uniform(0.2, 3)
     world.after(at, lambda: world.routers[0].die())
     world.after(at + seconds, lambda: SimulatedRouter(world))
 
 
-def doubled(world: World) -> None:
+def router_and_replica_killed(world: World) -> None:
     """The router is killed just after a hand-out, and then the replica."""
     SimulatedRouter(world)
-    world.ambushes = 0.2
+    world.double_kill_rate = 0.2
 
 
-def short_lived(world: World) -> None:
+def short_lived_routers(world: World) -> None:
     """As `doubled` for 4 s. After that, each router lives for some seconds, but less than 8."""
-    doubled(world)
+    router_and_replica_killed(world)
     at = 4.0
-    world.after(at, lambda: setattr(world, "ambushes", 0.0))
+    world.after(at, lambda: setattr(world, "double_kill_rate", 0.0))
     while at < 60:
-        at += world.some(4.0, 7)
+        at += world.uniform(4.0, 7)
         world.after(at, lambda: world.routers and world.routers[0].die())
-        at += world.some(0.1, 2)
+        at += world.uniform(0.1, 2)
         world.after(at, lambda: world.routers or SimulatedRouter(world))
 
 
-def long_away(world: World) -> None:
+def long_router_outage(world: World) -> None:
     """No router runs for longer than replicas keep outcomes. Nothing else goes wrong."""
-    away(world, seconds=45)
+    router_outage(world, seconds=45)
 
 
-def replicas_cut_off(world: World) -> None:
+def replicas_partitioned(world: World) -> None:
     """The router is killed, and living replicas can't reach the next router for a while."""
     SimulatedRouter(world)
-    at, seconds = world.some(0.2, 6), world.some(3, 20)
+    at, seconds = world.uniform(0.2, 6), world.uniform(3, 20)
 
-    def strike() -> None:
+    def inject_fault() -> None:
         world.routers[0].die()
         for replica in world.replicas[::2]:
-            replica.dealer.cut(seconds)
+            replica.dealer.partition(seconds)
 
-    world.after(at, strike)
-    world.after(at + world.some(0, 3), lambda: SimulatedRouter(world))
+    world.after(at, inject_fault)
+    world.after(at + world.uniform(0, 3), lambda: SimulatedRouter(world))
 
 
-def callers_cut_off(world: World) -> None:
+def caller_partitioned(world: World) -> None:
     """The router is fine, but a caller is away for longer than the router remembers calls."""
     SimulatedRouter(world)
-    world.after(world.some(0.2, 3), lambda: world.random.choice(world.callers).dealer.cut(75))
+    world.after(
+        world.uniform(0.2, 3), lambda: world.random.choice(world.callers).dealer.partition(75)
+    )
 
 
 def node_lost(world: World) -> None:
@@ -172,188 +174,190 @@ def node_lost(world: World) -> None:
     SimulatedRouter(world)
 
     def lose() -> None:
-        world.handouts.lose()
+        world.dispatch_logs.lose()
         world.routers[0].die()
         for replica in world.replicas[::2]:
-            replica._end(flushed=False)
+            replica._exit(flushed=False)
 
-    at = world.some(0.2, 3)
+    at = world.uniform(0.2, 3)
     world.after(at, lose)
-    world.after(at + world.some(0.5, 20), lambda: SimulatedRouter(world))
+    world.after(at + world.uniform(0.5, 20), lambda: SimulatedRouter(world))
 
 
 def scaled_down(world: World) -> None:
     """The router is killed, and idle replicas are told to end before the next router comes."""
     SimulatedRouter(world)
-    at, down = world.some(0.2, 3), world.some(0.1, 6)
+    at, down = world.uniform(0.2, 3), world.uniform(0.1, 6)
 
     def end() -> None:
         for replica in world.replicas[::2]:
-            replica.feed(served.Terminate())
+            replica.feed(runtime.Terminate())
 
     world.after(at, lambda: world.routers[0].die())
-    world.after(at + world.some(0, down), end)
+    world.after(at + world.uniform(0, down), end)
     world.after(at + down, lambda: SimulatedRouter(world))
 
 
 def scaled_down_twice(world: World) -> None:
     """The replicas' agent is gone with the router, and the next router lives only for a while."""
     SimulatedRouter(world)
-    at, down = world.some(0.2, 3), world.some(0.1, 6)
-    lives, away = world.some(0.1, 10), world.some(0.1, 4)
+    at, down = world.uniform(0.2, 3), world.uniform(0.1, 6)
+    uptime, downtime = world.uniform(0.1, 10), world.uniform(0.1, 4)
 
     def end() -> None:
         for replica in world.replicas[::2]:
-            replica.feed(served.Terminate(orphaned=True))
+            replica.feed(runtime.Terminate(orphaned=True))
 
     world.after(at, lambda: world.routers[0].die())
     world.after(at, end)
     world.after(at + down, lambda: SimulatedRouter(world))
-    world.after(at + down + lives, lambda: world.routers[0].die())
-    world.after(at + down + lives + away, lambda: SimulatedRouter(world))
+    world.after(at + down + uptime, lambda: world.routers[0].die())
+    world.after(at + down + uptime + downtime, lambda: SimulatedRouter(world))
 
 
-def router_cut_off(world: World) -> None:
+def router_partitioned(world: World) -> None:
     """The router's node is cut off from all others for a while, and from some for longer."""
     SimulatedRouter(world)
-    seconds = world.some(3, 25)
+    seconds = world.uniform(3, 25)
 
-    def strike() -> None:
+    def inject_fault() -> None:
         for one in (*world.callers, *world.replicas):
-            one.dealer.cut(seconds + world.some(0, 4))
+            one.dealer.partition(seconds + world.uniform(0, 4))
 
-    world.after(world.some(0.2, 3), strike)
+    world.after(world.uniform(0.2, 3), inject_fault)
 
 
-def moved(world: World) -> None:
+def router_moved(world: World) -> None:
     """The router ends in order, and the next router is on another node without any notes."""
     SimulatedRouter(world)
-    at = world.some(0.2, 6)
+    at = world.uniform(0.2, 6)
     world.after(at, lambda: world.routers[0].stop())
-    world.after(at + 0.3, world.handouts.lose)
-    world.after(at + world.some(0.5, 10), lambda: SimulatedRouter(world))
+    world.after(at + 0.3, world.dispatch_logs.lose)
+    world.after(at + world.uniform(0.5, 10), lambda: SimulatedRouter(world))
 
 
-def missed(world: World) -> None:
+def callers_miss_a_router(world: World) -> None:
     """Callers are cut off from the death of a router until the next router has come and gone.
 
     So replicas join the second router with calls that no caller asks for.
     """
     SimulatedRouter(world)
-    at = world.some(1, 6)
-    gone = at + world.some(8, 12)
+    at = world.uniform(1, 6)
+    gone = at + world.uniform(8, 12)
 
-    def strike() -> None:
+    def inject_fault() -> None:
         world.routers[0].die()
         for caller in world.callers:
-            caller.dealer.cut(gone - at + world.some(0, 2))
+            caller.dealer.partition(gone - at + world.uniform(0, 2))
 
-    world.after(at, strike)
+    world.after(at, inject_fault)
     world.after(at + 0.1, lambda: SimulatedRouter(world))
     world.after(gone, lambda: world.routers[0].die())
     world.after(gone + 0.1, lambda: SimulatedRouter(world))
 
 
-def flaky(world: World) -> None:
+def flaky_connections(world: World) -> None:
     """Connections to a single router break again and again, and both ends notice soon."""
     SimulatedRouter(world)
     for _ in range(world.random.randrange(1, 60)):
-        world.after(world.some(0, 10), lambda: _break_one(world, b"RC"))
+        world.after(world.uniform(0, 10), lambda: _break_random_connection(world, b"RC"))
 
 
-def flaky_and_killed(world: World) -> None:
+def flaky_connections_and_kills(world: World) -> None:
     """As `flaky`, and replicas are killed, perhaps in the middle of a streamed answer."""
-    flaky(world)
+    flaky_connections(world)
     for _ in range(world.random.randrange(1, 6)):
-        world.after(world.some(0, 10), lambda: _kill_one(world))
+        world.after(world.uniform(0, 10), lambda: _kill_random_replica(world))
 
 
-def _kill_one(world: World) -> None:
+def _kill_random_replica(world: World) -> None:
     if world.replicas:
-        world.random.choice(world.replicas)._end(flushed=False)
+        world.random.choice(world.replicas)._exit(flushed=False)
 
 
-def split(world: World) -> None:
+def split_brain(world: World) -> None:
     """Two routers run all the time, with short pauses. Peers keep changing between the routers."""
-    world.pauses = 0.01
+    world.suspend_rate = 0.01
     SimulatedRouter(world)
     SimulatedRouter(world)
     for _ in range(world.random.randrange(1, 60)):
-        world.after(world.some(0, 10), lambda: _break_one(world, b"RC"))
+        world.after(world.uniform(0, 10), lambda: _break_random_connection(world, b"RC"))
 
 
-def _break_one(world: World, kinds: bytes) -> None:
-    wires = [wire for router in world.routers for wire in router.wires.values()]
-    wires = [wire for wire in wires if wire.dealer.peer[:1] in kinds]
-    if wires:
-        world.random.choice(wires).break_off()
+def _break_random_connection(world: World, kinds: bytes) -> None:
+    connections = [
+        connection for router in world.routers for connection in router.connections.values()
+    ]
+    connections = [connection for connection in connections if connection.dealer.peer[:1] in kinds]
+    if connections:
+        world.random.choice(connections).sever()
 
 
-class Turns:
+class RouterPair:
     """Two routers on two nodes: one serves, and the standby waits for its end."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.routers: list[SimulatedRouter | None] = [None, None]
-        self._waiting = [Standby(), Standby()]
+        self._standbys = [Standby(), Standby()]
         #: Until then, the routers can't reach each other.
-        self.apart_until = 0.0
-        self._look(0)
-        self._look(1)
+        self.partitioned_until = 0.0
+        self._probe(0)
+        self._probe(1)
 
     @property
     def serving(self) -> list[SimulatedRouter]:
         return [router for router in self.routers if router is not None and router.alive]
 
-    def _look(self, place: int) -> None:
-        world, own = self.world, self.routers[place]
-        other = self.routers[1 - place]
-        others = [other] if other in self.serving and world.now >= self.apart_until else []
-        sight = ControlPort.RESPONDING if others else ControlPort.CLOSED
-        if world.now < self.apart_until or (other is not None and not other.alive):
-            sight = ControlPort.SILENT
+    def _probe(self, index: int) -> None:
+        world, own = self.world, self.routers[index]
+        other = self.routers[1 - index]
+        others = [other] if other in self.serving and world.now >= self.partitioned_until else []
+        port = ControlPort.RESPONDING if others else ControlPort.CLOSED
+        if world.now < self.partitioned_until or (other is not None and not other.alive):
+            port = ControlPort.SILENT
         if own is not None and own.alive:
-            standings = [ActiveRouter(each.epoch, 0.0) for each in others if each]
-            if should_step_down(ActiveRouter(own.epoch, 0.0), standings):
+            active_routers = [ActiveRouter(router.epoch, 0.0) for router in others if router]
+            if should_step_down(ActiveRouter(own.epoch, 0.0), active_routers):
                 own.stop()
         elif own is not None:  # the ended process restarts as a standby
-            self.routers[place], self._waiting[place] = None, Standby()
-        elif self._waiting[place].should_take_over([sight], world.now, ahead=place):
-            self.routers[place] = SimulatedRouter(world)
-        world.after(world.some(0.2, 0.8), lambda: self._look(place))
+            self.routers[index], self._standbys[index] = None, Standby()
+        elif self._standbys[index].should_take_over([port], world.now, ahead=index):
+            self.routers[index] = SimulatedRouter(world)
+        world.after(world.uniform(0.2, 0.8), lambda: self._probe(index))
 
 
-def taking_turns(world: World) -> Turns:
+def standby_failovers(world: World) -> RouterPair:
     """A router and a standby. The serving router is killed, or the two lose their connection."""
-    turns, at = Turns(world), 0.0
+    pair, at = RouterPair(world), 0.0
     for _ in range(world.random.randrange(1, 4)):
-        at += world.some(0.2, 8)
+        at += world.uniform(0.2, 8)
         if world.random.random() < 0.5:
-            world.after(at, lambda: turns.serving and turns.serving[0].die())
+            world.after(at, lambda: pair.serving and pair.serving[0].die())
         else:
-            until = at + world.some(1, 10)
-            world.after(at, lambda until=until: setattr(turns, "apart_until", until))  # type: ignore[misc]
-    return turns
+            until = at + world.uniform(1, 10)
+            world.after(at, lambda until=until: setattr(pair, "partitioned_until", until))  # type: ignore[misc]
+    return pair
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=case_count(50))
 def test_after_any_fault_one_of_two_routers_soon_serves_again(seed: int) -> None:
-    world = World(seed, trouble=0.0, deadline=8.0)
-    turns = taking_turns(world)
+    world = World(seed, fault_rate=0.0, deadline=8.0)
+    pair = standby_failovers(world)
     world.run(until=40)
-    assert len(turns.serving) == 1
+    assert len(pair.serving) == 1
     for _ in range(20):
-        (lost,) = turns.serving
+        (lost,) = pair.serving
         at = world.now
         lost.die()
-        while not turns.serving:
+        while not pair.serving:
             world.run(until=world.now + 0.05)
         assert world.now < at + UNREACHABLE_TIMEOUT_S + TAKEOVER_STAGGER_S + 1
         world.run(until=world.now + 5)
 
 
-def check_all_answered(world: World) -> None:
+def check_all_succeeded(world: World) -> None:
     """Check that every call has an answer, or was returned in time for a direct call.
 
     Calls on their way to a replica when the router died may be lost: if the replica has also ended
@@ -361,7 +365,7 @@ def check_all_answered(world: World) -> None:
     """
     for caller in world.callers:
         for id in caller.calls:
-            if id in caller.given_back:
+            if id in caller.returned_unsent:
                 assert world.started[id] == 0
                 continue
             outcome = caller.outcomes[id][0]
@@ -369,42 +373,42 @@ def check_all_answered(world: World) -> None:
                 assert world.started[id] == 1
                 continue
             assert (outcome.code, world.started[id]) == ("replica_lost", 0), outcome
-            there = {replica.dealer.peer for replica in world.replicas}
-            assert not world.handouts.given(id) & there, outcome
+            existing = {replica.dealer.peer for replica in world.replicas}
+            assert not world.dispatch_logs.recipients(id) & existing, outcome
 
 
 @given(
     seed=st.integers(0, 2**32),
     replicas=st.integers(1, 5),
     callers=st.integers(1, 4),
-    number=st.integers(1, 16),
+    call_count=st.integers(1, 16),
     router_wait=ROUTER_WAITS,
-    trouble=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
-    rules=st.just({}) | RULES,
+    fault_rate=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
+    call_policies=st.just({}) | CALL_POLICIES,
 )
 @settings(max_examples=case_count(500))
 def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
     seed: int,
     replicas: int,
     callers: int,
-    number: int,
-    trouble: float,
+    call_count: int,
+    fault_rate: float,
     router_wait: float,
-    rules: dict[str, CallPolicy],
+    call_policies: dict[str, CallPolicy],
 ) -> None:
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=number,
+        call_count=call_count,
         router_wait=router_wait,
-        trouble=trouble,
-        rules=rules,
+        fault_rate=fault_rate,
+        call_policies=call_policies,
         deadline=8.0,
-        routers=troubled,
+        routers=random_router_faults,
         until=100,
     )
-    check(world)
+    check_invariants(world)
     check_nothing_is_left(world)
 
 
@@ -412,37 +416,45 @@ def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
     seed=st.integers(0, 2**32),
     replicas=st.integers(2, 5),
     callers=st.integers(1, 4),
-    number=st.integers(1, 16),
+    call_count=st.integers(1, 16),
     router_wait=ROUTER_WAITS,
 )
 @settings(max_examples=case_count(250))
 def test_callers_and_replicas_between_two_routers_run_no_call_twice(
-    seed: int, replicas: int, callers: int, number: int, router_wait: float
+    seed: int, replicas: int, callers: int, call_count: int, router_wait: float
 ) -> None:
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=number,
+        call_count=call_count,
         router_wait=router_wait,
-        trouble=0.0,
+        fault_rate=0.0,
         deadline=20.0,
-        routers=split,
+        routers=split_brain,
         until=150,
     )
-    check(world)
+    check_invariants(world)
     check_nothing_is_left(world)
 
 
 @pytest.mark.parametrize(
     "routers",
-    [flaky, restarted, restarted_elsewhere, away, moved, scaled_down, scaled_down_twice],
+    [
+        flaky_connections,
+        router_restarts,
+        router_restarts_on_other_node,
+        router_outage,
+        router_moved,
+        scaled_down,
+        scaled_down_twice,
+    ],
 )
 @given(
     seed=st.integers(0, 2**32),
     replicas=st.integers(2, 5),
     callers=st.integers(1, 4),
-    number=st.integers(1, 16),
+    call_count=st.integers(1, 16),
     router_wait=ROUTER_WAITS,
 )
 @settings(max_examples=case_count(200))
@@ -451,37 +463,37 @@ def test_connections_that_break_and_routers_that_are_away_cost_callers_nothing_b
     seed: int,
     replicas: int,
     callers: int,
-    number: int,
+    call_count: int,
     router_wait: float,
 ) -> None:
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=number,
+        call_count=call_count,
         router_wait=router_wait,
-        trouble=0.0,
+        fault_rate=0.0,
         deadline=120.0,
         routers=routers,
         until=150,
     )
-    check(world)
-    check_all_answered(world)
+    check_invariants(world)
+    check_all_succeeded(world)
     check_nothing_is_left(world)
 
 
 @pytest.mark.parametrize(
     "routers",
     [
-        doubled,
-        long_away,
-        replicas_cut_off,
-        callers_cut_off,
-        router_cut_off,
-        missed,
+        router_and_replica_killed,
+        long_router_outage,
+        replicas_partitioned,
+        caller_partitioned,
+        router_partitioned,
+        callers_miss_a_router,
         node_lost,
-        taking_turns,
-        flaky_and_killed,
+        standby_failovers,
+        flaky_connections_and_kills,
     ],
 )
 @given(seed=st.integers(0, 2**32), replicas=st.integers(2, 5), callers=st.integers(1, 4))
@@ -489,34 +501,34 @@ def test_connections_that_break_and_routers_that_are_away_cost_callers_nothing_b
 def test_no_call_runs_twice_even_if_its_replica_and_its_router_are_gone(
     routers: Callable[[World], None], seed: int, replicas: int, callers: int
 ) -> None:
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=16,
-        trouble=0.0,
+        call_count=16,
+        fault_rate=0.0,
         deadline=120.0,
         routers=routers,
         until=150,
-        over=6.0,
+        calls_over_s=6.0,
     )
-    check(world)
+    check_invariants(world)
     check_nothing_is_left(world)
 
 
-def struck_while_prefetching(world: World, strike: Callable[[SimulatedReplica], None]) -> None:
+def fault_while_prefetching(world: World, inject_fault: Callable[[SimulatedReplica], None]) -> None:
     """Whenever a replica has prefetched calls, it may be struck. Dead routers are replaced."""
     SimulatedRouter(world)
 
-    def look() -> None:
+    def poll() -> None:
         for replica in [*world.replicas]:
             if replica.machine._waiting and world.random.random() < 0.1:
-                strike(replica)
-                world.after(world.some(0.1, 1), lambda: world.routers or SimulatedRouter(world))
+                inject_fault(replica)
+                world.after(world.uniform(0.1, 1), lambda: world.routers or SimulatedRouter(world))
         if not world.settled or world.now < 3:
-            world.after(0.005, look)
+            world.after(0.005, poll)
 
-    look()
+    poll()
 
 
 def _kill_router(replica: SimulatedReplica) -> None:
@@ -526,7 +538,7 @@ def _kill_router(replica: SimulatedReplica) -> None:
 
 def _kill_both(replica: SimulatedReplica) -> None:
     _kill_router(replica)
-    replica._end(flushed=False)
+    replica._exit(flushed=False)
 
 
 def _cancel(replica: SimulatedReplica) -> None:
@@ -538,12 +550,12 @@ def _cancel(replica: SimulatedReplica) -> None:
 #: Each fault, and whether every call must still succeed.
 PREFETCH_FAULTS: dict[str, tuple[Callable[[SimulatedReplica], None], bool]] = {
     "none": (lambda _: None, True),
-    "replica terminated": (lambda replica: replica.feed(served.Terminate()), True),
-    "connection broken": (lambda replica: replica.dealer.cut(0), True),
+    "replica terminated": (lambda replica: replica.feed(runtime.Terminate()), True),
+    "connection broken": (lambda replica: replica.dealer.partition(0), True),
     "router killed": (_kill_router, True),
-    "replica killed": (lambda replica: replica._end(flushed=False), False),
+    "replica killed": (lambda replica: replica._exit(flushed=False), False),
     "router and replica killed": (_kill_both, False),
-    "workers gone": (lambda replica: replica.feed(served.PoolDied("is dead", "")), True),
+    "workers gone": (lambda replica: replica.feed(runtime.PoolDied("is dead", "")), True),
     "calls cancelled": (_cancel, False),
 }
 
@@ -554,54 +566,56 @@ PREFETCH_FAULTS: dict[str, tuple[Callable[[SimulatedReplica], None], bool]] = {
 def test_prefetched_calls_run_at_most_once(
     fault: str, seed: int, replicas: int, callers: int
 ) -> None:
-    strike, is_harmless = PREFETCH_FAULTS[fault]
-    world = play(
+    inject_fault, is_harmless = PREFETCH_FAULTS[fault]
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=200,
-        over=1.5,
+        call_count=200,
+        calls_over_s=1.5,
         quick=True,
-        trouble=0.0,
+        fault_rate=0.0,
         deadline=120.0,
-        routers=lambda world: struck_while_prefetching(world, strike),
+        routers=lambda world: fault_while_prefetching(world, inject_fault),
         until=150,
     )
     assume(world.prefetched)  # Hypothesis fails the test if most worlds don't prefetch
-    check(world)
+    check_invariants(world)
     if is_harmless:
-        check_all_answered(world)
+        check_all_succeeded(world)
     check_nothing_is_left(world)
 
 
 @given(
     seed=st.integers(0, 2**32),
     replicas=st.integers(1, 4),
-    trouble=st.sampled_from([0.02, 0.1]),
-    rules=st.just({}) | RULES,
-    routers=st.sampled_from([troubled, split, doubled, flaky_and_killed]),
+    fault_rate=st.sampled_from([0.02, 0.1]),
+    call_policies=st.just({}) | CALL_POLICIES,
+    routers=st.sampled_from(
+        [random_router_faults, split_brain, router_and_replica_killed, flaky_connections_and_kills]
+    ),
 )
 @settings(max_examples=by_tier(8, release=300))
 def test_bursts_of_quick_calls_run_at_most_once_in_any_world(
     seed: int,
     replicas: int,
-    trouble: float,
-    rules: dict[str, CallPolicy],
+    fault_rate: float,
+    call_policies: dict[str, CallPolicy],
     routers: Callable[[World], None],
 ) -> None:
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=2,
-        number=200,
+        call_count=200,
         quick=True,
-        trouble=trouble,
-        rules=rules,
+        fault_rate=fault_rate,
+        call_policies=call_policies,
         deadline=8.0,
         routers=routers,
         until=100,
     )
-    check(world)
+    check_invariants(world)
     check_nothing_is_left(world)
 
 
@@ -611,17 +625,17 @@ def test_a_lost_call_ends_soon_even_after_many_routers(
     seed: int, replicas: int, callers: int
 ) -> None:
     """Each new router continues the work of the dead router before it."""
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=callers,
-        number=16,
-        trouble=0.0,
+        call_count=16,
+        fault_rate=0.0,
         deadline=120.0,
-        routers=short_lived,
+        routers=short_lived_routers,
         until=150,
     )
-    check(world)
+    check_invariants(world)
     for caller in world.callers:
         assert all(at <= SHORT_LIVED_S for at in caller.ended_at.values()), caller.ended_at
     check_nothing_is_left(world)
@@ -630,86 +644,93 @@ def test_a_lost_call_ends_soon_even_after_many_routers(
 @given(
     seed=st.integers(0, 2**32),
     replicas=st.integers(1, 5),
-    number=st.integers(1, 16),
-    rules=RULES,
-    failures=st.sampled_from([0.0, 0.2, 0.6]),
+    call_count=st.integers(1, 16),
+    call_policies=CALL_POLICIES,
+    handler_failure_rate=st.sampled_from([0.0, 0.2, 0.6]),
 )
 @settings(max_examples=case_count(150))
 def test_failures_are_tried_again_as_often_as_may_be_and_no_more_run_at_once_than_may(
-    seed: int, replicas: int, number: int, rules: dict[str, CallPolicy], failures: float
+    seed: int,
+    replicas: int,
+    call_count: int,
+    call_policies: dict[str, CallPolicy],
+    handler_failure_rate: float,
 ) -> None:
     """With a single router and a sound network, retries and limits hold exactly."""
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=2,
-        number=number,
-        rules=rules,
-        failures=failures,
-        trouble=0.0,
+        call_count=call_count,
+        call_policies=call_policies,
+        handler_failure_rate=handler_failure_rate,
+        fault_rate=0.0,
         deadline=300.0,
         routers=lambda world: world.after(0, lambda: SimulatedRouter(world)),
         until=400,
     )
-    check(world)
+    check_invariants(world)
     for caller in world.callers:
         for id, call in caller.calls.items():
-            (outcome,), about = caller.outcomes[id], world.has_rules(call)
-            tries = 1 + about.retries if about.idempotent else 1
+            (outcome,), policy = caller.outcomes[id], world.policy_of(call)
+            attempts = 1 + policy.retries if policy.idempotent else 1
             if isinstance(outcome, Error) and not (world.received[id] or id in world.uploads):
-                assert world.started[id] == tries
-                assert tries == 1 or outcome.message.endswith(f"(attempt {tries})")
+                assert world.started[id] == attempts
+                assert attempts == 1 or outcome.message.endswith(f"(attempt {attempts})")
             else:
-                assert 1 <= world.started[id] <= tries
-    for function, about in rules.items():
-        assert about.max_inflight is None or world.most[function] <= about.max_inflight
+                assert 1 <= world.started[id] <= attempts
+    for function, policy in call_policies.items():
+        assert policy.max_inflight is None or world.max_running[function] <= policy.max_inflight
     check_nothing_is_left(world)
 
 
-@pytest.mark.parametrize("routers", [restarted, restarted_elsewhere, flaky_and_killed, split])
+@pytest.mark.parametrize(
+    "routers",
+    [router_restarts, router_restarts_on_other_node, flaky_connections_and_kills, split_brain],
+)
 @given(
     seed=st.integers(0, 2**32),
     replicas=st.integers(2, 5),
-    number=st.integers(1, 16),
+    call_count=st.integers(1, 16),
     share=st.sampled_from([0.2, 0.5, 1.0]),
-    failures=st.sampled_from([0.0, 0.5]),
+    handler_failure_rate=st.sampled_from([0.0, 0.5]),
 )
 @settings(max_examples=case_count(150))
 def test_a_function_with_a_canary_runs_each_call_at_most_once(
     routers: Callable[[World], None],
     seed: int,
     replicas: int,
-    number: int,
+    call_count: int,
     share: float,
-    failures: float,
+    handler_failure_rate: float,
 ) -> None:
     """The canary gets some of the calls, and is then removed while it has calls."""
-    tried = canary_of("add")
+    canary = canary_of("add")
 
     def begin(world: World) -> None:
         routers(world)
-        world.after(world.some(0, 1), lambda: world.scale(tried, 2))
-        world.after(world.some(2, 6), lambda: end(world))
+        world.after(world.uniform(0, 1), lambda: world.scale(canary, 2))
+        world.after(world.uniform(2, 6), lambda: end(world))
 
     def end(world: World) -> None:
-        world.rules = {}
+        world.call_policies = {}
         for router in world.routers:
-            router.learn()
-        world.scale(tried, 0)
+            router.load_catalogue()
+        world.scale(canary, 0)
 
-    world = play(
+    world = simulate(
         seed,
         replicas=replicas,
         callers=3,
-        number=number,
-        rules={tried: CallPolicy(share=share)},
-        failures=failures,
-        trouble=0.0,
+        call_count=call_count,
+        call_policies={canary: CallPolicy(share=share)},
+        handler_failure_rate=handler_failure_rate,
+        fault_rate=0.0,
         deadline=60.0,
         routers=begin,
         until=100,
     )
-    check(world)
+    check_invariants(world)
     check_nothing_is_left(world)
 
 
@@ -717,39 +738,39 @@ def test_a_function_with_a_canary_runs_each_call_at_most_once(
     seed=st.integers(0, 2**32),
     minimum=st.integers(0, 2),
     maximum=st.sampled_from([1, 3, 8]),
-    number=st.integers(1, 30),
-    over=st.sampled_from([0.1, 3.0, 40.0]),
-    rules=st.just({}) | RULES,
-    trouble=st.sampled_from([0.0, 0.0, 0.1, 0.5]),
+    call_count=st.integers(1, 30),
+    calls_over_s=st.sampled_from([0.1, 3.0, 40.0]),
+    call_policies=st.just({}) | CALL_POLICIES,
+    fault_rate=st.sampled_from([0.0, 0.0, 0.1, 0.5]),
 )
 @settings(max_examples=case_count(200))
 def test_a_pool_that_grows_and_shrinks_meanwhile_loses_no_call(
     seed: int,
     minimum: int,
     maximum: int,
-    number: int,
-    over: float,
-    rules: dict[str, CallPolicy],
-    trouble: float,
+    call_count: int,
+    calls_over_s: float,
+    call_policies: dict[str, CallPolicy],
+    fault_rate: float,
 ) -> None:
     """The autoscaler goes from zero to many replicas and back, over a bad network."""
     policy = ScalePolicy(min=min(minimum, maximum), max=maximum, idle=5.0)
-    world = play(
+    world = simulate(
         seed,
         replicas=0,
         callers=3,
-        number=number,
-        rules=rules,
-        policies=dict.fromkeys(FUNCTIONS, policy),
-        trouble=trouble,
-        deadline=8.0 if trouble else 300.0,
-        over=over,
-        routers=troubled if trouble else restarted,
+        call_count=call_count,
+        call_policies=call_policies,
+        scale_policies=dict.fromkeys(FUNCTIONS, policy),
+        fault_rate=fault_rate,
+        deadline=8.0 if fault_rate else 300.0,
+        calls_over_s=calls_over_s,
+        routers=random_router_faults if fault_rate else router_restarts,
         until=400,
     )
-    check(world)
-    if not trouble:
-        check_all_answered(world)
+    check_invariants(world)
+    if not fault_rate:
+        check_all_succeeded(world)
     check_nothing_is_left(world)
     assert sum(world.wanted.values()) <= maximum * len(FUNCTIONS)
     world.run(until=world.now + 120)
@@ -758,7 +779,7 @@ def test_a_pool_that_grows_and_shrinks_meanwhile_loses_no_call(
 
 
 def test_a_call_of_a_function_without_replicas_starts_a_replica_at_once() -> None:
-    world = World(1, trouble=0.0, deadline=10.0)
+    world = World(1, fault_rate=0.0, deadline=10.0)
     SimulatedRouter(world)
     policy = ScalePolicy(min=0, max=3, idle=5.0)
     SimulatedReconciler(world, dict.fromkeys(FUNCTIONS, policy))

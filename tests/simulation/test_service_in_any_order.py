@@ -50,7 +50,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
 ID = "1d" * 16
 RUN = Call(id=ID, function="funker.test", session=SESSION)
 #: Events before the random events.
-BEFORE: list[list[Message | str]] = [[], [RUN], [RUN, ID], [RUN, ID, Ack(id=ID)]]
+SETUP_EVENTS: list[list[Message | str]] = [[], [RUN], [RUN, ID], [RUN, ID, Ack(id=ID)]]
 #: Pairs of a pause in seconds and an event: a message, the end of a call, or another event's name.
 STEPS = st.lists(
     st.tuples(
@@ -61,7 +61,7 @@ STEPS = st.lists(
 )
 
 
-class Witness:
+class InvariantChecker:
     """Watches a platform function, and fails the test at the first broken promise."""
 
     def __init__(self) -> None:
@@ -83,11 +83,11 @@ class Witness:
             assert self.session.due() > self.now, "it would spin"
         self.now = end
 
-    def see(self, step: Message | str) -> None:
+    def feed(self, step: Message | str) -> None:
         match step:
             case Message():
-                asked = step if isinstance(step, Call) else None
-                self.check(self.session.on_message(step, self.now), asked)
+                received_call = step if isinstance(step, Call) else None
+                self.check(self.session.on_message(step, self.now), received_call)
             case "connected":
                 self.check(self.session.connected(self.now))
             case "disconnected":
@@ -97,10 +97,10 @@ class Witness:
                 self.check(self.session.close(self.now))
             case id if id in self.running:
                 self.running.remove(id)
-                said = self.session.on_handler_done(id, Result(id=id, body=b"3"), self.now)
-                (self.outcomes[id, self.started[id]],) = said  # type: ignore[assignment]
+                actions = self.session.on_handler_done(id, Result(id=id, body=b"3"), self.now)
+                (self.outcomes[id, self.started[id]],) = actions  # type: ignore[assignment]
 
-    def check(self, actions: list[Action], asked: Call | None = None) -> None:
+    def check(self, actions: list[Action], received_call: Call | None = None) -> None:
         for action in actions:
             match action:
                 case StartHandler(call):
@@ -115,22 +115,26 @@ class Witness:
                 case Ready(free=free, held=held):
                     assert self.running <= set(held), "it hides what it runs"
                     assert free <= SLOTS - len(self.running)
-                case Busy(id=id) if asked is not None:
-                    assert asked.attempt > self.started.get(id, 0), "it denies what it has run"
-                case Error(id=str(id), retry_safe=True) if asked is not None:
-                    assert asked.attempt > self.started.get(id, 0), "it denies what it has run"
+                case Busy(id=id) if received_call is not None:
+                    assert received_call.attempt > self.started.get(id, 0), (
+                        "it denies what it has run"
+                    )
+                case Error(id=str(id), retry_safe=True) if received_call is not None:
+                    assert received_call.attempt > self.started.get(id, 0), (
+                        "it denies what it has run"
+                    )
                 case Result(id=id):
                     assert self.outcomes[id, self.started[id]] == action, "two outcomes"
 
 
 @settings(max_examples=300)
-@given(st.sampled_from(BEFORE), STEPS)
+@given(st.sampled_from(SETUP_EVENTS), STEPS)
 def test_a_service_keeps_its_promises(
     before: list[Message | str], steps: list[tuple[float, Message | str]]
 ) -> None:
-    witness = Witness()
+    checker = InvariantChecker()
     for step in ["connected", *before]:
-        witness.see(step)
+        checker.feed(step)
     for seconds, step in steps:
-        witness.wait(seconds)
-        witness.see(step)
+        checker.wait(seconds)
+        checker.feed(step)

@@ -252,14 +252,14 @@ def apply(controller: Controller, kind: str, argument) -> None:
 @given(st.lists(EVENTS, min_size=5, max_size=20))
 def test_changes_have_the_same_effect_as_whole_lists(events: list[tuple[str, Any]]) -> None:
     changes = Controller()
-    whole = Controller(sends_changes=False)
+    full = Controller(sends_changes=False)
     for event in [("add", "add"), ("add", "mul"), ("run", 14), *events]:
-        for controller in (changes, whole):
+        for controller in (changes, full):
             apply(controller, *event)
             controller.run(STEP_S)
-        assert sorted(map(repr, changes.commands)) == sorted(map(repr, whole.commands))
-        assert changes.reports.functions == whole.reports.functions
-        assert as_gateways_use(changes.gateway) == as_gateways_use(whole.status())
+        assert sorted(map(repr, changes.commands)) == sorted(map(repr, full.commands))
+        assert changes.reports.functions == full.reports.functions
+        assert as_gateways_use(changes.gateway) == as_gateways_use(full.status())
         if (saved := changes.reports.take_unsaved()) is not None:
             successor = ReconcilerReports()
             successor.load_cached(saved)

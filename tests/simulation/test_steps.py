@@ -22,11 +22,11 @@ NAMES = [f"step {number}" for number in range(8)]
 
 def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Iterator[Result | None]:
     """Take the steps, with a sleep among them. May be interrupted wherever it yields."""
-    chance = random.Random(run)
+    rng = random.Random(run)
 
     def copies() -> range:
         """A request whose ticket's connection fails is executed again, through the router."""
-        return range(chance.choice([1, 1, 2]))
+        return range(rng.choice([1, 1, 2]))
 
     for passed, name in enumerate(NAMES):
         more = {"kind": "sleep", "until": 60} if passed == 4 else {}
@@ -51,23 +51,23 @@ def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Itera
 
 @pytest.mark.parametrize("seed", range(5))
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_path: Path) -> None:
-    chance, store, ran, now = random.Random(seed), Store(str(tmp_path / "jobs.db")), Counter(), 0.0
+    rng, store, ran, now = random.Random(seed), Store(str(tmp_path / "jobs.db")), Counter(), 0.0
     with store.transaction():
-        ids, calls, given_up = store.add([NewJob("order")] * 12, now), {}, []
+        ids, calls, abandoned = store.add([NewJob("order")] * 12, now), {}, []
         while calls or store.next_due() or due_jobs(store, now, limit=1):
             now += 5
             for job in store.begin([each.id for each in due_jobs(store, now, limit=4)], now, {}):
-                calls[job] = handler(store, job, now, str(chance.random()), ran)
-            if given_up and chance.random() < 0.1:
-                next(chance.choice(given_up), None)
+                calls[job] = handler(store, job, now, str(rng.random()), ran)
+            if abandoned and rng.random() < 0.1:
+                next(rng.choice(abandoned), None)
             if calls:
-                job = chance.choice([*calls])
-                is_lost = chance.random() < 0.04
+                job = rng.choice([*calls])
+                is_lost = rng.random() < 0.04
                 outcome = (
                     Error(code="replica_lost", message="gone") if is_lost else next(calls[job])
                 )
                 if outcome is not None:
-                    given_up += [calls.pop(job)] * is_lost
+                    abandoned += [calls.pop(job)] * is_lost
                     store.end(job, steps.after_call(store, job, outcome, now), now)
         ended = [store.get(id) for id in ids]
     store.close()
@@ -85,17 +85,17 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
 @pytest.mark.parametrize("seed", range(10))
 def test_a_parent_resumes_exactly_when_a_wait_can_end(seed: int, tmp_path: Path) -> None:
     """Children end before, during and after the call that suspends their parent."""
-    chance, store = random.Random(seed), Store(str(tmp_path / "jobs.db"))
+    rng, store = random.Random(seed), Store(str(tmp_path / "jobs.db"))
     with store.transaction():
         for _ in range(20):
-            _simulate_parent(store, chance)
+            _simulate_parent(store, rng)
     store.close()
 
 
-def _simulate_parent(store: Store, chance: random.Random) -> None:
+def _simulate_parent(store: Store, rng: random.Random) -> None:
     now = 0.0
     (parent,) = store.begin(store.add([NewJob("whole")], now), now, {})
-    ids = store.add([NewJob("part", parent="1d" * 16)] * chance.randint(1, 8), now)
+    ids = store.add([NewJob("part", parent="1d" * 16)] * rng.randint(1, 8), now)
     running = store.begin(ids, now, {})
     reached = [journal.Reached(id, "child", 0, child=id) for id in ids]
     journal.update(store, parent, now, "a", [], [*reached, journal.Reached("go", "wait", 0, "9d")])
@@ -106,15 +106,15 @@ def _simulate_parent(store: Store, chance: random.Random) -> None:
     def next_event() -> None:
         nonlocal now
         now += 1
-        if not running or chance.random() < 0.05:
+        if not running or rng.random() < 0.05:
             steps.complete(store, store.get(parent.id), now, name="go", content_type=JSON, body=b"")
             unseen["go"] = True
             return
-        child = running.pop(chance.randrange(len(running)))
-        state = chance.choice([*[State.DONE] * 4, State.DEAD, State.LOST, State.CANCELLED])
+        child = running.pop(rng.randrange(len(running)))
+        state = rng.choice([*[State.DONE] * 4, State.DEAD, State.LOST, State.CANCELLED])
         store.end(child, Transition(state, answer=b"1", answer_type=JSON), now)
         unseen[child.id] = state == State.DONE
-        if state == State.DONE and chance.random() < 0.3:
+        if state == State.DONE and rng.random() < 0.3:
             store.remove([child.id])
 
     def can_end(name: str) -> bool:
@@ -125,10 +125,10 @@ def _simulate_parent(store: Store, chance: random.Random) -> None:
 
     while "go" in open_names:
         kinds = ["", "none", "all:0", "all:0", "all:1", "all_or_failure:2", "all_or_failure:2"]
-        groups = {name: "" if name == "go" else chance.choice(kinds) for name in open_names}
+        groups = {name: "" if name == "go" else rng.choice(kinds) for name in open_names}
         extension = json.dumps({"version": 1, "groups": [*groups.values()]})
         body = "\n".join([*groups, f"\t{extension}"]).encode()
-        while chance.random() < 0.4:
+        while rng.random() < 0.4:
             next_event()
         pause = Result(id=parent.id, content_type=PAUSE, body=body)
         store.end(parent, steps.after_call(store, parent, pause, now), now)

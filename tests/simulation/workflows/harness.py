@@ -107,7 +107,7 @@ class Execution:
         self.trace: list[str] = []
         self._interpreter = interpreter
         self._store = store
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._skipped_s = 0.0
         self._suspended_calls: set[str] = set()
         self._unsent_signals = [
@@ -211,7 +211,7 @@ class Execution:
         if self.run_counts()[name] <= node.get("failures", 0):
             reply = {"error": "the step has failed"}
         self._running[name] = {"id": message["id"], **reply}
-        if self._chance.random() < 0.4:
+        if self._rng.random() < 0.4:
             self._end_step()
 
     def run_counts(self) -> Counter[str]:
@@ -219,7 +219,7 @@ class Execution:
 
     def _end_step(self) -> None:
         if self._running:
-            self._interpreter.send(**self._running.pop(self._chance.choice([*self._running])))
+            self._interpreter.send(**self._running.pop(self._rng.choice([*self._running])))
 
     def _on_stale_message(self, message: Message) -> None:
         if "effect" in message and message["call"] in self._suspended_calls:
@@ -283,20 +283,20 @@ class InterruptedExecution(Execution):
     def _before_call(self) -> None:
         """Let time pass and signals arrive until the job is due, and sometimes for longer."""
         while (delay_s := self._store.get(self.job.id).due_at - self._now) > 0:
-            if delay_s < MAX_TIMER_S and self._chance.random() < 0.6:
+            if delay_s < MAX_TIMER_S and self._rng.random() < 0.6:
                 self._skipped_s += delay_s
             elif not self._send_signal():
                 assert delay_s < MAX_TIMER_S, "\n".join(["the job never resumes", *self.trace])
-        while self._chance.random() < 0.5:
+        while self._rng.random() < 0.5:
             self._random_event()
 
     def _after_request(self) -> None:
-        if self._chance.random() < 0.15:
+        if self._rng.random() < 0.15:
             self._random_event()
 
     def _random_event(self) -> None:
-        if self._chance.random() < 0.5:
-            self._skipped_s += self._chance.uniform(0, 6 * HOUR_S)
+        if self._rng.random() < 0.5:
+            self._skipped_s += self._rng.uniform(0, 6 * HOUR_S)
         else:
             self._send_signal()
 
@@ -313,19 +313,19 @@ class InterruptedExecution(Execution):
             return fallback in run_counts and row is not None and row.kind == "wait"
 
         if names := [*filter(may_arrive, self._unsent_signals)]:
-            self._signal(self._chance.choice(names))
+            self._signal(self._rng.choice(names))
         return bool(names)
 
     def _handoff_s(self) -> float:
-        return self._chance.choice([0.0, 0.005, 0.02, *[self.timeout_s / 2] * 3])
+        return self._rng.choice([0.0, 0.005, 0.02, *[self.timeout_s / 2] * 3])
 
     def _loses_reply(self) -> bool:
         """Decide whether a ticket's connection fails after the request has been committed."""
-        return self._chance.random() < 0.25
+        return self._rng.random() < 0.25
 
     def _crashes(self) -> bool:
         """Decide whether to crash now. Only does so where the job is meant to survive it."""
-        if self._chance.random() > 0.05 or self.job.failures + 1 >= REPLICA_LOST_MAX_ATTEMPTS:
+        if self._rng.random() > 0.05 or self.job.failures + 1 >= REPLICA_LOST_MAX_ATTEMPTS:
             return False
         rows = step_rows.of_job(self._store, self.job.id)
         return bool(rows) and all(

@@ -32,8 +32,8 @@ MAX_DEPTH = 3
 
 
 class Generator:
-    def __init__(self, chance: random.Random, *, has_races: bool) -> None:
-        self._chance = chance
+    def __init__(self, rng: random.Random, *, has_races: bool) -> None:
+        self._rng = rng
         self._has_races = has_races
         self._numbers = itertools.count()
 
@@ -45,48 +45,48 @@ class Generator:
         return {"kind": kind, "name": f"{kind}{next(self._numbers)}", "children": children} | fields
 
     def _tree(self, depth: int) -> Node:
-        chance = self._chance
-        if depth == MAX_DEPTH or chance.random() < 0.2 * depth:
+        rng = self._rng
+        if depth == MAX_DEPTH or rng.random() < 0.2 * depth:
             return self._leaf()
         kinds = ["sequence", "sequence", "gather", "gather", "loop", "try"]
-        kind = chance.choice(kinds + (["race", "race", "race", "deadline"] * self._has_races))
-        cancels = chance.random() < 0.5
+        kind = rng.choice(kinds + (["race", "race", "race", "deadline"] * self._has_races))
+        cancels = rng.random() < 0.5
         if kind == "loop":
-            return self._node("loop", self._tree(depth + 1), count=chance.randint(1, 3))
+            return self._node("loop", self._tree(depth + 1), count=rng.randint(1, 3))
         if kind == "deadline":
             expiry = self._node("sequence", self._sleep(), self._node("raise"))
             return self._caught(self._node("race", self._tree(depth + 1), expiry, cancels=cancels))
-        count = 2 if kind == "try" else chance.randint(2, 3)
+        count = 2 if kind == "try" else rng.randint(2, 3)
         children = [self._tree(depth + 1) for _ in range(count)]
         if kind == "gather" and not self._has_races:  # two failures would race
             children[1:] = map(self._caught, children[1:])
         return self._node(kind, *children, cancels=cancels)
 
     def _leaf(self) -> Node:
-        chance = self._chance
-        kind = chance.choice(["step", "step", "step", "fallible", "sleep", "wait", "wait", "timer"])
+        rng = self._rng
+        kind = rng.choice(["step", "step", "step", "fallible", "sleep", "wait", "wait", "timer"])
         if kind == "step":
             return self._step()
         if kind == "sleep":
             return self._sleep()
         if kind == "timer":
-            return self._node("timer", self._step(), cancels=chance.random() < 0.5)
+            return self._node("timer", self._step(), cancels=rng.random() < 0.5)
         if kind == "wait":
-            signal = chance.choice(["in time", "never"] + ["maybe"] * self._has_races)
-            leaf = self._node("wait", signal=signal, hours=chance.randint(1, 9))
-        elif chance.random() < 0.3:
+            signal = rng.choice(["in time", "never"] + ["maybe"] * self._has_races)
+            leaf = self._node("wait", signal=signal, hours=rng.randint(1, 9))
+        elif rng.random() < 0.3:
             leaf = self._step(hangs=True)
         else:
-            leaf = self._step(failures=chance.randint(1, 2), retries=chance.randint(0, 2))
-        return self._caught(leaf) if chance.random() < 0.5 else leaf
+            leaf = self._step(failures=rng.randint(1, 2), retries=rng.randint(0, 2))
+        return self._caught(leaf) if rng.random() < 0.5 else leaf
 
     def _step(self, *, failures: int = 0, retries: int = 0, hangs: bool = False) -> Node:
-        policy = {"retries": retries, "idempotent": self._chance.random() < 0.4}
+        policy = {"retries": retries, "idempotent": self._rng.random() < 0.4}
         return self._node("step", failures=failures, hangs=hangs, **policy)
 
     def _sleep(self) -> Node:
-        chance = self._chance
-        return self._node("sleep", hours=chance.randint(1, 9), is_named=chance.random() < 0.5)
+        rng = self._rng
+        return self._node("sleep", hours=rng.randint(1, 9), is_named=rng.random() < 0.5)
 
     def _caught(self, node: Node) -> Node:
         return self._node("try", node, self._step())

@@ -7,14 +7,14 @@ import pytest
 from funker.client.call_context import traceparent
 from funker.client.call_encoding import request
 
-OURS = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 
 
 def test_a_call_belongs_to_the_trace_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("TRACEPARENT", raising=False)
     assert request("add", b"").traceparent == ""
-    monkeypatch.setenv("TRACEPARENT", OURS)
-    assert request("add", b"").traceparent == OURS
+    monkeypatch.setenv("TRACEPARENT", TRACEPARENT)
+    assert request("add", b"").traceparent == TRACEPARENT
 
 
 def test_a_current_span_goes_before_the_environment() -> None:

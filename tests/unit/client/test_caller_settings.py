@@ -32,7 +32,7 @@ def key_file(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("told", "address"),
+    ("text", "address"),
     [
         ("10.0.0.1:7000", "10.0.0.1:7000"),
         ("router.example", "router.example:5571"),
@@ -41,44 +41,44 @@ def key_file(tmp_path: Path) -> Path:
         ("direct", ""),
     ],
 )
-def test_the_environment_has_the_router_s_address(told: str, address: str) -> None:
-    assert router_address({"FUNKER_ROUTER": told}) == address
+def test_the_environment_has_the_router_s_address(text: str, address: str) -> None:
+    assert router_address({"FUNKER_ROUTER": text}) == address
 
 
 def test_a_caller_with_a_key_uses_the_router_s_default_name(key_file: Path) -> None:
     assert router_address({"FUNKER_KEY_FILE": str(key_file)}) == "funker-router:5571"
-    told = {"FUNKER_KEY_FILE": str(key_file), "FUNKER_ROUTER": "direct"}
-    assert router_address(told) == ""
+    environ = {"FUNKER_KEY_FILE": str(key_file), "FUNKER_ROUTER": "direct"}
+    assert router_address(environ) == ""
 
 
-@pytest.mark.parametrize("told", ["host:", ":5571", "host:port", "host:0", "host:65536"])
-def test_an_invalid_address_is_refused(told: str, key_file: Path) -> None:
+@pytest.mark.parametrize("text", ["host:", ":5571", "host:port", "host:0", "host:65536"])
+def test_an_invalid_address_is_refused(text: str, key_file: Path) -> None:
     with pytest.raises(FunkerError, match="FUNKER_ROUTER: expected HOST:PORT"):
-        router_address({"FUNKER_ROUTER": told})
-    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={told}\n")
+        router_address({"FUNKER_ROUTER": text})
+    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={text}\n")
     with pytest.raises(FunkerError, match="ROUTER_ADDRESS: expected HOST:PORT") as caught:
         router_address({"FUNKER_KEY_FILE": str(key_file)})
     assert str(key_file) in caught.value.message
 
 
-@pytest.mark.parametrize("told", ["127.0.0.1:7000", "ipc:///run/funker/router"])
-def test_a_key_file_may_have_the_router_s_address(key_file: Path, told: str) -> None:
-    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={told}\n")
+@pytest.mark.parametrize("text", ["127.0.0.1:7000", "ipc:///run/funker/router"])
+def test_a_key_file_may_have_the_router_s_address(key_file: Path, text: str) -> None:
+    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={text}\n")
     environ = {"FUNKER_KEY_FILE": str(key_file)}
-    assert router_address(environ) == told
+    assert router_address(environ) == text
     assert router_address({**environ, "FUNKER_ROUTER": "other:1"}) == "other:1"
     assert client_keys(environ) == Keys(ROUTER.encode(), CLIENT.encode(), SECRET.encode())
 
 
-@pytest.mark.parametrize(("told", "seconds"), [("", 3.0), ("0", 0.0), ("1.5", 1.5)])
-def test_the_wait_for_a_router_can_be_set(told: str, seconds: float) -> None:
-    assert router_wait({"FUNKER_ROUTER_WAIT": told}, 3.0) == seconds
+@pytest.mark.parametrize(("text", "seconds"), [("", 3.0), ("0", 0.0), ("1.5", 1.5)])
+def test_the_wait_for_a_router_can_be_set(text: str, seconds: float) -> None:
+    assert router_wait({"FUNKER_ROUTER_WAIT": text}, 3.0) == seconds
 
 
-@pytest.mark.parametrize("told", ["-1", "soon", "inf", "nan"])
-def test_an_invalid_wait_is_refused(told: str) -> None:
+@pytest.mark.parametrize("text", ["-1", "soon", "inf", "nan"])
+def test_an_invalid_wait_is_refused(text: str) -> None:
     with pytest.raises(FunkerError, match="FUNKER_ROUTER_WAIT: expected a number of seconds"):
-        router_wait({"FUNKER_ROUTER_WAIT": told}, 3.0)
+        router_wait({"FUNKER_ROUTER_WAIT": text}, 3.0)
 
 
 @pytest.mark.parametrize(("text", "size"), [("", MAX_BODY), ("0", 0), ("1000", 1000)])
@@ -94,41 +94,41 @@ def test_an_invalid_limit_is_refused(text: str) -> None:
 
 def test_the_way_changes_with_the_settings_and_the_key_file(key_file: Path) -> None:
     environ = {"FUNKER_KEY_FILE": str(key_file)}
-    ways = [
+    keys = [
         transport_key(environ),
         transport_key(environ),
         transport_key({**environ, "FUNKER_ROUTER": "direct"}),
     ]
     key_file.unlink()
-    ways.append(transport_key(environ))
-    assert ways[0] == ways[1]
-    assert len(set(ways)) == 3
+    keys.append(transport_key(environ))
+    assert keys[0] == keys[1]
+    assert len(set(keys)) == 3
 
 
 def test_a_caller_s_service_comes_from_a_variable_or_is_looked_up_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    asked = []
+    lookups = []
 
     def own_name() -> str:
-        asked.append(1)
+        lookups.append(1)
         return "shop_front.1.kx3v9.shop_default"
 
     monkeypatch.setattr(dns, "container_name", own_name)
     monkeypatch.setattr(caller_settings, "_lookup_service", caller_settings._ServiceLookup())
-    told = {"FUNKER_SERVICE": "shop_web", "FUNKER_FUNCTION": "shop_add"}
-    assert own_service(told) == "shop_web"
+    environ = {"FUNKER_SERVICE": "shop_web", "FUNKER_FUNCTION": "shop_add"}
+    assert own_service(environ) == "shop_web"
     assert own_service({"FUNKER_FUNCTION": "shop_add"}) == "shop_add"
-    assert not asked
+    assert not lookups
     assert [own_service({}) for _ in range(3)] == ["shop_front"] * 3
-    assert len(asked) == 1
+    assert len(lookups) == 1
 
 
 def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypatch):
-    asked = []
+    lookups = []
 
     def named_after_ten_seconds():
-        asked.append(now)
+        lookups.append(now)
         return "shop_front" if now >= 10 else ""
 
     monkeypatch.setattr(caller_settings, "_lookup_service", caller_settings._ServiceLookup())
@@ -138,4 +138,4 @@ def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypa
         now = tick / 100
         service = own_service({})
     assert service == "shop_front"
-    assert len(asked) < 15
+    assert len(lookups) < 15

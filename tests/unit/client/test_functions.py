@@ -19,27 +19,27 @@ from funker.protocol.errors import FunctionError, PayloadTooLarge, ProtocolError
 from funker.protocol.messages import BYTES, JSON, TEXT, Call, Error, Result
 
 
-class Transport:
+class FakeTransport:
     """Records calls, and returns a given outcome."""
 
-    def __init__(self, **answer) -> None:
+    def __init__(self, **outcome_fields) -> None:
         self.calls: list[Call] = []
-        self.answer = answer
+        self.outcome_fields = outcome_fields
         self.cancel: threading.Event | None = None
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
         self.cancel = cancel
         self.calls.append(call)
-        if "code" in self.answer:
-            return Error(id=call.id, **self.answer)
-        return Result(id=call.id, **self.answer)
+        if "code" in self.outcome_fields:
+            return Error(id=call.id, **self.outcome_fields)
+        return Result(id=call.id, **self.outcome_fields)
 
     def begin(self, call: Call, *, cancel: threading.Event | None = None, **_: object):
         return self.run(call, cancel=cancel)
 
 
 def test_a_call_has_its_limits_in_milliseconds() -> None:
-    transport = Transport(body=b"3")
+    transport = FakeTransport(body=b"3")
     result = invoke(transport, "add", b"{}", timeout=1.5, deadline=2, idempotent=True)
     assert result.body == b"3"
     (call,) = transport.calls
@@ -53,13 +53,13 @@ def test_a_call_has_its_limits_in_milliseconds() -> None:
     [({}, 120_000), ({"timeout": 5}, 65_000), ({"timeout": 5, "deadline": 1}, 1000)],
 )
 def test_every_call_has_a_deadline(options: dict[str, float], deadline_ms: int) -> None:
-    transport = Transport()
+    transport = FakeTransport()
     invoke(transport, "add", b"", **options)  # type: ignore[arg-type]
     assert transport.calls[0].deadline_ms == deadline_ms
 
 
 def test_every_call_has_its_own_id() -> None:
-    transport = Transport()
+    transport = FakeTransport()
     for _ in range(100):
         invoke(transport, "add", b"")
     assert len({call.id for call in transport.calls}) == 100
@@ -67,7 +67,9 @@ def test_every_call_has_its_own_id() -> None:
 
 
 def test_an_error_is_raised_as_the_class_of_its_code() -> None:
-    transport = Transport(code="function_error", message="ValueError: no", traceback="Traceback")
+    transport = FakeTransport(
+        code="function_error", message="ValueError: no", traceback="Traceback"
+    )
     with pytest.raises(FunctionError, match=r"^ValueError: no$") as caught:
         invoke(transport, "add", b"")
     assert caught.value.id == transport.calls[0].id
@@ -76,7 +78,7 @@ def test_an_error_is_raised_as_the_class_of_its_code() -> None:
 
 def test_a_body_over_the_limit_is_refused_before_sending(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FUNKER_MAX_BODY", "10")
-    transport = Transport()
+    transport = FakeTransport()
     invoke(transport, "add", b"x" * 10)
     with pytest.raises(PayloadTooLarge, match="the body has 11 bytes, the limit is 10") as caught:
         invoke(transport, "add", b"x" * 11)
@@ -146,7 +148,7 @@ def test_json_values_survive(value) -> None:
     assert decode_value(*encode_value(value)) == value
 
 
-class Direct(Transport):
+class EchoTransport(FakeTransport):
     """Answers each call with its own body."""
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
@@ -156,8 +158,8 @@ class Direct(Transport):
 
 
 @pytest.fixture
-def direct(monkeypatch: pytest.MonkeyPatch) -> Direct:
-    transport = Direct()
+def direct(monkeypatch: pytest.MonkeyPatch) -> EchoTransport:
+    transport = EchoTransport()
     monkeypatch.setattr(pool, "transport", lambda _: transport)
     monkeypatch.setattr(pool, "direct", lambda _: transport)  # used by coroutines
     return transport
@@ -181,21 +183,21 @@ class Account:
 @pytest.mark.parametrize(
     "wrap", [lambda login: login, lambda login: {"a": (login,)}, lambda login: Account([login])]
 )
-def test_a_secret_is_never_sent_as_asterisks(direct: Direct, wrap) -> None:
+def test_a_secret_is_never_sent_as_asterisks(direct: EchoTransport, wrap) -> None:
     with pytest.raises(TypeError, match="get_secret_value"):
         functions.call("add", value=wrap(Login(password="hunter2")))
     assert direct.calls == []
     assert "hunter2" in str(functions.call("add", value=wrap(RevealingLogin(password="hunter2"))))
 
 
-def test_every_keyword_of_call_goes_to_the_handler(direct: Direct) -> None:
+def test_every_keyword_of_call_goes_to_the_handler(direct: EchoTransport) -> None:
     arguments = {"name": "x", "timeout": 1, "self": 2, "value": 3}
     assert functions.call("add", **arguments) == arguments
     assert direct.calls[0].function == "add"
     assert direct.calls[0].timeout_ms is None
 
 
-def test_a_function_takes_keywords_or_one_value(direct: Direct) -> None:
+def test_a_function_takes_keywords_or_one_value(direct: EchoTransport) -> None:
     echo = functions.function("echo", timeout=5, idempotent=True)
     assert echo(x=1) == {"x": 1}
     assert echo() == {}
@@ -206,21 +208,21 @@ def test_a_function_takes_keywords_or_one_value(direct: Direct) -> None:
     assert {(call.timeout_ms, call.idempotent) for call in direct.calls} == {(5000, True)}
 
 
-async def test_a_function_can_be_awaited(direct: Direct) -> None:
+async def test_a_function_can_be_awaited(direct: EchoTransport) -> None:
     assert await functions.function("echo").aio(x=1) == {"x": 1}
     assert await functions.function("echo").aio(b"x") == b"x"
 
 
-def test_map_yields_answers_in_the_order_of_the_values(direct: Direct) -> None:
+def test_map_yields_answers_in_the_order_of_the_values(direct: EchoTransport) -> None:
     values = [{"x": 1}, 2, b"3", [4]]
     assert list(functions.function("echo").map(values, concurrency=2)) == values
     assert list(functions.function("echo").map([])) == []
 
 
-def test_leaving_a_map_cancels_its_running_calls(direct: Direct) -> None:
-    answers = functions.function("echo").map([1, 2, 3], concurrency=2)
-    assert next(answers) == 1
+def test_leaving_a_map_cancels_its_running_calls(direct: EchoTransport) -> None:
+    results = functions.function("echo").map([1, 2, 3], concurrency=2)
+    assert next(results) == 1
     assert direct.cancel is not None
     assert not direct.cancel.is_set()
-    answers.close()  # type: ignore[attr-defined]
+    results.close()  # type: ignore[attr-defined]
     assert direct.cancel.is_set()

@@ -41,15 +41,15 @@ def decode_and_encode(data: bytes) -> None:
 def main() -> None:
     arguments = sys.argv
     if all(argument.startswith("-") for argument in sys.argv[1:]):
-        place = Path(tempfile.mkdtemp(prefix="fuzz-", dir="."))  # never cleaned up by libFuzzer
+        corpus = Path(tempfile.mkdtemp(prefix="fuzz-", dir="."))  # never cleaned up by libFuzzer
         for number, vector in enumerate(VECTORS):
             data = SEPARATOR.join(map(frame, vector["frames"]))
-            (place / str(number)).write_bytes(data)
-        words = Path(f"{place}.words")
+            (corpus / str(number)).write_bytes(data)
+        words = Path(f"{corpus}.words")
         fields = {f'\\"{name}\\":' for kind in KINDS.values() for name in kind._field_names}
         kinds = {kind.decode() for kind in KINDS}
         words.write_text("".join(f'"{word}"\n' for word in sorted(fields | kinds)))
-        arguments = [*sys.argv, f"-dict={words}", str(place)]
+        arguments = [*sys.argv, f"-dict={words}", str(corpus)]
     atheris.Setup(arguments, decode_and_encode)
     atheris.Fuzz()
 

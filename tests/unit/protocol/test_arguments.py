@@ -8,7 +8,7 @@ from funker.protocol.arguments import from_form, value
 
 
 @pytest.mark.parametrize(
-    ("text", "meant"),
+    ("text", "expected"),
     [
         ("1", 1),
         ("true", True),
@@ -28,8 +28,8 @@ from funker.protocol.arguments import from_form, value
         ("[" * 100_000, "[" * 100_000),
     ],
 )
-def test_text_is_parsed_as_json_if_possible(text: str, meant: object) -> None:
-    assert value(text) == meant
+def test_text_is_parsed_as_json_if_possible(text: str, expected: object) -> None:
+    assert value(text) == expected
 
 
 def test_a_form_becomes_arguments_by_name() -> None:

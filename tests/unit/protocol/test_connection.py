@@ -16,14 +16,14 @@ from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected,
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import Message, Ping, Pong, encode
 
-PATIENCE_MS = 30_000
+SOCKET_TIMEOUT_MS = 30_000
 
 
 class Router:
     """A ROUTER socket with its own address. With `secret`, clients need keys."""
 
-    def __init__(self, place: Path, secret: bytes = b"") -> None:
-        self.address = f"ipc://{place}/router"
+    def __init__(self, directory: Path, secret: bytes = b"") -> None:
+        self.address = f"ipc://{directory}/router"
         self._context = zmq.Context()
         self.socket = self._context.socket(zmq.ROUTER)
         if secret:
@@ -47,7 +47,7 @@ def dial(address: str, keys: Keys | None = None) -> Connection:
 
 
 def next_changes(connection: Connection) -> list[ConnectionChange]:
-    assert connection.monitor.poll(PATIENCE_MS)
+    assert connection.monitor.poll(SOCKET_TIMEOUT_MS)
     return connection.changes()
 
 
@@ -65,7 +65,7 @@ def test_a_connection_reports_when_it_opens_and_closes(router: Router) -> None:
     router.socket.send_multipart([peer, *encode(Pong(number=1))])
     messages: list[Message] = []
     while not messages:
-        assert connection.dealer.poll(PATIENCE_MS)
+        assert connection.dealer.poll(SOCKET_TIMEOUT_MS)
         assert connection.is_readable()
         messages += connection.messages()
     assert messages == [Pong(number=1)]
@@ -75,7 +75,7 @@ def test_a_connection_reports_when_it_opens_and_closes(router: Router) -> None:
     connection.close(linger=0)
 
 
-KILLED = """
+FLOODING_ROUTER_SCRIPT = """
 import sys, zmq
 router = zmq.Context().socket(zmq.ROUTER)
 router.setsockopt(zmq.SNDHWM, 0)
@@ -117,8 +117,14 @@ connection.close(linger=0)
 router.wait()
 """
     for number in range(3):
-        command = [sys.executable, "-c", reader, f"ipc://{tmp_path}/{number}", KILLED]
-        subprocess.run(command, check=True, timeout=PATIENCE_MS / 1000)
+        command = [
+            sys.executable,
+            "-c",
+            reader,
+            f"ipc://{tmp_path}/{number}",
+            FLOODING_ROUTER_SCRIPT,
+        ]
+        subprocess.run(command, check=True, timeout=SOCKET_TIMEOUT_MS / 1000)
 
 
 def test_a_router_with_keys_refuses_a_client_without(tmp_path: Path) -> None:

@@ -8,16 +8,16 @@ from funker.protocol.messages import Part
 ID = "1d" * 16
 
 
-def part(at: int, body: bytes, **fields: object) -> Part:
+def chunk(at: int, body: bytes, **fields: object) -> Part:
     return Part(id=ID, at=at, body=body, **fields)
 
 
 def test_sent_parts_are_kept_until_the_receiver_has_them() -> None:
     flow = FlowSender(Part(id=ID, content_type="text/plain"), 6)
     first = flow.add(b"abc")
-    assert first == part(0, b"abc", content_type="text/plain")
+    assert first == chunk(0, b"abc", content_type="text/plain")
     second = flow.add(b"de")
-    assert second == part(3, b"de"), "what is said of the whole is said once"
+    assert second == chunk(3, b"de"), "what is said of the whole is said once"
     assert not flow.is_full
     assert flow.update_window(2, 6) is False
     assert flow.unacknowledged() == [first, second], "some of the first is missing"
@@ -46,11 +46,11 @@ def test_the_last_part_is_kept_even_if_all_bytes_have_arrived() -> None:
 
 def test_the_receiver_drops_duplicates_and_bytes_after_a_gap() -> None:
     flow = FlowReceiver()
-    assert flow.receive(part(0, b"abc")) == b"abc"
-    assert flow.receive(part(0, b"abc")) == b""
-    assert flow.receive(part(1, b"bcde")) == b"de"
-    assert flow.receive(part(7, b"hi")) is None
+    assert flow.receive(chunk(0, b"abc")) == b"abc"
+    assert flow.receive(chunk(0, b"abc")) == b""
+    assert flow.receive(chunk(1, b"bcde")) == b"de"
+    assert flow.receive(chunk(7, b"hi")) is None
     assert flow.seen == 5
     assert not flow.is_complete
-    assert flow.receive(part(5, b"", last=True)) == b""
+    assert flow.receive(chunk(5, b"", last=True)) == b""
     assert flow.is_complete

@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 
 from funker.protocol.framing import ChunkReader, framed
 
-PARTS = st.lists(st.binary(max_size=300), max_size=8)
+CHUNKS = st.lists(st.binary(max_size=300), max_size=8)
 
 
-@given(PARTS, st.lists(st.integers(0, 3000), max_size=12))
-def test_parts_survive_wherever_they_are_cut(parts: list[bytes], cuts: list[int]) -> None:
-    sent = b"".join(map(framed, parts))
-    places = sorted({0, len(sent), *(cut for cut in cuts if cut < len(sent))})
-    chunks = [sent[start:end] for start, end in pairwise(places)]
-    whole, pieces = ChunkReader(), ChunkReader()
-    assert [part for chunk in chunks for part in whole.chunks(chunk)] == parts
-    found = [piece for chunk in chunks for piece in pieces.fragments(chunk)]
-    assert b"".join(piece for piece, _ in found) == b"".join(parts)
-    assert sum(is_last for _, is_last in found) == len(parts)
+@given(CHUNKS, st.lists(st.integers(0, 3000), max_size=12))
+def test_parts_survive_wherever_they_are_cut(chunks: list[bytes], cuts: list[int]) -> None:
+    sent = b"".join(map(framed, chunks))
+    offsets = sorted({0, len(sent), *(cut for cut in cuts if cut < len(sent))})
+    reads = [sent[start:end] for start, end in pairwise(offsets)]
+    chunk_reader, fragment_reader = ChunkReader(), ChunkReader()
+    assert [chunk for data in reads for chunk in chunk_reader.chunks(data)] == chunks
+    fragments = [fragment for data in reads for fragment in fragment_reader.fragments(data)]
+    assert b"".join(fragment for fragment, _ in fragments) == b"".join(chunks)
+    assert sum(is_last for _, is_last in fragments) == len(chunks)

@@ -37,7 +37,7 @@ def key_file(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("variable", "below"),
+    ("variable", "subdirectory"),
     [
         ("FUNKER_STATE_DIR", ""),
         ("XDG_STATE_HOME", "funker"),
@@ -45,12 +45,12 @@ def key_file(tmp_path: Path) -> Path:
     ],
 )
 def test_the_local_controllers_key_is_found_where_its_state_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, below: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, subdirectory: str
 ) -> None:
     monkeypatch.setattr(module, "CLIENT_FILE", str(tmp_path / "secret"))
     environ = {"HOME": str(tmp_path / "none"), variable: str(tmp_path)}
     assert find_client_file(environ) is None
-    directory = tmp_path / below
+    directory = tmp_path / subdirectory
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "client-key").write_text(f"{CLIENT_KEY}ROUTER_ADDRESS=ipc:///r\n")
     assert router_address(environ) == "ipc:///r"
@@ -93,12 +93,12 @@ def test_new_keys_match_and_can_be_read(tmp_path: Path) -> None:
     router_text, client_text = make_keys(address="10.0.0.1:5571")
     (tmp_path / "router").write_text(router_text)
     (tmp_path / "client").write_text(client_text)
-    own = router_keys(str(tmp_path / "router"))
-    given = client_keys(environ := {"FUNKER_KEY_FILE": str(tmp_path / "client")})
-    assert given is not None
-    assert (given.router, given.public) == (own.public, own.client)
-    assert zmq.curve_public(given.secret) == given.public
-    assert zmq.curve_public(own.secret) == own.public
+    router = router_keys(str(tmp_path / "router"))
+    client = client_keys(environ := {"FUNKER_KEY_FILE": str(tmp_path / "client")})
+    assert client is not None
+    assert (client.router, client.public) == (router.public, router.client)
+    assert zmq.curve_public(client.secret) == client.public
+    assert zmq.curve_public(router.secret) == router.public
     assert router_address(environ) == "10.0.0.1:5571"
     assert "ROUTER_ADDRESS" not in parse(make_keys()[1])
     assert make_keys() != make_keys()
@@ -116,7 +116,7 @@ def test_a_clients_keys_are_read_from_its_file(key_file: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "wrong"),
+    ("content", "reason"),
     [
         (b"", "it lacks ROUTER_PUBLIC and CLIENT_PUBLIC and CLIENT_SECRET"),
         (CLIENT_KEY.replace("CLIENT_PUBLIC", "OTHER").encode(), "it lacks CLIENT_PUBLIC"),
@@ -130,10 +130,10 @@ def test_a_clients_keys_are_read_from_its_file(key_file: Path) -> None:
     ],
 )
 def test_an_invalid_key_file_raises_an_error_with_the_reason(
-    key_file: Path, content: bytes, wrong: str
+    key_file: Path, content: bytes, reason: str
 ) -> None:
     key_file.write_bytes(content)
-    with pytest.raises(Unauthorized, match=wrong) as caught:
+    with pytest.raises(Unauthorized, match=reason) as caught:
         client_keys({"FUNKER_KEY_FILE": str(key_file)})
     assert str(key_file) in caught.value.message
     assert "funker up" in caught.value.hint

@@ -40,7 +40,7 @@ INVALID = [vector for vector in VECTORS if "error" in vector]
 ID = "0123456789abcdef0123456789abcdef"
 
 
-def named(vectors: list[dict[str, Any]]):
+def for_each_vector(vectors: list[dict[str, Any]]):
     return pytest.mark.parametrize("vector", vectors, ids=[vector["name"] for vector in vectors])
 
 
@@ -48,7 +48,7 @@ def frames_of(vector: dict[str, Any]) -> list[bytes]:
     return [frame(written) for written in vector["frames"]]
 
 
-def said(message: Message) -> dict[str, Any]:
+def as_vector_message(message: Message) -> dict[str, Any]:
     """Return the message of a vector, with its body as bytes."""
     fields = dict(vars(message))
     written: dict[str, Any] = {"kind": message.kind}
@@ -64,7 +64,7 @@ def expected(vector: dict[str, Any]) -> dict[str, Any]:
     return message
 
 
-def built(vector: dict[str, Any]) -> Message:
+def message_of(vector: dict[str, Any]) -> Message:
     message = expected(vector)
     body = {"body": message["body"]} if "body" in message else {}
     fields = {k: tuple(v) if isinstance(v, list) else v for k, v in message["fields"].items()}
@@ -74,14 +74,14 @@ def built(vector: dict[str, Any]) -> Message:
 # Vectors
 
 
-@named(VALID)
+@for_each_vector(VALID)
 def test_the_frames_of_a_valid_vector_decode_to_its_message(vector: dict[str, Any]) -> None:
-    assert said(decode(frames_of(vector))) == expected(vector)
+    assert as_vector_message(decode(frames_of(vector))) == expected(vector)
 
 
-@named([vector for vector in VALID if not vector.get("decode_only")])
+@for_each_vector([vector for vector in VALID if not vector.get("decode_only")])
 def test_a_vectors_message_is_encoded_as_frames_that_say_the_same(vector: dict[str, Any]) -> None:
-    kind, header, *body = encode(built(vector))
+    kind, header, *body = encode(message_of(vector))
     wanted_kind, wanted_header, *wanted_body = frames_of(vector)
     assert (kind, json.loads(header), body) == (
         wanted_kind,
@@ -90,7 +90,7 @@ def test_a_vectors_message_is_encoded_as_frames_that_say_the_same(vector: dict[s
     )
 
 
-@named(INVALID)
+@for_each_vector(INVALID)
 def test_the_frames_of_an_invalid_vector_are_a_protocol_error(vector: dict[str, Any]) -> None:
     with pytest.raises(ProtocolError) as caught:
         decode(frames_of(vector))
@@ -327,11 +327,11 @@ def test_long_texts_lose_their_beginnings_until_the_header_fits(unit: str, times
     error = Error(id=ID, code="function_error", message=text, traceback=text, output_tail=text)
     frames = encode(error)
     assert len(frames[1]) <= MAX_HEADER_BYTES
-    kept = decode(frames)
-    assert isinstance(kept, Error)
-    for field in (kept.message, kept.traceback, kept.output_tail):
+    clipped = decode(frames)
+    assert isinstance(clipped, Error)
+    for field in (clipped.message, clipped.traceback, clipped.output_tail):
         assert field.endswith("the end")
-    assert (kept.id, kept.code) == (ID, "function_error")
+    assert (clipped.id, clipped.code) == (ID, "function_error")
 
 
 def test_texts_that_fit_are_not_clipped() -> None:
@@ -359,11 +359,11 @@ def test_a_header_that_clipping_cant_shrink_is_too_large(message: Message) -> No
 
 @given(st.text(st.characters()), st.integers(2, 60))
 def test_clip_keeps_as_much_of_the_end_as_fits(text: str, limit: int) -> None:
-    kept = clip(text, limit)
-    assert text.endswith(kept)
-    assert len(json.dumps(kept)) <= limit
+    clipped = clip(text, limit)
+    assert text.endswith(clipped)
+    assert len(json.dumps(clipped)) <= limit
     if len(json.dumps(text)) <= limit:
-        assert kept == text
+        assert clipped == text
 
 
 # The records

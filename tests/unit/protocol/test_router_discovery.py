@@ -28,34 +28,34 @@ def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
 
 
 @pytest.fixture
-def named(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+def set_dns_addresses(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     """Set the addresses that Docker's DNS gives."""
 
-    def name(*addresses: str) -> None:
+    def set_addresses(*addresses: str) -> None:
         monkeypatch.setattr(dns, "addresses", lambda _: [*addresses])
 
-    return name
+    return set_addresses
 
 
-def test_the_serving_router_is_chosen(port: int, named: Callable[..., None]) -> None:
-    named(DEAD, STANDBY, SERVING)
+def test_the_serving_router_is_chosen(port: int, set_dns_addresses: Callable[..., None]) -> None:
+    set_dns_addresses(DEAD, STANDBY, SERVING)
     assert select_router("routers", port, []) == SERVING
-    named(DEAD, STANDBY)
+    set_dns_addresses(DEAD, STANDBY)
     assert select_router("routers", port, []) == STANDBY
 
 
 def test_a_serving_router_is_found_though_dns_names_only_the_dead_one(
-    port: int, named: Callable[..., None]
+    port: int, set_dns_addresses: Callable[..., None]
 ) -> None:
     seen: list[str] = []
-    named(DEAD, SERVING)
+    set_dns_addresses(DEAD, SERVING)
     select_router("routers", port, seen)
     for addresses in ([DEAD], [], [DEAD, STANDBY]):
-        named(*addresses)
+        set_dns_addresses(*addresses)
         assert select_router("routers", port, seen) == SERVING
 
 
-def test_a_lone_router_is_left_to_zeromq(port: int, named: Callable[..., None]) -> None:
+def test_a_lone_router_is_left_to_zeromq(port: int, set_dns_addresses: Callable[..., None]) -> None:
     for address in (DEAD, SERVING):
-        named(address)
+        set_dns_addresses(address)
         assert select_router("routers", port, []) == ""

@@ -10,7 +10,7 @@ from funker.reconciler.unhealthy import MAX_CONCURRENT_RESTARTS, UnhealthyRestar
 from funker.util.backoff import INITIAL_DELAY_S
 
 
-class Backend:
+class FakeBackend:
     """Its preflights fail once the test lets them finish."""
 
     def __init__(self):
@@ -33,7 +33,7 @@ class Backend:
 
 
 def test_a_function_has_one_restart_at_a_time_and_backs_off_after_it():
-    backend = Backend()
+    backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
     restarts.observe(["shop"], 0)
     restarts.observe(["shop"], 100)
@@ -47,7 +47,7 @@ def test_a_function_has_one_restart_at_a_time_and_backs_off_after_it():
 
 
 def test_a_recovery_during_the_preflight_calls_the_restart_off():
-    backend = Backend()
+    backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
     restarts.observe(["shop"], 0)
     _, is_needed = backend.begun.get(timeout=30)
@@ -58,7 +58,7 @@ def test_a_recovery_during_the_preflight_calls_the_restart_off():
 
 
 def test_few_restarts_run_at_once_and_every_function_gets_its_turn():
-    backend = Backend()
+    backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
     names = [f"app{number}" for number in range(2 * MAX_CONCURRENT_RESTARTS)]
     restarts.observe(names, 0)

@@ -28,10 +28,10 @@ def test_messages_survive_in_one_piece(messages: list[list[bytes]]) -> None:
 @given(MESSAGES)
 def test_messages_survive_byte_by_byte(messages: list[list[bytes]]) -> None:
     unpacker = Unpacker()
-    found = []
+    received = []
     for byte in b"".join(map(pack, messages)):
-        found += unpacker.feed(bytes([byte]))
-    assert found == messages
+        received += unpacker.feed(bytes([byte]))
+    assert received == messages
 
 
 @given(MESSAGES, st.data())
@@ -39,10 +39,10 @@ def test_messages_survive_in_any_portions(messages: list[list[bytes]], data) -> 
     stream = b"".join(map(pack, messages))
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=20)))
     unpacker = Unpacker()
-    found = []
+    received = []
     for start, end in zip([0, *cuts], [*cuts, len(stream)], strict=True):
-        found += unpacker.feed(stream[start:end])
-    assert found == messages
+        received += unpacker.feed(stream[start:end])
+    assert received == messages
     assert unpacker.feed(b"") == []
 
 
@@ -61,11 +61,11 @@ def test_a_message_of_many_megabytes_arrives_whole() -> None:
     call = Call(id="1d" * 16, function="add", body=bytes(range(256)) * 65536)
     stream = pack(encode(call))
     unpacker = Unpacker()
-    found: list[list[bytes]] = []
+    received: list[list[bytes]] = []
     for at in range(0, len(stream), 1 << 20):
-        assert not found
-        found = unpacker.feed(stream[at : at + (1 << 20)])
-    assert decode(found[0]) == call
+        assert not received
+        received = unpacker.feed(stream[at : at + (1 << 20)])
+    assert decode(received[0]) == call
 
 
 @pytest.mark.parametrize(
@@ -94,11 +94,11 @@ def test_docker_s_reason_for_not_starting_the_relay_is_shown() -> None:
 
 
 @given(st.lists(st.binary(max_size=100), max_size=10))
-def test_random_bytes_give_frames_or_a_protocol_error(portions: list[bytes]) -> None:
+def test_random_bytes_give_frames_or_a_protocol_error(pieces: list[bytes]) -> None:
     unpacker = Unpacker()
-    for portion in portions:
+    for piece in pieces:
         try:
-            messages = unpacker.feed(portion)
+            messages = unpacker.feed(piece)
         except ProtocolError:
             return
         assert all(isinstance(frame, bytes) for message in messages for frame in message)

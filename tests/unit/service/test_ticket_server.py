@@ -138,7 +138,7 @@ def service():
     service.stop()
 
 
-def exchange(connection, *messages):
+def send_and_receive(connection, *messages):
     """Return the replies that arrive next, or [] if the connection is closed."""
     connection.sendall(b"".join(map(pack, messages)))
     try:
@@ -170,7 +170,7 @@ def test_a_connection_outlives_its_ticket(service, dials, monkeypatch):
 def test_a_call_with_a_ticket_earns_none(service):
     ticket = service.ticket()
     with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
-        (reply,) = exchange(connection, new_call().replace(credential=ticket.credential))
+        (reply,) = send_and_receive(connection, new_call().replace(credential=ticket.credential))
     assert isinstance(reply, Result)
     assert reply.ticket == ""
 
@@ -191,8 +191,8 @@ def test_other_calls_are_left_to_the_router_even_on_an_admitted_connection(servi
     ticket = service.ticket()
     call = new_call().replace(credential=ticket.credential)
     with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
-        assert isinstance(exchange(connection, call)[0], Result)
-        assert exchange(connection, call.replace(**fields)) == [Busy(id=call.id)]
+        assert isinstance(send_and_receive(connection, call)[0], Result)
+        assert send_and_receive(connection, call.replace(**fields)) == [Busy(id=call.id)]
 
 
 def test_a_connection_carries_only_calls_and_one_at_a_time(service):
@@ -200,7 +200,7 @@ def test_a_connection_carries_only_calls_and_one_at_a_time(service):
     call = new_call(hold=True).replace(credential=ticket.credential)
     for messages in ([call, call], [Ping(number=1)]):
         with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
-            assert exchange(connection, *messages) == []
+            assert send_and_receive(connection, *messages) == []
 
 
 def test_after_a_silence_the_same_call_is_routed_with_the_rest_of_its_deadline(

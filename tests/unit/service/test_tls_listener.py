@@ -35,7 +35,7 @@ def with_listener(request):
     return lambda client: request.param(serve(client))
 
 
-def exchange(connection, message):
+def send_and_receive(connection, message):
     connection.sendall(pack(message))
     return MessageReader(1000).messages(connection.recv(1000))
 
@@ -52,10 +52,10 @@ def test_only_a_connection_with_a_grant_stays_open(with_listener, monkeypatch):
     def client(endpoint):
         with connect(endpoint, timeout_s=30) as admitted:
             assert admitted.version() == "TLSv1.3"
-            assert exchange(admitted, Ping(number=GRANT))
-            with connect(endpoint, timeout_s=30) as stranger:
-                assert is_closed(stranger)
-            assert exchange(admitted, Ping(number=0))
+            assert send_and_receive(admitted, Ping(number=GRANT))
+            with connect(endpoint, timeout_s=30) as unadmitted:
+                assert is_closed(unadmitted)
+            assert send_and_receive(admitted, Ping(number=0))
 
     with_listener(client)
 
@@ -78,7 +78,7 @@ def test_silent_connections_dont_keep_others_out(with_listener, monkeypatch):
                 stack.enter_context(socket.create_connection(endpoint[:2], 30)) for _ in "123"
             ]
             with connect(endpoint, timeout_s=30) as admitted:
-                assert exchange(admitted, Ping(number=GRANT))
+                assert send_and_receive(admitted, Ping(number=GRANT))
             assert is_closed(silent[0])
 
     with_listener(client)

@@ -16,22 +16,22 @@ from funker.protocol.messages import Call
 
 
 async def test_many_concurrent_calls_leave_time_for_other_tasks() -> None:
-    begun = 0
-    most = 0
+    admitted = 0
+    max_per_iteration = 0
 
     async def begin() -> None:
-        nonlocal begun
+        nonlocal admitted
         await wait_for_admission()
-        begun += 1
+        admitted += 1
 
     tasks = [asyncio.create_task(begin()) for _ in range(100 * MAX_CALLS_PER_ITERATION)]
     tasks[-1].cancel()
     while not all(task.done() for task in tasks):
-        before = begun
+        before = admitted
         await asyncio.sleep(0)
-        most = max(most, begun - before)
-    assert begun == len(tasks) - 1
-    assert most <= 2 * MAX_CALLS_PER_ITERATION
+        max_per_iteration = max(max_per_iteration, admitted - before)
+    assert admitted == len(tasks) - 1
+    assert max_per_iteration <= 2 * MAX_CALLS_PER_ITERATION
 
 
 async def test_sequential_calls_don_t_wait() -> None:

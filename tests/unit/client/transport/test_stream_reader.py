@@ -18,7 +18,7 @@ from funker.protocol.framing import framed
 from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 
 ID = "1d" * 16
-FIRST = Part(id=ID, content_type=TEXT, replica="chat.1", body=b"one")
+FIRST_CHUNK = Part(id=ID, content_type=TEXT, replica="chat.1", body=b"one")
 FAILED = Error(id=ID, code="function_error", message="ValueError: no")
 
 
@@ -27,79 +27,81 @@ def read(reader: StreamReader) -> list[bytes]:
 
 
 def read_in_a_loop(reader: StreamReader) -> list[bytes]:
-    async def all_of_it() -> list[bytes]:
+    async def read_all() -> list[bytes]:
         assert isinstance(reader, AsyncStreamReader)
         return [data async for data in reader]
 
-    return asyncio.run(all_of_it())
+    return asyncio.run(read_all())
 
 
-BOTH = pytest.mark.parametrize(
+both_readers = pytest.mark.parametrize(
     ("kind", "read"), [(StreamReader, read), (AsyncStreamReader, read_in_a_loop)]
 )
 
 
-def made(kind: type[StreamReader]) -> tuple[StreamReader, list[int | None]]:
-    told: list[int | None] = []
-    return kind(FIRST, told.append), told
+def new_reader(kind: type[StreamReader]) -> tuple[StreamReader, list[int | None]]:
+    window_updates: list[int | None] = []
+    return kind(FIRST_CHUNK, window_updates.append), window_updates
 
 
-@BOTH
+@both_readers
 def test_parts_arrive_in_order_before_the_result(kind, read) -> None:
-    reader, told = made(kind)
+    reader, window_updates = new_reader(kind)
     result = Result(id=ID, end=6)
-    for came in (FIRST, Part(id=ID, at=3, body=b"two"), result):
-        reader.put(came)
+    for message in (FIRST_CHUNK, Part(id=ID, at=3, body=b"two"), result):
+        reader.put(message)
     assert read(reader) == [b"one", b"two"]
     assert reader.result == result
-    assert told == [], "there is room for much more, and nothing to cancel"
+    assert window_updates == [], "there is room for much more, and nothing to cancel"
 
 
-@BOTH
+@both_readers
 def test_an_error_follows_the_parts_before_it(kind, read) -> None:
-    reader, told = made(kind)
-    reader.put(FIRST)
+    reader, window_updates = new_reader(kind)
+    reader.put(FIRST_CHUNK)
     reader.put(FAILED)
     with pytest.raises(FunctionError, match="ValueError: no"):
         read(reader)
-    assert told == []
+    assert window_updates == []
 
 
 def test_closing_the_reader_cancels_the_call_once() -> None:
-    reader, told = made(StreamReader)
-    reader.put(FIRST)
+    reader, window_updates = new_reader(StreamReader)
+    reader.put(FIRST_CHUNK)
     for _ in reader:
         break
     reader.close()
-    assert told == [None]
+    assert window_updates == [None]
 
 
 def test_reading_makes_room_for_more() -> None:
-    reader, told = made(StreamReader)
+    reader, window_updates = new_reader(StreamReader)
     size = WINDOW_BYTES // 4
     for number in range(4):
         reader.put(Part(id=ID, at=number * size, body=b"x" * size))
     reader.put(Result(id=ID, end=WINDOW_BYTES))
-    taken = iter(reader)
-    next(taken)
-    next(taken)
-    assert told == [], "half of the room is left"
-    next(taken)
-    assert told == [3 * size + WINDOW_BYTES]
-    assert len(list(taken)) == 1
+    chunks = iter(reader)
+    next(chunks)
+    next(chunks)
+    assert window_updates == [], "half of the room is left"
+    next(chunks)
+    assert window_updates == [3 * size + WINDOW_BYTES]
+    assert len(list(chunks)) == 1
 
 
 def test_a_reader_waits_for_parts_from_another_thread() -> None:
-    reader, _ = made(StreamReader)
-    thread = threading.Thread(target=lambda: [reader.put(FIRST), reader.put(Result(id=ID, end=3))])
-    taken = iter(reader)
+    reader, _ = new_reader(StreamReader)
+    thread = threading.Thread(
+        target=lambda: [reader.put(FIRST_CHUNK), reader.put(Result(id=ID, end=3))]
+    )
+    chunks = iter(reader)
     thread.start()
-    assert list(taken) == [b"one"]
+    assert list(chunks) == [b"one"]
     thread.join()
 
 
 @pytest.mark.parametrize(
-    ("content_type", "items", "parts", "values"),
+    ("content_type", "items", "chunks", "values"),
     [
         (JSON, True, [b'{"a":1}', b"null", b'"x"'], [{"a": 1}, None, "x"]),
         (TEXT, False, ["grü".encode(), b"", b"n"], ["grü", "", "n"]),
@@ -109,10 +111,10 @@ def test_a_reader_waits_for_parts_from_another_thread() -> None:
     ],
 )
 def test_parts_are_the_values_that_the_function_yields(
-    content_type: str, items: bool, parts: list[bytes], values: list[Any]
+    content_type: str, items: bool, chunks: list[bytes], values: list[Any]
 ) -> None:
     decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
-    assert decoder.feed(b"".join(map(framed, parts))) == values
+    assert decoder.feed(b"".join(map(framed, chunks))) == values
 
 
 @pytest.mark.parametrize(("content_type", "items"), [(JSON, True), (TEXT, False)])
@@ -125,7 +127,7 @@ def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
 
 
 def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
-    decoder = ChunkDecoder(FIRST)
+    decoder = ChunkDecoder(FIRST_CHUNK)
     assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
     with pytest.raises(ProtocolError, match="a chunk of the result can't be decoded"):
         decoder.put()

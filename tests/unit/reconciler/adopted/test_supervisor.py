@@ -17,12 +17,14 @@ from funker.spec.adoption.labels import Metric
 from funker.spec.adoption.settings import Adoption, WebSettings
 from funker.spec.function import FunctionSettings
 
-SLEEPS = ScalePolicy(min=0, idle=5)
+SCALES_TO_ZERO = ScalePolicy(min=0, idle=5)
 WEB = Adoption(
-    kind="web", scale=SLEEPS, web=WebSettings(port=80, networks=("proxy",), routes={"routers": {}})
+    kind="web",
+    scale=SCALES_TO_ZERO,
+    web=WebSettings(port=80, networks=("proxy",), routes={"routers": {}}),
 )
 COMPANION = Adoption(kind="companion", scale=ScalePolicy(min=0, max=1, idle=2), has_data=True)
-WORKER = Adoption(kind="worker", scale=SLEEPS, metric=Metric("jobs", 10))
+WORKER = Adoption(kind="worker", scale=SCALES_TO_ZERO, metric=Metric("jobs", 10))
 
 
 class Swarm:
@@ -68,7 +70,7 @@ class Swarm:
                     self.planner.on_scaled(command.name, command.replicas, self.now)
         return self
 
-    def leaving(self, name):
+    def draining_tasks(self, name):
         return [
             task["id"] for task in self.entries[name]["upstream"]["tasks"] if task["is_leaving"]
         ]
@@ -112,7 +114,7 @@ def test_an_idle_service_drains_sleeps_and_wakes_for_a_request():
     swarm = Swarm(web=WEB)
     while not swarm.run(1).writes:
         pass
-    assert (swarm.writes, swarm.leaving("web")) == ([("web", 0)], ["t0"])
+    assert (swarm.writes, swarm.draining_tasks("web")) == ([("web", 0)], ["t0"])
     swarm.run(30).load["web"] = {"queued": 1}
     assert swarm.run(1).counts == {"web": 1}
 
@@ -162,7 +164,7 @@ def scaled_out():
 def test_a_scale_down_waits_for_the_requests_of_the_tasks_that_it_stops():
     swarm = scaled_out()
     swarm.load["web"] = {"inflight": 1, "draining": 1}
-    assert (swarm.run(120).counts, swarm.leaving("web")) == ({"web": 3}, ["t1", "t2"])
+    assert (swarm.run(120).counts, swarm.draining_tasks("web")) == ({"web": 3}, ["t1", "t2"])
     swarm.load["web"] = {"inflight": 1}
     assert swarm.run(1).counts == {"web": 1}
 
@@ -177,7 +179,7 @@ def test_draining_tasks_return_to_service_with_the_load():
     swarm = scaled_out()
     swarm.load["web"] = {"inflight": 1, "draining": 1}
     swarm.run(120).load["web"] = {"inflight": 300}
-    assert (swarm.run(2).counts, swarm.leaving("web")) == ({"web": 3}, [])
+    assert (swarm.run(2).counts, swarm.draining_tasks("web")) == ({"web": 3}, [])
 
 
 def test_nothing_is_written_during_an_update():

@@ -31,8 +31,8 @@ def test_a_deployer_sets_and_repeats_what_the_table_allows(
     fields = with_implied_defaults(given.settings())
     config = FunctionConfig(name="add", image="add:1", **fields)
     stored = {name: fields[name] for name in fields.keys() & FunctionSettings.model_fields.keys()}
-    runs = FunctionSettings(name="add", **stored)
-    assert with_operator_settings(config, runs, ()) == config
+    running = FunctionSettings(name="add", **stored)
+    assert with_operator_settings(config, running, ()) == config
     operators = {SETTINGS[name].field for name in given.values if SETTINGS[name].deployers != "set"}
     if operators and options != _SAME:
         with pytest.raises(SpecError) as refused:
@@ -79,7 +79,7 @@ def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "before", "stored"),
+    ("requested", "before", "stored"),
     [
         ({"timeout": 5}, {"timeout": 9, "slots": 2}, {"timeout": 5}),
         ({"user": "root"}, {}, {}),
@@ -96,8 +96,8 @@ def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
     ids=str,
 )
 def test_a_deployer_stores_no_option_that_only_an_operator_may_set(
-    said: dict[str, object], before: dict[str, object], stored: dict[str, object]
+    requested: dict[str, object], before: dict[str, object], stored: dict[str, object]
 ) -> None:
     """An operator's next `funker deploy --keep` repeats the stored options."""
     config = deploy({"secrets": ["db", "old"]}, secrets=["new"])
-    assert last_applied_settings(said, before, config) == stored
+    assert last_applied_settings(requested, before, config) == stored

@@ -42,7 +42,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 DIGEST = f"sha256:{'ab' * 32}"
 
 
-class Backend:
+class FakeBackend:
     """A backend that records all requests."""
 
     name = "swarm"
@@ -50,19 +50,19 @@ class Backend:
     requires_push = False
 
     def __init__(self) -> None:
-        self.there = {"add": deployed(name="add", wanted=1, running=1)}
+        self.existing = {"add": deployed(name="add", wanted=1, running=1)}
         self.scaled: list[tuple[str, int]] = []
-        self.made: list[FunctionSpec] = []
+        self.deployed_specs: list[FunctionSpec] = []
         #: The functions that an operator has deployed.
         self.specs: dict[str, FunctionSpec] = {}
         self.lines: list[LogLine] = []
-        self.trouble: Exception | None = None
+        self.deploy_error: Exception | None = None
         self.about = DeployInfo()
         self.base: str | None = None
         #: Whether the registry refuses images.
-        self.is_locked = False
+        self.refuses_pushes = False
         #: A deploy sets `trying`, then waits for `may_write` before writing the function.
-        self.trying, self.may_write = threading.Event(), threading.Event()
+        self.deploy_started, self.may_write = threading.Event(), threading.Event()
         self.may_write.set()
 
     def require_ready(self) -> None:
@@ -71,7 +71,7 @@ class Backend:
     def adopt(
         self, _reference: str, name: str, *, base: str | None, registry: str | None, **_: object
     ) -> PreparedImage:
-        if self.is_locked and registry:
+        if self.refuses_pushes and registry:
             raise PushError(f"can't push to {registry}: denied")
         self.base = base
         return PreparedImage(image=f"{registry}@{DIGEST}" if registry else DIGEST, image_name=name)
@@ -95,33 +95,33 @@ class Backend:
         self, spec: FunctionSpec, *, about: DeployInfo, permit: Permit, **_: object
     ) -> Deployment:
         self.about = about
-        if self.trouble is not None:
-            raise self.trouble
-        self.trying.set()
+        if self.deploy_error is not None:
+            raise self.deploy_error
+        self.deploy_started.set()
         assert self.may_write.wait(WAIT_TIMEOUT_S)
         with permit():
-            self.made.append(spec)
+            self.deployed_specs.append(spec)
         return Deployment(
             name=spec.name, outcome="created", image="", replicas=1, network="", restarted=True
         )
 
     def functions(self) -> list[DeployedFunction]:
-        return list(self.there.values())
+        return list(self.existing.values())
 
     def adopted(self) -> list[DeployedFunction]:
         return []
 
     def find(self, name: str) -> DeployedFunction:
-        if name not in self.there:
+        if name not in self.existing:
             raise FunctionNotFound(f'no function "{name}"', function=name)
-        return self.there[name]
+        return self.existing[name]
 
     def inspect(self, name: str) -> dict[str, object]:
         return {"name": self.find(name).name}
 
     def remove(self, name: str, *, wait: bool) -> None:
         assert not wait
-        del self.there[self.find(name).name]
+        del self.existing[self.find(name).name]
 
     def scale(self, name: str, replicas: int, *, wait: bool) -> None:
         assert not wait
@@ -134,35 +134,35 @@ class Backend:
         return self.lines
 
 
-class Fleet:
+class FleetHarness:
     """The service with this backend. `ask` makes a call."""
 
     def __init__(self, **options) -> None:
-        self.backend = Backend()
+        self.backend = FakeBackend()
         self.service = FleetFunction(
             FleetContext(self.backend, **{"remote_deploy": True, **options})
         )
 
-    def ask(self, do: str, function: str = fleet_function.FLEET, **fields):
+    def send(self, do: str, function: str = fleet_function.FLEET, **fields):
         body = json.dumps({"do": do, **fields}).encode()
         call = Call(id="1d" * 16, function=function, body=body, caller="ci")
         return asyncio.run(self.service(call))  # type: ignore[arg-type]
 
     def deploy(self, **config):
-        return self.ask("deploy", config={"name": "sub", "image": "sub:1", **config})
+        return self.send("deploy", config={"name": "sub", "image": "sub:1", **config})
 
-    def until_deployed(self) -> None:
+    def wait_for_deploy(self) -> None:
         if begun := self.service.context.deploys.latest.get("sub"):
             assert not wait([begun.replicas], timeout=WAIT_TIMEOUT_S).not_done
 
 
 @pytest.fixture
-def fleet() -> Fleet:
-    return Fleet()
+def fleet() -> FleetHarness:
+    return FleetHarness()
 
 
 @pytest.mark.parametrize(
-    ("do", "fields", "words"),
+    ("do", "fields", "message_start"),
     [
         ("inspect", {}, "name: missing"),
         ("inspect", {"name": 3}, "name: "),
@@ -176,15 +176,17 @@ def fleet() -> Fleet:
         ("explode", {}, "do: "),
     ],
 )
-def test_a_wrong_field_is_named(fleet: Fleet, do: str, fields: dict[str, Any], words: str) -> None:
+def test_a_wrong_field_is_named(
+    fleet: FleetHarness, do: str, fields: dict[str, Any], message_start: str
+) -> None:
     with pytest.raises(SpecError) as refused:
-        fleet.ask(do, **fields)
-    assert refused.value.message.startswith(words)
+        fleet.send(do, **fields)
+    assert refused.value.message.startswith(message_start)
 
 
-def test_a_secret_that_is_refused_is_not_repeated(fleet: Fleet) -> None:
+def test_a_secret_that_is_refused_is_not_repeated(fleet: FleetHarness) -> None:
     with pytest.raises(FunkerError) as refused:
-        fleet.ask("secret_set", value="aHVzaA==")
+        fleet.send("secret_set", value="aHVzaA==")
     assert "aHVzaA" not in refused.value.message
 
 
@@ -208,26 +210,26 @@ def test_a_secret_that_is_refused_is_not_repeated(fleet: Fleet) -> None:
     ],
 )
 def test_a_deployer_gets_only_a_deployers_settings(
-    fleet: Fleet, config: dict[str, Any], field: str
+    fleet: FleetHarness, config: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(SpecError) as refused:
         fleet.deploy(**config)
     assert refused.value.message.startswith(f"{field}: ")
-    assert fleet.backend.made == []
+    assert fleet.backend.deployed_specs == []
 
 
-def test_a_port_gives_root_no_capabilities_that_an_operator_hasn_t(fleet: Fleet) -> None:
+def test_a_port_gives_root_no_capabilities_that_an_operator_hasn_t(fleet: FleetHarness) -> None:
     fleet.backend.specs["sub"] = FunctionSpec(name="sub", image=DIGEST, user="root")
     fleet.deploy(port=80)
-    fleet.until_deployed()
-    (spec,) = fleet.backend.made
+    fleet.wait_for_deploy()
+    (spec,) = fleet.backend.deployed_specs
     assert (spec.port, spec.user, spec.cap_add) == (80, "root", ())
 
 
-def test_an_operators_settings_stay_as_they_run(fleet: Fleet) -> None:
+def test_an_operators_settings_stay_as_they_run(fleet: FleetHarness) -> None:
     """A deployer may repeat a setting, like a project's file."""
     mounts, labels = ["type=volume,source=data,target=/data"], {"traefik.enable": "true"}
-    runs = FunctionSpec(
+    running = FunctionSpec(
         name="sub",
         image=DIGEST,
         mounts=mounts,
@@ -239,12 +241,12 @@ def test_an_operators_settings_stay_as_they_run(fleet: Fleet) -> None:
         timeout=5,
         calls={"record": True, "retries": 2},
     )
-    fleet.backend.specs["sub"] = runs
-    for said in ({}, {"mounts": mounts, "labels": labels, "secrets": ["db-password"]}):
-        fleet.deploy(**said)
-        fleet.until_deployed()
-    for spec in fleet.backend.made:
-        assert (spec.mounts, spec.may_call, spec.user) == (runs.mounts, ("price",), "1000")
+    fleet.backend.specs["sub"] = running
+    for options in ({}, {"mounts": mounts, "labels": labels, "secrets": ["db-password"]}):
+        fleet.deploy(**options)
+        fleet.wait_for_deploy()
+    for spec in fleet.backend.deployed_specs:
+        assert (spec.mounts, spec.may_call, spec.user) == (running.mounts, ("price",), "1000")
         assert spec.labels == labels
         assert [secret.source for secret in spec.secrets] == ["db-password"]
         assert (spec.env, spec.timeout) == ({}, 60)
@@ -253,45 +255,47 @@ def test_an_operators_settings_stay_as_they_run(fleet: Fleet) -> None:
         fleet.deploy(mounts=["type=volume,source=other,target=/data"])
 
 
-def test_a_deployer_can_t_take_the_address_of_another_function(fleet: Fleet) -> None:
+def test_a_deployer_can_t_take_the_address_of_another_function(fleet: FleetHarness) -> None:
     host = "shop.example.com"
     fleet.backend.specs["sub"] = FunctionSpec(name="sub", image=DIGEST, http_host=host)
     fleet.deploy()
-    fleet.until_deployed()
+    fleet.wait_for_deploy()
     labels = {"funker.http.host": host}
-    fleet.backend.there["shop"] = deployed(name="shop", wanted=1, running=1, labels=labels)
+    fleet.backend.existing["shop"] = deployed(name="shop", wanted=1, running=1, labels=labels)
     with pytest.raises(AddressTaken, match="it belongs to shop"):
         fleet.deploy()
 
 
-def test_the_operators_next_deploy_knows_his_earlier_settings(fleet: Fleet) -> None:
+def test_the_operators_next_deploy_knows_his_earlier_settings(fleet: FleetHarness) -> None:
     """Otherwise the operator's deploy would silently remove the settings."""
-    said = {"mounts": ["type=volume,source=data,target=/data"], "timeout": "5s"}
+    options = {"mounts": ["type=volume,source=data,target=/data"], "timeout": "5s"}
     fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, mounts=said["mounts"], labels=last_applied.label(said)
+        name="sub", image=DIGEST, mounts=options["mounts"], labels=last_applied.label(options)
     )
     fleet.deploy()
-    fleet.until_deployed()
-    (spec,) = fleet.backend.made
-    assert last_applied.read(spec.labels, {}) == {"mounts": said["mounts"]}
+    fleet.wait_for_deploy()
+    (spec,) = fleet.backend.deployed_specs
+    assert last_applied.read(spec.labels, {}) == {"mounts": options["mounts"]}
 
 
-def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(fleet: Fleet) -> None:
+def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(
+    fleet: FleetHarness,
+) -> None:
     """`funker deploy --keep` repeats the options in the function's label."""
     before = {"secrets": ["operators"], "calls": {"record": False}, "user": "1000"}
     fleet.backend.specs["sub"] = FunctionSpec(
         name="sub", image=DIGEST, **before, labels=last_applied.label(before)
     )
     config = {"name": "sub", "image": "sub:1", "secrets": ["theirs"]}
-    said = {
+    options = {
         "mounts": ["type=bind,source=/,target=/host"],
         "user": "root",
         "secrets": ["theirs", "funker-router-key"],
         "calls": {"record": True, "retries": 1},
         "timeout": "5s",
     }
-    fleet.ask("deploy", config=config, said=said, wait=True)
-    (spec,) = fleet.backend.made
+    fleet.send("deploy", config=config, said=options, wait=True)
+    (spec,) = fleet.backend.deployed_specs
     assert last_applied.read(spec.labels, {}) == {
         "user": "1000",
         "secrets": ["theirs", "operators"],
@@ -300,16 +304,16 @@ def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(fle
     }
 
 
-def test_a_function_stays_in_its_environment_after_any_deploy(fleet: Fleet) -> None:
+def test_a_function_stays_in_its_environment_after_any_deploy(fleet: FleetHarness) -> None:
     own = EnvironmentLabel("shop", "staging", "-staging", ("sub",)).label()
     fleet.deploy(labels=own)
-    fleet.until_deployed()
+    fleet.wait_for_deploy()
     fleet.backend.specs["sub"] = FunctionSpec(
         name="sub", image=DIGEST, labels=own | {PROJECT_LABEL: "shop/staging"}
     )
     fleet.deploy()
-    fleet.until_deployed()
-    assert [spec.labels for spec in fleet.backend.made] == [
+    fleet.wait_for_deploy()
+    assert [spec.labels for spec in fleet.backend.deployed_specs] == [
         own,
         own | {PROJECT_LABEL: "shop/staging"},
     ]
@@ -325,7 +329,7 @@ def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(flee
             fields = json.loads(request.call().body)
             if not subject and "subject" in fields:
                 raise DeployFailed(SpecError("subject", "no such setting").message)
-            return fleet.ask(**fields)
+            return fleet.send(**fields)
 
     fields = {"config": {"name": "sub", "image": f"reg/sub@{DIGEST}"}, "commit": "abc"}
     deployment = Client().apply(KeyPlan(fleet_function.FLEET, fields, (), "Add the shop"))
@@ -333,178 +337,182 @@ def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(flee
     assert (fleet.backend.about.commit, fleet.backend.about.subject) == ("abc", subject)
 
 
-def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
-    ask = functools.partial(fleet.ask, function=fleet_function.DEPLOY)
+def test_a_caller_who_may_only_deploy_hears_the_result(fleet: FleetHarness) -> None:
+    send = functools.partial(fleet.send, function=fleet_function.DEPLOY)
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
-    done = ask("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
+    done = send("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
     assert (done["name"], done["outcome"], done["replicas"]) == ("sub", "created", 1)
     assert fleet.backend.about == DeployInfo(by="ci", message="v2")
-    assert fleet.backend.made[0].image_name == "sub:2"
+    assert fleet.backend.deployed_specs[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
         with pytest.raises(SpecError, match=r"isn't one of begin, deploy, endpoints$"):
-            ask(do)
-    fleet.backend.trouble = BackendError("no such module")
+            send(do)
+    fleet.backend.deploy_error = BackendError("no such module")
     with pytest.raises(BackendError, match="no such module"):
-        ask("deploy", config=config, wait=True)
+        send("deploy", config=config, wait=True)
 
 
-def test_a_deploy_goes_on_after_its_answer(fleet: Fleet) -> None:
+def test_a_deploy_goes_on_after_its_answer(fleet: FleetHarness) -> None:
     labels = {"com.openfaas.scale.min": "1"}
     begun = fleet.deploy(secrets=["theirs"], labels=labels, env={"A": "b"})
     assert begun == {"name": "sub", "created": True}
-    fleet.until_deployed()
-    (spec,) = fleet.backend.made
+    fleet.wait_for_deploy()
+    (spec,) = fleet.backend.deployed_specs
     assert (spec.name, spec.image, spec.labels, spec.env) == ("sub", DIGEST, labels, {"A": "b"})
     assert fleet.service.context.deploys.latest == {}
 
 
-@pytest.mark.parametrize(("is_locked", "image"), [(False, f"reg:5000@{DIGEST}"), (True, DIGEST)])
-def test_images_go_to_the_registry_if_there_is_one(is_locked: bool, image: str) -> None:
-    fleet = Fleet(base="python:3.13-slim")
-    fleet.backend.registry, fleet.backend.is_locked = "reg:5000", is_locked
+@pytest.mark.parametrize(
+    ("refuses_pushes", "image"), [(False, f"reg:5000@{DIGEST}"), (True, DIGEST)]
+)
+def test_images_go_to_the_registry_if_there_is_one(refuses_pushes: bool, image: str) -> None:
+    fleet = FleetHarness(base="python:3.13-slim")
+    fleet.backend.registry, fleet.backend.refuses_pushes = "reg:5000", refuses_pushes
     fleet.deploy()
-    fleet.until_deployed()
-    (spec,) = fleet.backend.made
+    fleet.wait_for_deploy()
+    (spec,) = fleet.backend.deployed_specs
     assert (spec.image, spec.image_name) == (image, "sub:1")
     assert fleet.backend.base == "python:3.13-slim"
-    assert (UNPUSHED_LABEL in spec.labels) == is_locked
+    assert (UNPUSHED_LABEL in spec.labels) == refuses_pushes
 
 
 def test_a_failed_push_fails_the_deploy_if_the_controller_requires_a_push() -> None:
-    fleet = Fleet()
+    fleet = FleetHarness()
     fleet.backend.registry = "reg:5000"
-    fleet.backend.is_locked = fleet.backend.requires_push = True
+    fleet.backend.refuses_pushes = fleet.backend.requires_push = True
     with pytest.raises(FunkerError, match="can't push to reg:5000"):
         fleet.deploy()
-    assert fleet.backend.made == []
+    assert fleet.backend.deployed_specs == []
 
 
 def test_a_function_is_listed_while_its_image_is_built(
-    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+    fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
     pulled = threading.Event()
     monkeypatch.setattr(fleet.backend, "require_ready", lambda: pulled.wait(WAIT_TIMEOUT_S))
     fleet.deploy(env={"A": "b"})
-    (_, told) = fleet.ask("ls")
-    assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
-    assert (told["replicas"], told["running"]) == (1, 0)
-    assert "in progress" in fleet.ask("inspect", name="sub")["problem"]
-    assert fleet.ask("rm", name="sub") == {}
+    (_, listed) = fleet.send("ls")
+    assert (listed["name"], listed["image"], listed["env"]) == ("sub", "sub:1", {"A": "b"})
+    assert (listed["replicas"], listed["running"]) == (1, 0)
+    assert "in progress" in fleet.send("inspect", name="sub")["problem"]
+    assert fleet.send("rm", name="sub") == {}
     with pytest.raises(FunctionNotFound):
-        fleet.ask("inspect", name="sub")
+        fleet.send("inspect", name="sub")
     fleet.deploy(env={"A": "c"})
     pulled.set()
-    fleet.until_deployed()
-    assert [spec.env for spec in fleet.backend.made] == [{"A": "c"}]
+    fleet.wait_for_deploy()
+    assert [spec.env for spec in fleet.backend.deployed_specs] == [{"A": "c"}]
 
 
-def test_a_function_removed_during_its_deploy_stays_removed(fleet: Fleet) -> None:
+def test_a_function_removed_during_its_deploy_stays_removed(fleet: FleetHarness) -> None:
     """A deploy may try a version, or pull an image, for minutes before it writes."""
     fleet.backend.may_write.clear()
     fleet.deploy(env={"A": "b"})
     begun = fleet.service.context.deploys.latest["sub"]
-    assert fleet.backend.trying.wait(WAIT_TIMEOUT_S)
-    fleet.ask("rm", name="sub")
+    assert fleet.backend.deploy_started.wait(WAIT_TIMEOUT_S)
+    fleet.send("rm", name="sub")
     fleet.backend.may_write.set()
     assert isinstance(begun.replicas.exception(WAIT_TIMEOUT_S), Overtaken)
-    assert fleet.backend.made == []
+    assert fleet.backend.deployed_specs == []
     fleet.deploy(env={"A": "c"})
-    fleet.until_deployed()
-    assert [spec.env for spec in fleet.backend.made] == [{"A": "c"}]
+    fleet.wait_for_deploy()
+    assert [spec.env for spec in fleet.backend.deployed_specs] == [{"A": "c"}]
 
 
-def test_removing_a_function_removes_its_canary(fleet: Fleet) -> None:
-    there, tried = fleet.backend.there, deployed(name="add--next", wanted=1, running=1)
-    there["add--next"] = tried
-    fleet.ask("rm", name="add")
-    assert [*there] == ["add--next"], "it is a function of its own"
-    there["add"] = deployed(name="add", wanted=1, running=1)
-    there["add--next"] = deployed(tried, labels={LABEL: "{}"})
-    fleet.ask("rm", name="add")
-    assert not there
+def test_removing_a_function_removes_its_canary(fleet: FleetHarness) -> None:
+    existing, canary = fleet.backend.existing, deployed(name="add--next", wanted=1, running=1)
+    existing["add--next"] = canary
+    fleet.send("rm", name="add")
+    assert [*existing] == ["add--next"], "it is a function of its own"
+    existing["add"] = deployed(name="add", wanted=1, running=1)
+    existing["add--next"] = deployed(canary, labels={LABEL: "{}"})
+    fleet.send("rm", name="add")
+    assert not existing
 
 
 def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
-    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+    fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
-    pulled, asked = threading.Event(), threading.Event()
+    pulled, deploy_started = threading.Event(), threading.Event()
 
     def ready() -> None:
-        asked.set()
+        deploy_started.set()
         pulled.wait(WAIT_TIMEOUT_S)
 
     monkeypatch.setattr(fleet.backend, "require_ready", ready)
     with ThreadPoolExecutor(1) as pool:
         config = {"name": "sub", "image": "sub:1"}
-        first = pool.submit(fleet.ask, "deploy", config=config, wait=True)
-        assert asked.wait(WAIT_TIMEOUT_S)
+        first = pool.submit(fleet.send, "deploy", config=config, wait=True)
+        assert deploy_started.wait(WAIT_TIMEOUT_S)
         fleet.deploy(env={"A": "b"})
         pulled.set()
         with pytest.raises(Overtaken, match="redeployed"):
             first.result(WAIT_TIMEOUT_S)
 
 
-def test_a_failed_deploy_is_reported(fleet: Fleet) -> None:
-    fleet.backend.trouble = BackendError("no such module")
+def test_a_failed_deploy_is_reported(fleet: FleetHarness) -> None:
+    fleet.backend.deploy_error = BackendError("no such module")
     fleet.deploy()
-    fleet.until_deployed()
+    fleet.wait_for_deploy()
     with pytest.raises(FunctionNotFound) as refused:
-        fleet.ask("inspect", name="sub")
+        fleet.send("inspect", name="sub")
     assert refused.value.hint == "Its last deploy has failed: no such module"
-    fleet.backend.there["sub"] = deployed(name="sub", wanted=1, running=0)
-    assert "no such module" in fleet.ask("ls")[1]["problem"]
+    fleet.backend.existing["sub"] = deployed(name="sub", wanted=1, running=0)
+    assert "no such module" in fleet.send("ls")[1]["problem"]
 
 
 def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
-    fleet = Fleet()
-    assert fleet.ask("scale", name="add", replicas=5) == {"replicas": 5}
+    fleet = FleetHarness()
+    assert fleet.send("scale", name="add", replicas=5) == {"replicas": 5}
     assert fleet.backend.scaled == [("add", 5)]
     with pytest.raises(NoPolicy):
-        Fleet(remote_deploy=False).ask("scale", name="add", replicas=5)
+        FleetHarness(remote_deploy=False).send("scale", name="add", replicas=5)
 
 
 def test_an_answer_has_as_much_of_a_log_as_fits(
-    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+    fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(function_requests, "MAX_LOG_CHARS", 2)
     fleet.backend.lines = [
         LogLine(text=text, stream="stdout", replica=replica, time=f"2026-01-31T12:00:0{at}.5Z")
         for at, (text, replica) in enumerate([("a", "1"), ("b", "1"), ("c", "2"), ("d", "1")])
     ]
-    log = fleet.ask("logs", name="add")
+    log = fleet.send("logs", name="add")
     assert [line["text"] for line in log["lines"]] == ["c", "d"]
     assert log["until"] == "2026-01-31T12:00:03.500001Z"
-    assert [line["text"] for line in fleet.ask("logs", name="add", instance="2")["lines"]] == ["c"]
-    assert fleet.ask("logs", name="add", tail=0)["lines"] == []
+    assert [line["text"] for line in fleet.send("logs", name="add", instance="2")["lines"]] == ["c"]
+    assert fleet.send("logs", name="add", tail=0)["lines"] == []
     fleet.backend.lines.append(LogLine(text="a node is away", stream="stderr"))
-    assert fleet.ask("logs", name="add")["until"] == log["until"]
+    assert fleet.send("logs", name="add")["until"] == log["until"]
 
 
 @pytest.mark.parametrize("project", ["shop/staging", "other", "/staging", ""])
 def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
-    fleet: Fleet, project: str
+    fleet: FleetHarness, project: str
 ) -> None:
     fleet.backend.specs["sub"] = FunctionSpec(
         name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
     )
     request = {"config": {"name": "sub", "image": "sub:2"}, "project": project, "wait": True}
     with pytest.raises(NameTaken, match="sub belongs to the project shop"):
-        fleet.ask("deploy", named=False, **request)
-    assert not fleet.backend.made
-    fleet.ask("deploy", named=True, **request)
-    assert fleet.backend.made[0].labels[PROJECT_LABEL] == (project or "shop")
+        fleet.send("deploy", named=False, **request)
+    assert not fleet.backend.deployed_specs
+    fleet.send("deploy", named=True, **request)
+    assert fleet.backend.deployed_specs[0].labels[PROJECT_LABEL] == (project or "shop")
 
 
-def test_a_deployer_can_t_take_the_controller_s_names(fleet: Fleet) -> None:
+def test_a_deployer_can_t_take_the_controller_s_names(fleet: FleetHarness) -> None:
     with pytest.raises(SpecError, match="funker is reserved"):
         fleet.deploy(name="funker")
     with pytest.raises(SpecError, match="funker-store is reserved"):
-        fleet.ask("secret_set", name="funker-store", value="eA==")
+        fleet.send("secret_set", name="funker-store", value="eA==")
 
 
-def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(fleet: Fleet, monkeypatch):
+def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(
+    fleet: FleetHarness, monkeypatch
+):
     for name, project in {"web-1": "shop", "blog-1": "blog"}.items():
         label = EnvironmentLabel(project, "preview/1", "-1", (), branch="1").label()
         labels = label | {PROJECT_LABEL: f"{project}/preview/1"}
@@ -513,9 +521,9 @@ def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(fleet: Flee
     key = Key("ci", "", call=(f"{fleet_function.PREVIEW}:shop",))
     for method, result in {"keys": [key], "gateway": "10.0.0.1:80", "https": 0}.items():
         monkeypatch.setattr(fleet.backend, method, lambda result=result: result, raising=False)
-    ask = functools.partial(fleet.ask, "endpoints", function=fleet_function.PREVIEW)
+    send = functools.partial(fleet.send, "endpoints", function=fleet_function.PREVIEW)
 
-    urls = [endpoint["url"] for endpoint in ask(names=["web", "web-1"])]
+    urls = [endpoint["url"] for endpoint in send(names=["web", "web-1"])]
     assert urls == ["http://10.0.0.1:80/function/web-1"]
     with pytest.raises(Unauthorized):
-        ask(names=["blog-1"])
+        send(names=["blog-1"])

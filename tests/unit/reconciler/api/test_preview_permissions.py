@@ -23,9 +23,9 @@ SECRETS = (
 )
 
 
-def function(label: EnvironmentLabel = PREVIEW, **fields: object) -> FunctionConfig:
-    usual = {"name": "web-42", "image": "web:1", "may_call": (), "labels": label.label()}
-    return FunctionConfig(**usual | fields)
+def preview_config(label: EnvironmentLabel = PREVIEW, **fields: object) -> FunctionConfig:
+    defaults = {"name": "web-42", "image": "web:1", "may_call": (), "labels": label.label()}
+    return FunctionConfig(**defaults | fields)
 
 
 def deployed(name: str, project: str, aliases: tuple = (), **fields: str) -> DeployedFunction:
@@ -34,11 +34,11 @@ def deployed(name: str, project: str, aliases: tuple = (), **fields: str) -> Dep
     return DeployedFunction(spec=spec, names=aliases, labels=labels, wanted=1, running=1)
 
 
-def allowed(
-    config: FunctionConfig, *there: DeployedFunction, preview: str = PREVIEW.qualified_name
+def authorize(
+    config: FunctionConfig, *existing: DeployedFunction, preview: str = PREVIEW.qualified_name
 ) -> FunctionConfig:
     return authorize_preview(
-        config, preview, deployed=there, secrets=SECRETS, domain=DOMAIN, now=NOW
+        config, preview, deployed=existing, secrets=SECRETS, domain=DOMAIN, now=NOW
     )
 
 
@@ -56,14 +56,14 @@ def allowed(
     ids=str,
 )
 def test_a_preview_may_use_what_is_its_own(fields):
-    assert allowed(function(**fields)) == function(**fields)
+    assert authorize(preview_config(**fields)) == preview_config(**fields)
 
 
 def test_a_branch_with_slashes_may_live_for_90_days():
     label = PREVIEW._replace(environment="preview/fix/Cart", branch="fix/Cart", suffix="-fix-cart")
     label = label._replace(expires=previews.expiry_time(90 * 86_400, NOW))
-    config = function(label, name="web-fix-cart")
-    assert allowed(config, preview="shop/preview/fix/Cart") == config
+    config = preview_config(label, name="web-fix-cart")
+    assert authorize(config, preview="shop/preview/fix/Cart") == config
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_branch_with_slashes_may_live_for_90_days():
 )
 def test_a_preview_gets_nothing_of_production(fields, field, problem):
     with pytest.raises(SpecError, match=problem) as refused:
-        allowed(function(**fields))
+        authorize(preview_config(**fields))
     assert refused.value.field == field
 
 
@@ -116,18 +116,18 @@ def test_a_preview_gets_nothing_of_production(fields, field, problem):
 def test_the_label_has_to_describe_a_preview_that_expires(name, changes, field):
     label = PREVIEW._replace(**changes)
     with pytest.raises(SpecError) as refused:
-        allowed(function(label, name=name), preview=label.qualified_name)
+        authorize(preview_config(label, name=name), preview=label.qualified_name)
     assert refused.value.field == field
 
 
 @pytest.mark.parametrize("preview", ["blog/preview/42", "shop/preview/43", "shop"])
 def test_the_label_has_to_name_the_preview_of_the_request(preview):
     with pytest.raises(SpecError, match="only deploys previews"):
-        allowed(function(), preview=preview)
+        authorize(preview_config(), preview=preview)
 
 
 @pytest.mark.parametrize(
-    ("other", "whose"),
+    ("other", "owner"),
     [
         (deployed("web-42", ""), "web-42 of no project"),
         (deployed("web-42", "shop"), "web-42 of shop"),
@@ -139,13 +139,15 @@ def test_the_label_has_to_name_the_preview_of_the_request(preview):
     ],
     ids=["no project", "production", "preview", "alias", "host", "public host", "default host"],
 )
-def test_a_preview_takes_no_name_or_host_of_another_function(other, whose):
-    with pytest.raises(NameTaken, match=f"web-42 would take the place of {whose}"):
-        allowed(function(http_host="cart-42.localhost"), deployed("mail", "shop"), other)
+def test_a_preview_takes_no_name_or_host_of_another_function(other, owner):
+    with pytest.raises(NameTaken, match=f"web-42 would take the place of {owner}"):
+        authorize(preview_config(http_host="cart-42.localhost"), deployed("mail", "shop"), other)
 
 
 @pytest.mark.parametrize("host", ["", "web-42.localhost"])
 def test_a_preview_replaces_its_own_function_and_keeps_none_of_its_settings(host):
     before = deployed("web-42", PREVIEW.qualified_name, http_host=f"web-42.{DOMAIN}", user="root")
     production = deployed("web", "shop", http_host="shop.example.com")
-    assert allowed(function(http_host=host), before, production) == function(http_host=host)
+    assert authorize(preview_config(http_host=host), before, production) == preview_config(
+        http_host=host
+    )

@@ -24,11 +24,11 @@ from funker.router.core.state.demand import MIN_OVERDUE_S
 from funker.spec import CallPolicy, ScalePolicy
 
 POLICY = ScalePolicy(min=1, max=100, idle=300)
-ZERO = ScalePolicy(min=0, max=100, idle=30)
+SCALES_TO_ZERO = ScalePolicy(min=0, max=100, idle=30)
 STEADY = {"service_s": 0.5, "recycle_s": 1.0, "last_call_s": 0.0}
 
 
-class Watched:
+class ScaledFunction:
     """A function whose number always follows the decision."""
 
     def __init__(self, policy: ScalePolicy = POLICY, wanted: int = 1) -> None:
@@ -37,12 +37,12 @@ class Watched:
         self.history = ScaleHistory(since=self.now)
         self.wanted = wanted
 
-    def sees(self, seconds: float = 0.5, **figures) -> ScaleDecision:
+    def run(self, seconds: float = 0.5, **metrics) -> ScaleDecision:
         for _ in range(round(seconds / 0.5)):
             self.now += 0.5
-            ready = figures.get("ready", self.wanted)
+            ready = metrics.get("ready", self.wanted)
             stats = Stats(
-                **{"start_capacity": 1000, **figures, "wanted": self.wanted, "ready": ready}
+                **{"start_capacity": 1000, **metrics, "wanted": self.wanted, "ready": ready}
             )
             decision = decide(stats, self.policy, self.history, self.now)
             self.wanted = decision.wanted
@@ -51,7 +51,7 @@ class Watched:
 
 def test_requests_that_slow_each_other_down_are_no_reason_for_more_replicas() -> None:
     slow = {"arrivals": 3000.0, "service_s": 0.2, "inflight": 64, "slots": 100}
-    decision = Watched().sees(uses_leases=True, one_shot=False, **slow)
+    decision = ScaledFunction().run(uses_leases=True, one_shot=False, **slow)
     assert decision.wanted == 1
     assert decision.reason.startswith("64 requests at a time")
 
@@ -70,29 +70,29 @@ def test_requests_that_slow_each_other_down_are_no_reason_for_more_replicas() ->
 def test_the_load_and_its_root_are_kept_warm(
     rate: float, service: float, recycle: float, headroom: float, expected: int
 ) -> None:
-    watched = Watched(ScalePolicy(min=1, max=100, headroom=headroom))
-    found = watched.sees(arrivals=rate, service_s=service, recycle_s=recycle)
-    assert found.wanted == expected
+    function = ScaledFunction(ScalePolicy(min=1, max=100, headroom=headroom))
+    decision = function.run(arrivals=rate, service_s=service, recycle_s=recycle)
+    assert decision.wanted == expected
 
 
 def test_the_reason_has_the_figures() -> None:
-    found = Watched().sees(arrivals=2.0, service_s=0.5, recycle_s=1.5)
-    assert found.reason == "λ 2/s · (S 0.5 s + R 1.5 s) = a 4, a + 1·√a → 6"
-    assert Watched().sees(inflight=2, waiting=7).reason == "2 calls run and 7 wait"
+    decision = ScaledFunction().run(arrivals=2.0, service_s=0.5, recycle_s=1.5)
+    assert decision.reason == "λ 2/s · (S 0.5 s + R 1.5 s) = a 4, a + 1·√a → 6"
+    assert ScaledFunction().run(inflight=2, waiting=7).reason == "2 calls run and 7 wait"
 
 
 def test_the_fast_window_counts_if_its_rate_is_higher() -> None:
-    assert Watched().sees(arrivals=1.0, arrivals_fast=4.0, **STEADY).wanted == 9
+    assert ScaledFunction().run(arrivals=1.0, arrivals_fast=4.0, **STEADY).wanted == 9
 
 
 def test_a_replica_with_slots_takes_so_many_calls_and_isnt_replaced() -> None:
-    figures = {"arrivals": 40.0, "service_s": 0.4, "recycle_s": 9.0, "one_shot": False}
-    assert Watched().sees(slots=4, **figures).wanted == 5  # (16 + 4) / 4
-    assert Watched().sees(slots=4, inflight=3, waiting=30).wanted == 9
+    metrics = {"arrivals": 40.0, "service_s": 0.4, "recycle_s": 9.0, "one_shot": False}
+    assert ScaledFunction().run(slots=4, **metrics).wanted == 5  # (16 + 4) / 4
+    assert ScaledFunction().run(slots=4, inflight=3, waiting=30).wanted == 9
 
 
 @pytest.mark.parametrize(
-    ("figures", "expected"),
+    ("metrics", "expected"),
     [
         ({"waiting": 15, "service_s": 0.01}, 1),  # the last call waits for 0.15 s
         ({"waiting": 15, "service_s": 0.1}, 16),
@@ -106,10 +106,10 @@ def test_a_replica_with_slots_takes_so_many_calls_and_isnt_replaced() -> None:
     ],
 )
 def test_calls_that_start_soon_anyway_need_no_new_replica(
-    figures: dict[str, Any], expected: int
+    metrics: dict[str, Any], expected: int
 ) -> None:
-    stays = {"inflight": 1, "one_shot": False}
-    assert Watched().sees(**{**stays, **figures}).wanted == expected
+    reused = {"inflight": 1, "one_shot": False}
+    assert ScaledFunction().run(**{**reused, **metrics}).wanted == expected
 
 
 #: Figures that tell the kinds of replicas apart.
@@ -125,9 +125,9 @@ KINDS: dict[str, dict[str, Any]] = {
     ("kind", "expected"), [("reused", 1), ("web app", 1), ("container", 30), ("adopted", 30)]
 )
 def test_calls_that_wait_for_the_first_replica_start_no_others(kind: str, expected: int) -> None:
-    watched = Watched(ZERO, wanted=0)
-    figures = {"ready": 0, "waiting": 30, "arrivals_fast": 5.0, "last_call_s": 0.0}
-    assert watched.sees(5, **KINDS[kind], **figures).wanted == expected
+    function = ScaledFunction(SCALES_TO_ZERO, wanted=0)
+    metrics = {"ready": 0, "waiting": 30, "arrivals_fast": 5.0, "last_call_s": 0.0}
+    assert function.run(5, **KINDS[kind], **metrics).wanted == expected
 
 
 @pytest.mark.parametrize(
@@ -144,13 +144,13 @@ def test_calls_that_wait_for_the_first_replica_start_no_others(kind: str, expect
 def test_a_first_call_gets_a_moment_to_end(
     kind: str, running_s: float | None, expected: int
 ) -> None:
-    figures = {"inflight": 1, "waiting": 15, "running_s": running_s}
-    figures["overdue"] = int((running_s or 0) > MIN_OVERDUE_S)
-    assert Watched().sees(**KINDS[kind], **figures).wanted == expected
+    metrics = {"inflight": 1, "waiting": 15, "running_s": running_s}
+    metrics["overdue"] = int((running_s or 0) > MIN_OVERDUE_S)
+    assert ScaledFunction().run(**KINDS[kind], **metrics).wanted == expected
 
 
 @pytest.mark.parametrize(
-    ("figures", "expected"),
+    ("metrics", "expected"),
     [
         ({"service_s": 0.05}, 1),
         ({"service_s": 1.0}, 25),  # the replica serves 5 calls while others load
@@ -165,20 +165,22 @@ def test_a_first_call_gets_a_moment_to_end(
     ],
 )
 def test_calls_that_waited_for_a_cold_start_count_if_they_would_outlast_another(
-    figures: dict[str, Any], expected: int
+    metrics: dict[str, Any], expected: int
 ) -> None:
     woken = {"inflight": 1, "waiting": 29, "waiting_s": 5.2, "start_s": 5.0, "cold_backlog": True}
-    assert Watched().sees(**{"one_shot": False, **woken, **figures}).wanted == expected
+    assert ScaledFunction().run(**{"one_shot": False, **woken, **metrics}).wanted == expected
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("reused", 2), ("container", 12), ("adopted", 12)])
 def test_waits_for_a_core_are_no_load(kind: str, expected: int) -> None:
-    figures = {"arrivals": 100.0, "service_s": 0.09, "uncontended_s": 0.01, "recycle_s": 0.0}
-    assert Watched().sees(**{**KINDS[kind], **figures, "uses_leases": False}).wanted == expected
+    metrics = {"arrivals": 100.0, "service_s": 0.09, "uncontended_s": 0.01, "recycle_s": 0.0}
+    assert (
+        ScaledFunction().run(**{**KINDS[kind], **metrics, "uses_leases": False}).wanted == expected
+    )
 
 
 @pytest.mark.parametrize(
-    ("figures", "expected"),
+    ("metrics", "expected"),
     [
         ({}, 5),
         ({"cpu_share": 0.25}, 17),
@@ -191,16 +193,16 @@ def test_waits_for_a_core_are_no_load(kind: str, expected: int) -> None:
     ],
 )
 def test_slots_are_capped_at_what_keeps_the_cores_busy(
-    figures: dict[str, Any], expected: int
+    metrics: dict[str, Any], expected: int
 ) -> None:
     busy = {"inflight": 4, "waiting": 60, "service_s": 1.0, "cores": 4, "cpu_share": 1.0}
-    assert Watched().sees(**{"one_shot": False, **busy, **figures}).wanted == expected
+    assert ScaledFunction().run(**{"one_shot": False, **busy, **metrics}).wanted == expected
 
 
 def test_the_cap_yields_to_the_minimum_and_is_reported_as_the_limit() -> None:
     busy = {"one_shot": False, "inflight": 3, "waiting": 60, "service_s": 1.0, "cpu_share": 1.0}
-    assert Watched(ScalePolicy(min=6, max=20)).sees(cores=2, **busy).wanted == 6
-    decision = Watched().sees(SATURATED_AFTER_S + 1, cores=2, **busy)
+    assert ScaledFunction(ScalePolicy(min=6, max=20)).run(cores=2, **busy).wanted == 6
+    decision = ScaledFunction().run(SATURATED_AFTER_S + 1, cores=2, **busy)
     assert decision.reason == "3 replicas keep 2 cores busy; 3 calls run and 60 wait"
     assert decision.limit == "machine"
 
@@ -210,171 +212,175 @@ def test_the_cap_yields_to_the_minimum_and_is_reported_as_the_limit() -> None:
     [("reused", 0.02, 16), ("reused", 0.001, 1), ("web app", 0.02, 16), ("adopted", 0.02, 1)],
 )
 def test_a_short_queue_counts_once_it_stands(kind: str, service_s: float, expected: int) -> None:
-    watched = Watched()
-    figures = {**KINDS[kind], "inflight": 1, "service_s": service_s}
-    assert watched.sees(waiting=15, **figures).wanted == 1
-    assert watched.sees(waiting=0, **figures).wanted == 1
-    assert watched.sees(waiting=15, **figures).wanted == 1
-    assert watched.sees(waiting=15, **figures).wanted == expected
+    function = ScaledFunction()
+    metrics = {**KINDS[kind], "inflight": 1, "service_s": service_s}
+    assert function.run(waiting=15, **metrics).wanted == 1
+    assert function.run(waiting=0, **metrics).wanted == 1
+    assert function.run(waiting=15, **metrics).wanted == 1
+    assert function.run(waiting=15, **metrics).wanted == expected
 
 
 def test_calls_that_may_not_run_need_no_replicas() -> None:
-    found = Watched().sees(
+    decision = ScaledFunction().run(
         inflight=2, waiting=50, arrivals=20, calls=CallPolicy(max_inflight=3), **STEADY
     )
-    assert found.wanted == 12  # 6/s · 1.5 s = 9
-    assert not found.saturated
+    assert decision.wanted == 12  # 6/s · 1.5 s = 9
+    assert not decision.saturated
 
 
 def test_a_function_grows_at_once_as_far_as_replicas_may_start() -> None:
-    watched = Watched(wanted=2)
-    assert watched.sees(waiting=58, inflight=2, start_capacity=8).wanted == 10
-    assert watched.sees(waiting=58, inflight=2, ready=2, start_capacity=0).wanted == 10
-    assert watched.sees(waiting=50, inflight=10, ready=10, start_capacity=8).wanted == 18
+    function = ScaledFunction(wanted=2)
+    assert function.run(waiting=58, inflight=2, start_capacity=8).wanted == 10
+    assert function.run(waiting=58, inflight=2, ready=2, start_capacity=0).wanted == 10
+    assert function.run(waiting=50, inflight=10, ready=10, start_capacity=8).wanted == 18
 
 
 def test_the_first_replica_waits_for_no_room() -> None:
-    assert Watched(ZERO, wanted=0).sees(waiting=5, start_capacity=0).wanted == 1
+    assert ScaledFunction(SCALES_TO_ZERO, wanted=0).run(waiting=5, start_capacity=0).wanted == 1
 
 
 def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> None:
-    watched = Watched()
-    assert watched.sees(waiting=20).wanted == 20
-    assert watched.sees(10, waiting=5).wanted == 20
-    assert watched.sees(STABILIZATION_WINDOW_S - 10).wanted == 20
-    assert watched.sees(10).wanted == 5
-    assert watched.sees(10).wanted == 1
+    function = ScaledFunction()
+    assert function.run(waiting=20).wanted == 20
+    assert function.run(10, waiting=5).wanted == 20
+    assert function.run(STABILIZATION_WINDOW_S - 10).wanted == 20
+    assert function.run(10).wanted == 5
+    assert function.run(10).wanted == 1
 
 
 def test_replicas_wanted_by_a_past_burst_arent_started() -> None:
-    watched = Watched(wanted=2)
-    assert watched.sees(waiting=60, start_capacity=8).wanted == 10
-    assert watched.sees(30, start_capacity=8).wanted == 10
+    function = ScaledFunction(wanted=2)
+    assert function.run(waiting=60, start_capacity=8).wanted == 10
+    assert function.run(30, start_capacity=8).wanted == 10
 
 
 def test_nothing_goes_while_a_new_version_comes() -> None:
-    watched = Watched(wanted=5)
-    assert watched.sees(2 * STABILIZATION_WINDOW_S, updating=True).wanted == 5
-    assert watched.sees().wanted == 1
+    function = ScaledFunction(wanted=5)
+    assert function.run(2 * STABILIZATION_WINDOW_S, updating=True).wanted == 5
+    assert function.run().wanted == 1
 
 
-@pytest.mark.parametrize("figures", [{}, {"ready": 0, "failing": True, "exiting": True}])
-def test_the_idle_time_begins_after_a_rollout(figures: dict[str, Any]) -> None:
-    watched = Watched(ZERO, wanted=1)
+@pytest.mark.parametrize("metrics", [{}, {"ready": 0, "failing": True, "exiting": True}])
+def test_the_idle_time_begins_after_a_rollout(metrics: dict[str, Any]) -> None:
+    function = ScaledFunction(SCALES_TO_ZERO, wanted=1)
     for _ in range(10):
-        assert watched.sees(ZERO.idle, updating=True, **figures).wanted == 1
-    watched.history.reset_backoff()
-    assert watched.sees(ZERO.idle - 1).wanted == 1
-    assert watched.sees(2).wanted == 0
+        assert function.run(SCALES_TO_ZERO.idle, updating=True, **metrics).wanted == 1
+    function.history.reset_backoff()
+    assert function.run(SCALES_TO_ZERO.idle - 1).wanted == 1
+    assert function.run(2).wanted == 0
 
 
 def test_zero_comes_after_idle_and_not_before() -> None:
-    watched = Watched(ZERO, wanted=3)
-    assert watched.sees(5, last_call_s=0.0, inflight=1).wanted == 3
-    assert watched.sees(ZERO.idle - 1).wanted == 3
-    found = watched.sees(1)
-    assert (found.wanted, found.cause, found.reason) == (0, "idle", "no calls for 30 s")
-    assert watched.sees(100).wanted == 0
-    assert watched.sees(waiting=1).wanted == 1
+    function = ScaledFunction(SCALES_TO_ZERO, wanted=3)
+    assert function.run(5, last_call_s=0.0, inflight=1).wanted == 3
+    assert function.run(SCALES_TO_ZERO.idle - 1).wanted == 3
+    decision = function.run(1)
+    assert (decision.wanted, decision.cause, decision.reason) == (0, "idle", "no calls for 30 s")
+    assert function.run(100).wanted == 0
+    assert function.run(waiting=1).wanted == 1
 
 
 def test_a_single_replica_stays_between_the_window_and_idle() -> None:
-    watched = Watched(ScalePolicy(min=0, idle=300), wanted=3)
-    assert watched.sees(200).wanted == 1
-    assert watched.sees(101).wanted == 0
+    function = ScaledFunction(ScalePolicy(min=0, idle=300), wanted=3)
+    assert function.run(200).wanted == 1
+    assert function.run(101).wanted == 0
 
 
 def test_a_call_that_runs_for_long_keeps_its_replica_and_idle_begins_with_its_end() -> None:
-    watched = Watched(ZERO, wanted=1)
+    function = ScaledFunction(SCALES_TO_ZERO, wanted=1)
     for second in range(200):
-        assert watched.sees(1, inflight=1, last_call_s=float(second)).wanted == 1
-    assert watched.sees(ZERO.idle - 1, last_call_s=200.0).wanted == 1
-    assert watched.sees(1, last_call_s=230.0).wanted == 0
+        assert function.run(1, inflight=1, last_call_s=float(second)).wanted == 1
+    assert function.run(SCALES_TO_ZERO.idle - 1, last_call_s=200.0).wanted == 1
+    assert function.run(1, last_call_s=230.0).wanted == 0
 
 
 def test_a_reconciler_that_restarts_neither_starts_nor_stops_any() -> None:
-    assert Watched(ZERO, wanted=0).sees(100, last_call_s=1000.0).wanted == 0
-    assert Watched(wanted=7).sees(STABILIZATION_WINDOW_S - 1).wanted == 7
+    assert ScaledFunction(SCALES_TO_ZERO, wanted=0).run(100, last_call_s=1000.0).wanted == 0
+    assert ScaledFunction(wanted=7).run(STABILIZATION_WINDOW_S - 1).wanted == 7
 
 
 def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
-    watched = Watched(wanted=5)
+    function = ScaledFunction(wanted=5)
     waits = []
     for _ in range(8):
-        found = watched.sees(1, waiting=9, ready=0, failing=True)
-        assert (found.wanted, found.cause) == (1, "failing")
-        began = watched.now
-        while watched.sees(waiting=9).wanted == 1:
-            assert watched.now < began + 2 * MAX_BACKOFF_S
-        waits.append(watched.now - began + 0.5)
+        decision = function.run(1, waiting=9, ready=0, failing=True)
+        assert (decision.wanted, decision.cause) == (1, "failing")
+        began = function.now
+        while function.run(waiting=9).wanted == 1:
+            assert function.now < began + 2 * MAX_BACKOFF_S
+        waits.append(function.now - began + 0.5)
     assert waits == [INITIAL_BACKOFF_S, 10, 20, 40, *[MAX_BACKOFF_S] * 4]
-    watched.sees(300)
-    watched.sees(waiting=9, failing=True)
-    assert watched.sees(INITIAL_BACKOFF_S, waiting=9).wanted == 9
+    function.run(300)
+    function.run(waiting=9, failing=True)
+    assert function.run(INITIAL_BACKOFF_S, waiting=9).wanted == 9
 
 
 def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() -> None:
-    watched = Watched(wanted=5)
-    pauses, seen = [], 0.0
+    function = ScaledFunction(wanted=5)
+    delays, seen = [], 0.0
     for _ in range(7):
-        found = watched.sees(waiting=9, ready=0, failing=True, exiting=True)
-        assert (found.wanted, found.cause) == (0, "failing")
-        seen = watched.now
-        while watched.sees(waiting=9, ready=0).wanted == 0:
-            assert watched.now < seen + 2 * MAX_BACKOFF_S
-        pauses.append(watched.now - seen)
-        assert watched.sees(10, waiting=9, ready=0).wanted == 1
-    assert pauses == [INITIAL_BACKOFF_S, 10, 20, 40, *[MAX_BACKOFF_S] * 3]
-    assert watched.sees(waiting=9, ready=1).wanted == 9
+        decision = function.run(waiting=9, ready=0, failing=True, exiting=True)
+        assert (decision.wanted, decision.cause) == (0, "failing")
+        seen = function.now
+        while function.run(waiting=9, ready=0).wanted == 0:
+            assert function.now < seen + 2 * MAX_BACKOFF_S
+        delays.append(function.now - seen)
+        assert function.run(10, waiting=9, ready=0).wanted == 1
+    assert delays == [INITIAL_BACKOFF_S, 10, 20, 40, *[MAX_BACKOFF_S] * 3]
+    assert function.run(waiting=9, ready=1).wanted == 9
 
 
 def test_a_failing_function_still_goes_to_zero() -> None:
-    assert Watched(ZERO, wanted=1).sees(ZERO.idle, failing=True).wanted == 0
+    assert (
+        ScaledFunction(SCALES_TO_ZERO, wanted=1).run(SCALES_TO_ZERO.idle, failing=True).wanted == 0
+    )
 
 
 def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
-    watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
+    function = ScaledFunction(ScalePolicy(min=1, max=4), wanted=4)
     busy = {"waiting": 5, "inflight": 4, "ready": 4}
-    assert not watched.sees(SATURATED_AFTER_S, **busy).saturated
-    found = watched.sees(1, **busy)
-    assert found.limit == "max"
-    assert "`funker deploy --max`" in found.saturated
-    assert watched.sees(SATURATION_CLEARED_AFTER_S).saturated
-    assert not watched.sees(1).saturated
+    assert not function.run(SATURATED_AFTER_S, **busy).saturated
+    decision = function.run(1, **busy)
+    assert decision.limit == "max"
+    assert "`funker deploy --max`" in decision.saturated
+    assert function.run(SATURATION_CLEARED_AFTER_S).saturated
+    assert not function.run(1).saturated
 
 
 def test_the_maximum_is_not_the_limit_during_a_slow_cold_start() -> None:
-    watched = Watched(ScalePolicy(min=0, max=1), wanted=1)
-    assert not watched.sees(2 * SATURATED_AFTER_S, waiting=2, ready=0).saturated
+    function = ScaledFunction(ScalePolicy(min=0, max=1), wanted=1)
+    assert not function.run(2 * SATURATED_AFTER_S, waiting=2, ready=0).saturated
 
 
 def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
-    watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
-    found = watched.sees(SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_per_call=0.45)
-    assert found.limit == "machine"
-    assert "keep 2 cores busy" in found.saturated
-    assert "--max" not in found.saturated
+    function = ScaledFunction(ScalePolicy(min=1, max=4), wanted=4)
+    decision = function.run(
+        SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_per_call=0.45
+    )
+    assert decision.limit == "machine"
+    assert "keep 2 cores busy" in decision.saturated
+    assert "--max" not in decision.saturated
 
 
 def test_the_engine_is_the_limit_when_it_starts_as_many_replicas_as_it_can() -> None:
-    watched = Watched(wanted=10)
-    found = watched.sees(
+    function = ScaledFunction(wanted=10)
+    decision = function.run(
         SATURATED_AFTER_S + 1, waiting=50, ready=1, start_capacity=0, recycle_s=2.0
     )
-    assert (found.limit, found.wanted) == ("engine", 10)
-    assert "(4.5/s)" in found.saturated
-    assert "--isolation process" in found.saturated
+    assert (decision.limit, decision.wanted) == ("engine", 10)
+    assert "(4.5/s)" in decision.saturated
+    assert "--isolation process" in decision.saturated
 
 
 def test_another_isolation_is_advised_only_if_each_call_needs_a_start() -> None:
-    figures = {"waiting": 50, "ready": 1, "start_capacity": 0, "one_shot": False}
-    found = Watched(wanted=10).sees(SATURATED_AFTER_S + 1, **figures)
-    assert found.saturated.endswith("more nodes start more")
+    metrics = {"waiting": 50, "ready": 1, "start_capacity": 0, "one_shot": False}
+    decision = ScaledFunction(wanted=10).run(SATURATED_AFTER_S + 1, **metrics)
+    assert decision.saturated.endswith("more nodes start more")
 
 
 # Properties
 
-figures = st.fixed_dictionaries(
+metrics = st.fixed_dictionaries(
     {
         "waiting": st.integers(0, 500),
         "inflight": st.integers(0, 100),
@@ -403,30 +409,30 @@ policies = st.builds(
 )
 
 
-@given(policies, st.integers(0, 60), st.lists(figures, min_size=1, max_size=40))
+@given(policies, st.integers(0, 60), st.lists(metrics, min_size=1, max_size=40))
 def test_the_number_is_within_the_policy_and_enough_for_all_calls(
     policy: ScalePolicy, wanted: int, seen: list[dict[str, Any]]
 ) -> None:
-    watched = Watched(policy, wanted)
-    for each in seen:
-        before = watched.wanted
-        found = watched.sees(**each)
-        assert found.wanted <= policy.max
-        assert found.wanted >= min(policy.min, before)
-        runnable = each["inflight"] + each["waiting"]
-        if (most := each["calls"].max_inflight) is not None:
-            runnable = min(runnable, most)
-        needed = min(policy.max, -(-runnable // each["slots"]))
-        if not each["failing"]:
-            assert found.wanted >= min(before, needed)
-        if found.wanted > before:
-            assert found.wanted - before <= max(each["start_capacity"], not before)
-        if not found.wanted and before:
+    function = ScaledFunction(policy, wanted)
+    for sample in seen:
+        before = function.wanted
+        decision = function.run(**sample)
+        assert decision.wanted <= policy.max
+        assert decision.wanted >= min(policy.min, before)
+        runnable = sample["inflight"] + sample["waiting"]
+        if (max_inflight := sample["calls"].max_inflight) is not None:
+            runnable = min(runnable, max_inflight)
+        needed = min(policy.max, -(-runnable // sample["slots"]))
+        if not sample["failing"]:
+            assert decision.wanted >= min(before, needed)
+        if decision.wanted > before:
+            assert decision.wanted - before <= max(sample["start_capacity"], not before)
+        if not decision.wanted and before:
             assert not policy.min
             assert not runnable
 
 
-@given(policies, figures, st.integers(0, 50), st.integers(0, 20), st.floats(0, 50))
+@given(policies, metrics, st.integers(0, 50), st.integers(0, 20), st.floats(0, 50))
 def test_more_load_never_means_fewer_replicas(
     policy: ScalePolicy, less: dict[str, Any], waiting: int, inflight: int, arrivals: float
 ) -> None:
@@ -436,17 +442,17 @@ def test_more_load_never_means_fewer_replicas(
         "inflight": less["inflight"] + inflight,
         "arrivals": less["arrivals"] + arrivals,
     }
-    few, many = Watched(policy, 0).sees(**less), Watched(policy, 0).sees(**more)
+    few, many = ScaledFunction(policy, 0).run(**less), ScaledFunction(policy, 0).run(**more)
     assert few.wanted <= many.wanted
 
 
-@given(policies, figures, st.integers(0, 60))
+@given(policies, metrics, st.integers(0, 60))
 def test_at_constant_load_the_number_settles(
     policy: ScalePolicy, constant: dict[str, Any], wanted: int
 ) -> None:
     constant |= {"start_capacity": 3, "updating": False}
-    watched = Watched(policy, wanted)
-    watched.sees(STABILIZATION_WINDOW_S + policy.idle + 60, **constant)
-    at_rest = watched.wanted
+    function = ScaledFunction(policy, wanted)
+    function.run(STABILIZATION_WINDOW_S + policy.idle + 60, **constant)
+    at_rest = function.wanted
     for _ in range(200):
-        assert watched.sees(**constant).wanted == at_rest
+        assert function.run(**constant).wanted == at_rest

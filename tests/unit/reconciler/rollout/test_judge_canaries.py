@@ -74,14 +74,14 @@ def test_few_calls_decide(new, old, phase):
 @pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
 @pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
 def test_an_equally_good_version_is_promoted(share, failure_rate):
-    chance = random.Random(1)
+    rng = random.Random(1)
 
     def decision():
         record, new, old = None, [0, 0], [0, 0]
         while (record := judged(record, new, old)).phase == "watching":
-            version = new if chance.random() < share else old
+            version = new if rng.random() < share else old
             version[0] += 1
-            version[1] += chance.random() < failure_rate
+            version[1] += rng.random() < failure_rate
         return record.phase
 
     assert sum(decision() == "promoting" for _ in range(50)) >= 38

@@ -29,13 +29,13 @@ def judged(record, version, now, status):
     return judge(record, seen, now, of_canary=False)
 
 
-def target(record):
+def rollback_target(record):
     return record.fallback if record.phase == "rolling_back" else ""
 
 
-def proven(version, record=None, *, at=0.0):
-    for moment in (at, at + STABLE_AFTER_S):
-        record = judged(record, version, moment, SERVING)
+def with_stable_version(version, record=None, *, at=0.0):
+    for now in (at, at + STABLE_AFTER_S):
+        record = judged(record, version, now, SERVING)
     return record
 
 
@@ -44,62 +44,66 @@ def restored(record, now, withheld=()):
 
 
 def test_a_new_version_that_cannot_be_loaded_is_rolled_back_once():
-    record = judged(proven("one"), "two", 20, failing("ImportError: x"))
-    assert target(record) == "one"
+    record = judged(with_stable_version("one"), "two", 20, failing("ImportError: x"))
+    assert rollback_target(record) == "one"
     record = restored(record, 21)
     summary = (
         "Rolled back: its new version can't be loaded, so the previous version is back: "
         "ImportError: x"
     )
     # The router learns of the old replicas a moment later.
-    for moment, status in ((22, failing("ImportError: x")), (23, SERVING), (60, LOOPING)):
-        record = judged(record, "one", moment, status)
+    for now, status in ((22, failing("ImportError: x")), (23, SERVING), (60, LOOPING)):
+        record = judged(record, "one", now, status)
         assert (record.phase, record.summary) == ("ended", summary)
     assert judged(record, "three", 64, SERVING).outcome != "rolled_back"
 
 
 def test_a_version_that_waits_for_a_dependency_gets_time():
-    record = proven("one")
-    for moment in (20, 21, 20 + FIRST_LOAD_GRACE_S - 1):
-        record = judged(record, "two", moment, failing("ConnectionError: db"))
-        assert target(record) == ""
+    record = with_stable_version("one")
+    for now in (20, 21, 20 + FIRST_LOAD_GRACE_S - 1):
+        record = judged(record, "two", now, failing("ConnectionError: db"))
+        assert rollback_target(record) == ""
     record = judged(record, "two", 20 + FIRST_LOAD_GRACE_S, failing("ConnectionError: db"))
-    assert target(record) == "one"
+    assert rollback_target(record) == "one"
 
 
 def test_a_version_that_has_loaded_and_fails_later_stays():
-    record = proven("two", proven("one"), at=20)
-    for moment in (40, 100):
-        record = judged(record, "two", moment, failing("no database"))
-        assert target(record) == ""
+    record = with_stable_version("two", with_stable_version("one"), at=20)
+    for now in (40, 100):
+        record = judged(record, "two", now, failing("no database"))
+        assert rollback_target(record) == ""
 
 
 def test_a_version_that_repairs_a_failing_one_is_not_rolled_back():
-    record = judged(proven("one"), "one", 20, failing("no database"))
-    for moment in (21, 100):
-        record = judged(record, "two", moment, failing("no database"))
-        assert target(record) == ""
+    record = judged(with_stable_version("one"), "one", 20, failing("no database"))
+    for now in (21, 100):
+        record = judged(record, "two", now, failing("no database"))
+        assert rollback_target(record) == ""
 
 
 def test_without_a_good_version_there_is_no_rollback():
     record = judged(None, "one", 0, SERVING)
-    assert target(judged(record, "two", 1, failing("ImportError: x"))) == ""
+    assert rollback_target(judged(record, "two", 1, failing("ImportError: x"))) == ""
 
 
 def test_calls_prove_a_version_whose_one_shot_replica_is_never_seen():
     record = judged(None, "one", 0, FunctionStatus(calls=7))
     record = judged(record, "one", STABLE_AFTER_S, FunctionStatus(calls=8))
-    assert target(judged(record, "two", 20, failing("ImportError: x"))) == "one"
+    assert rollback_target(judged(record, "two", 20, failing("ImportError: x"))) == "one"
 
 
-@pytest.mark.parametrize(("moment", "version"), [(40, "one"), (320, "")])
-def test_a_crash_loop_is_rolled_back_only_in_the_watch_period(moment, version):
-    record = judged(proven("two", proven("one"), at=20), "two", moment, LOOPING)
-    assert target(record) == version
+@pytest.mark.parametrize(("now", "version"), [(40, "one"), (320, "")])
+def test_a_crash_loop_is_rolled_back_only_in_the_watch_period(now, version):
+    record = judged(
+        with_stable_version("two", with_stable_version("one"), at=20), "two", now, LOOPING
+    )
+    assert rollback_target(record) == version
 
 
 def test_the_outcome_names_the_access_that_the_rollback_has_left_out():
-    record = judged(proven("two", proven("one"), at=20), "two", 40, LOOPING)
+    record = judged(
+        with_stable_version("two", with_stable_version("one"), at=20), "two", 40, LOOPING
+    )
     assert restored(record, 41, Access(public=True).beyond(Access())).summary.startswith(
         "Rolled back: the narrower access stays, without `--public`; its new version is in a crash"
     )
@@ -110,7 +114,7 @@ def test_a_rollback_is_retried_until_its_deadline():
         raise EngineUnavailable("no engine")
 
     fleet = SimpleNamespace(restore_version=restore_version)
-    record = judged(proven("one"), "two", 20, failing("ImportError: x"))
+    record = judged(with_stable_version("one"), "two", 20, failing("ImportError: x"))
     with pytest.raises(EngineUnavailable):
         restore_stack(fleet, record, record.deadline - 1)
     assert restore_stack(fleet, record, record.deadline).outcome == "failed"

@@ -10,17 +10,17 @@ Counts = tuple[int, int]
 
 
 def test_a_regression_is_reported() -> None:
-    one = Regression()
-    one.update("1", 0, 0)
-    one.update("1", 100, 1)
-    assert one.problem == ""
-    one.update("2", 100, 1)
-    one.update("2", 110, 3)
-    assert one.problem == ""
-    one.update("2", 110, 5)
-    assert one.problem == "its new version fails more often: 4 of 10 calls, 1 of 100 before"
-    one.update("3", 110, 5)
-    assert one.problem == ""
+    regression = Regression()
+    regression.update("1", 0, 0)
+    regression.update("1", 100, 1)
+    assert regression.problem == ""
+    regression.update("2", 100, 1)
+    regression.update("2", 110, 3)
+    assert regression.problem == ""
+    regression.update("2", 110, 5)
+    assert regression.problem == "its new version fails more often: 4 of 10 calls, 1 of 100 before"
+    regression.update("3", 110, 5)
+    assert regression.problem == ""
 
 
 @pytest.mark.parametrize(
@@ -42,9 +42,9 @@ def test_a_regression_is_reported() -> None:
 def test_a_version_is_worse_if_it_certainly_fails_more_than_twice_as_often(
     before: Counts, now: Counts, is_worse: bool
 ) -> None:
-    one = Regression()
-    one.update("1", 0, 0)
-    one.update("1", *before)
-    one.update("2", *before)
-    one.update("2", before[0] + now[0], before[1] + now[1])
-    assert bool(one.problem) is is_worse
+    regression = Regression()
+    regression.update("1", 0, 0)
+    regression.update("1", *before)
+    regression.update("2", *before)
+    regression.update("2", before[0] + now[0], before[1] + now[1])
+    assert bool(regression.problem) is is_worse

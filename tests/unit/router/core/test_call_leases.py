@@ -34,16 +34,16 @@ from funker.router.core.state.liveness import LOST_AFTER_S, SUSPECT_AFTER_S
 from funker.router.core.state.queue import Limits
 from funker.router.core.stats.records import RawPayloadSample
 from funker.telemetry.leased_calls import LEASE_QUERY, LeasedCall, LeaseReport, LeaseTerms
-from tests.unit.router.core.desk import (
+from tests.unit.router.core.harness import (
     ID,
-    ONE,
     OTHER_ID,
-    Desk,
+    REPLICA_1,
+    RouterHarness,
     a_ready,
-    asked,
     bye,
+    dispatched,
     errors,
-    handed,
+    queried,
 )
 
 GATEWAY_KEY = Key("funker-gateway", "gateway", call=("*",), for_others=True)
@@ -61,32 +61,32 @@ RESULT = Result(id=ID, replica="add.one", body=b"3")
 Sent = list[tuple[bytes, Message]]
 
 
-class LeasingDesk(Desk):
+class LeasingRouter(RouterHarness):
     """A router with keys, and a replica whose calls have taken `service_s` seconds."""
 
     def __init__(self, service_s: float | None = 0.001, **ready) -> None:
         super().__init__(limits=Limits(body=MAX_BODY))
-        self.dispatch.access.is_open = False
-        self.sees(CATALOGUE)
-        self.attach(GATEWAY)
-        self.hears(REPLICA, a_ready(**{"call_leases": True, "image": "add:1"} | ready))
+        self.core.access.is_open = False
+        self.feed(CATALOGUE)
+        self.attach_caller(GATEWAY)
+        self.receive(REPLICA, a_ready(**{"call_leases": True, "image": "add:1"} | ready))
         if service_s is not None:
-            self.dispatch._replicas.pool("add").demand.served(service_s, {}, self.now)
+            self.core._replicas.pool("add").demand.served(service_s, {}, self.now)
 
-    def request(self, peer: bytes = GATEWAY, **fields) -> Sent:
+    def request_lease(self, peer: bytes = GATEWAY, **fields) -> Sent:
         query = Query(number=7, what=LEASE_QUERY, id=LEASE_ID, function="add", endpoint="there")
         query = query.replace(credential=CLIENT_KEY.token, access_tag="tag")
-        return self.hears(peer, query.replace(**fields))
+        return self.receive(peer, query.replace(**fields))
 
     def report(self, *calls: LeasedCall, peer: bytes = GATEWAY, name: str = "add") -> list[LogCall]:
         body = LeaseReport(name, "ann", "add.one", "add:1", [*calls]).to_json()
         event = read_event(peer, encode(Served(id=LEASE_ID, for_calls=True, body=body)))
-        return [log for log in self.dispatch.on(event, self.now) if isinstance(log, LogCall)]
+        return [log for log in self.core.on(event, self.now) if isinstance(log, LogCall)]
 
     def resend(self) -> Sent:
         """Let the gateway resend the call that the replica has handed over."""
         fields = {"resend": True, "accepted_by": "add.one", "credential": CLIENT_KEY.token}
-        sent: Sent = self.called(GATEWAY, **fields)
+        sent: Sent = self.submit_call(GATEWAY, **fields)
         return sent
 
 
@@ -123,7 +123,7 @@ RESTRICTIONS: dict[str, dict[str, Any]] = {
 
 
 def test_the_gateway_gets_the_terms_and_the_replica_gets_the_lease() -> None:
-    sent = LeasingDesk().request()
+    sent = LeasingRouter().request_lease()
     assert terms(sent) == LeaseTerms("add", "ann", False, 20, 4, {"add.one": "add:1"})
     lease = Lease(id=LEASE_ID, endpoint="there", caller="ann", max_answer=MAX_BODY)
     assert sent[1:] == [(REPLICA, lease)]
@@ -136,63 +136,63 @@ def test_the_gateway_gets_the_terms_and_the_replica_gets_the_lease() -> None:
 def test_a_replica_gets_only_as_many_calls_at_a_time_as_it_finishes_soon(
     service_s: float, slots: int, concurrency: int
 ) -> None:
-    desk = LeasingDesk(service_s, slots=slots, free=slots)
-    assert terms(desk.request()).concurrency == concurrency
+    router = LeasingRouter(service_s, slots=slots, free=slots)
+    assert terms(router.request_lease()).concurrency == concurrency
 
 
 @pytest.mark.parametrize("service_s", [None, 0.0051])
 def test_a_function_gets_no_lease_unless_its_calls_are_known_to_be_quick(
     service_s: float | None,
 ) -> None:
-    assert LeasingDesk(service_s).request() == refusal()
+    assert LeasingRouter(service_s).request_lease() == refusal()
 
 
 @pytest.mark.parametrize(
     "fields", [{"function": "sub"}, {"credential": ""}, {"credential": "another token"}]
 )
 def test_a_client_gets_no_lease_for_a_function_that_it_may_not_call(fields: dict[str, Any]) -> None:
-    assert LeasingDesk().request(**fields) == refusal()
+    assert LeasingRouter().request_lease(**fields) == refusal()
 
 
 def test_only_a_gateway_gets_a_lease() -> None:
-    assert LeasingDesk().request(CLIENT) == refusal(CLIENT)
+    assert LeasingRouter().request_lease(CLIENT) == refusal(CLIENT)
 
 
 def test_an_invalid_lease_id_is_a_protocol_error() -> None:
     with pytest.raises(ProtocolError, match="32 hexadecimal digits"):
-        LeasingDesk().request(id="short")
+        LeasingRouter().request_lease(id="short")
 
 
 @pytest.mark.parametrize("restriction", RESTRICTIONS)
 def test_a_restriction_prevents_new_leases(restriction: str) -> None:
-    desk = LeasingDesk()
-    desk.sees(CATALOGUE._replace(**RESTRICTIONS[restriction]))
-    assert desk.request() == refusal()
+    router = LeasingRouter()
+    router.feed(CATALOGUE._replace(**RESTRICTIONS[restriction]))
+    assert router.request_lease() == refusal()
 
 
 @pytest.mark.parametrize("ready", [{"call_leases": False}, {"protocol": 99}])
 def test_a_replica_of_another_release_gets_no_lease(ready: dict[str, Any]) -> None:
-    assert LeasingDesk(**ready).request() == refusal()
+    assert LeasingRouter(**ready).request_lease() == refusal()
 
 
 def test_a_silent_replica_gets_no_lease() -> None:
-    desk = LeasingDesk()
-    desk.waits(SUSPECT_AFTER_S + 0.1)
-    assert desk.request() == refusal()
+    router = LeasingRouter()
+    router.advance(SUSPECT_AFTER_S + 0.1)
+    assert router.request_lease() == refusal()
 
 
 def test_a_draining_replica_gets_no_lease() -> None:
-    desk = LeasingDesk()
-    desk.hears(REPLICA, bye(ONE, ID))
-    assert desk.request() == refusal()
+    router = LeasingRouter()
+    router.receive(REPLICA, bye(REPLICA_1, ID))
+    assert router.request_lease() == refusal()
 
 
 def test_leases_are_spread_over_the_replicas_if_there_are_too_many_for_one() -> None:
-    desk = LeasingDesk()
+    router = LeasingRouter()
     others = [REPLICA + b"%d" % number for number in range(MAX_REPLICAS_PER_LEASE + 3)]
     for peer in others:
-        desk.hears(peer, a_ready(call_leases=True))
-    leases = [recipients(desk.request(id=f"{number:032x}"), Lease) for number in range(10)]
+        router.receive(peer, a_ready(call_leases=True))
+    leases = [recipients(router.request_lease(id=f"{number:032x}"), Lease) for number in range(10)]
     assert {len(peers) for peers in leases} == {MAX_REPLICAS_PER_LEASE}
     assert {peer for peers in leases for peer in peers} == {REPLICA, *others}
 
@@ -202,36 +202,36 @@ def test_leases_are_spread_over_the_replicas_if_there_are_too_many_for_one() -> 
 
 @pytest.mark.parametrize("restriction", RESTRICTIONS)
 def test_a_restriction_recalls_a_lease_once(restriction: str) -> None:
-    desk = LeasingDesk()
-    desk.request()
+    router = LeasingRouter()
+    router.request_lease()
     restricted = CATALOGUE._replace(**RESTRICTIONS[restriction])
-    assert desk.sees(restricted) == [(REPLICA, Cancel(id=LEASE_ID))]
-    assert desk.sees(restricted) == []
+    assert router.feed(restricted) == [(REPLICA, Cancel(id=LEASE_ID))]
+    assert router.feed(restricted) == []
 
 
 def test_a_lease_in_the_name_of_a_removed_key_is_recalled_even_if_the_function_is_public() -> None:
-    desk = LeasingDesk()
-    desk.request()
+    router = LeasingRouter()
+    router.request_lease()
     public = CATALOGUE._replace(keys=without(CLIENT_KEY), public=["add"])
-    assert desk.sees(public) == [(REPLICA, Cancel(id=LEASE_ID))]
-    assert terms(desk.request()).caller == ""
+    assert router.feed(public) == [(REPLICA, Cancel(id=LEASE_ID))]
+    assert terms(router.request_lease()).caller == ""
 
 
 def test_a_lease_is_not_recalled_without_a_restriction_or_after_it_has_expired() -> None:
-    desk = LeasingDesk()
-    desk.request()
-    assert desk.sees(CATALOGUE) + desk.lives(GRANT_TTL_S, pings=[REPLICA]) == []
-    assert desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY))) == []
+    router = LeasingRouter()
+    router.request_lease()
+    assert router.feed(CATALOGUE) + router.advance_with_pings(GRANT_TTL_S, replicas=[REPLICA]) == []
+    assert router.feed(CATALOGUE._replace(keys=without(CLIENT_KEY))) == []
 
 
 @pytest.mark.parametrize("key", [CLIENT_KEY, REPLICA_KEY], ids=lambda key: key.name)
 def test_a_lease_outlives_the_key_of_its_client_or_replica(key: Key) -> None:
-    desk = LeasingDesk()
-    desk.request()
-    desk.sees(CATALOGUE._replace(keys=without(key)))
-    assert desk.dispatch.grants.outlive_key(key.public, desk.now + GRANT_TTL_S)
-    assert not desk.dispatch.grants.outlive_key(
-        key.public, desk.now + GRANT_TTL_S + EXPIRY_MARGIN_S
+    router = LeasingRouter()
+    router.request_lease()
+    router.feed(CATALOGUE._replace(keys=without(key)))
+    assert router.core.grants.outlive_key(key.public, router.now + GRANT_TTL_S)
+    assert not router.core.grants.outlive_key(
+        key.public, router.now + GRANT_TTL_S + EXPIRY_MARGIN_S
     )
 
 
@@ -239,7 +239,7 @@ def test_a_lease_outlives_the_key_of_its_client_or_replica(key: Key) -> None:
 
 
 def test_a_reported_call_is_logged_like_a_routed_one() -> None:
-    (log,) = LeasingDesk().report(CALL)
+    (log,) = LeasingRouter().report(CALL)
     record = log.record
     assert (record.id, record.function, record.outcome) == (ID, "add", "ok")
     assert (record.caller, record.replica, record.image) == ("ann", "add.one", "add:1")
@@ -250,40 +250,40 @@ def test_a_reported_call_is_logged_like_a_routed_one() -> None:
 
 
 def test_a_reported_status_of_500_counts_as_an_error() -> None:
-    (log,) = LeasingDesk().report(CALL._replace(status=500))
+    (log,) = LeasingRouter().report(CALL._replace(status=500))
     assert log.record.outcome != "ok"
     assert log.record.message == "responded with status 500"
 
 
 def test_reported_calls_count_as_load() -> None:
-    desk = LeasingDesk(service_s=None)
-    desk.report(CALL._replace(run_ms=1), CALL._replace(run_ms=3))
-    desk.lives(1, pings=[REPLICA])
-    status = desk.state()
+    router = LeasingRouter(service_s=None)
+    router.report(CALL._replace(run_ms=1), CALL._replace(run_ms=3))
+    router.advance_with_pings(1, replicas=[REPLICA])
+    status = router.status()
     assert (status.leased, status.service_s, status.last_call_s) == (2, 0.002, 1)
     assert status.arrivals > 0
 
 
 def test_calls_of_an_unknown_function_are_logged_but_create_no_pool() -> None:
-    desk = LeasingDesk()
-    assert len(desk.report(CALL, name="removed")) == 1
-    assert "removed" not in desk.dispatch.status(desk.now)
+    router = LeasingRouter()
+    assert len(router.report(CALL, name="removed")) == 1
+    assert "removed" not in router.core.status(router.now)
 
 
 def test_an_empty_report_and_a_report_from_another_peer_are_ignored() -> None:
-    desk = LeasingDesk()
-    assert desk.report() + desk.report(CALL, peer=CLIENT) == []
-    assert desk.state().leased == 0
+    router = LeasingRouter()
+    assert router.report() + router.report(CALL, peer=CLIENT) == []
+    assert router.status().leased == 0
 
 
 def test_a_payload_sample_is_kept_only_while_the_function_records_them() -> None:
-    desk = LeasingDesk()
+    router = LeasingRouter()
     call = CALL._replace(sample=("x=1", "\xff", "image/png", "3", "text/plain"))
-    assert desk.report(call)[0].sample is None
-    desk.sees(CATALOGUE._replace(policies={"add": CallPolicy(record=True)}))
-    assert terms(desk.request()).record
+    assert router.report(call)[0].sample is None
+    router.feed(CATALOGUE._replace(policies={"add": CallPolicy(record=True)}))
+    assert terms(router.request_lease()).record
     sample = RawPayloadSample("x=1", b"\xff", "image/png", b"3", result_type="text/plain")
-    assert [log.sample for log in desk.report(call, CALL)] == [sample, None]
+    assert [log.sample for log in router.report(call, CALL)] == [sample, None]
 
 
 # Handovers
@@ -291,41 +291,47 @@ def test_a_payload_sample_is_kept_only_while_the_function_records_them() -> None
 
 @pytest.mark.parametrize("is_resent_first", [False, True])
 def test_a_call_that_is_handed_over_takes_a_slot_until_its_outcome(is_resent_first: bool) -> None:
-    desk = LeasingDesk()
+    router = LeasingRouter()
     if is_resent_first:
-        desk.resend()
-    desk.hears(REPLICA, ACCEPT)
+        router.resend()
+    router.receive(REPLICA, ACCEPT)
     if not is_resent_first:
-        assert asked(desk.resend()) == [(REPLICA, ID)]
-    assert desk.called(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token) == []
-    sent = desk.hears(REPLICA, RESULT)
+        assert queried(router.resend()) == [(REPLICA, ID)]
+    assert router.submit_call(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token) == []
+    sent = router.receive(REPLICA, RESULT)
     assert (GATEWAY, RESULT) in sent
-    assert handed(sent) == [(REPLICA, OTHER_ID)]
+    assert dispatched(sent) == [(REPLICA, OTHER_ID)]
 
 
 def test_a_draining_replica_is_kept_until_the_gateway_has_resent_its_calls() -> None:
-    desk = LeasingDesk(slots=2, free=2)
-    desk.called(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token)
-    desk.hears(REPLICA, ACCEPT)
-    desk.hears(REPLICA, bye(ONE, ID, OTHER_ID))
-    desk.hears(REPLICA, RESULT)
-    desk.hears(REPLICA, RESULT.replace(id=OTHER_ID))
-    desk.hears(GATEWAY, Ack(id=OTHER_ID))
-    assert asked(desk.resend()) == [(REPLICA, ID)]
+    router = LeasingRouter(slots=2, free=2)
+    router.submit_call(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token)
+    router.receive(REPLICA, ACCEPT)
+    router.receive(REPLICA, bye(REPLICA_1, ID, OTHER_ID))
+    router.receive(REPLICA, RESULT)
+    router.receive(REPLICA, RESULT.replace(id=OTHER_ID))
+    router.receive(GATEWAY, Ack(id=OTHER_ID))
+    assert queried(router.resend()) == [(REPLICA, ID)]
 
 
 def test_a_call_that_no_replica_hands_over_is_lost_and_not_safe_to_retry() -> None:
-    desk = LeasingDesk()
-    sent = desk.resend() + desk.lives(LOST_AFTER_S + 1, GATEWAY, pings=[REPLICA])
-    assert (handed(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
+    router = LeasingRouter()
+    sent = router.resend() + router.advance_with_pings(
+        LOST_AFTER_S + 1, GATEWAY, replicas=[REPLICA]
+    )
+    assert (dispatched(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
 
 
 def test_a_resent_call_is_not_queued_just_because_its_key_is_not_known_yet() -> None:
-    desk = LeasingDesk()
-    desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY), is_cached=True))
-    sent = desk.resend() + desk.lives(RECOVERY_WAIT_S + 1, GATEWAY, pings=[REPLICA])
-    sent += desk.sees(CATALOGUE) + desk.lives(LOST_AFTER_S, GATEWAY, pings=[REPLICA])
-    assert (handed(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
+    router = LeasingRouter()
+    router.feed(CATALOGUE._replace(keys=without(CLIENT_KEY), is_cached=True))
+    sent = router.resend() + router.advance_with_pings(
+        RECOVERY_WAIT_S + 1, GATEWAY, replicas=[REPLICA]
+    )
+    sent += router.feed(CATALOGUE) + router.advance_with_pings(
+        LOST_AFTER_S, GATEWAY, replicas=[REPLICA]
+    )
+    assert (dispatched(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
@@ -333,30 +339,30 @@ def test_a_ticket_reaches_its_caller_only_while_the_key_is_valid(is_removed: boo
     jobs_key = Key("jobs", "jobs", serve=(JOBS,))
     client_key = CLIENT_KEY._replace(call=(JOBS,))
     jobs = fingerprint(jobs_key.public)
-    desk = LeasingDesk()
-    desk.sees(CATALOGUE._replace(keys=[jobs_key, client_key]))
-    desk.now += 2 * GRANT_TTL_S
-    desk.hears(jobs, a_ready(function=JOBS))
-    desk.attach(CLIENT)
-    desk.called(CLIENT, function=JOBS)
+    router = LeasingRouter()
+    router.feed(CATALOGUE._replace(keys=[jobs_key, client_key]))
+    router.now += 2 * GRANT_TTL_S
+    router.receive(jobs, a_ready(function=JOBS))
+    router.attach_caller(CLIENT)
+    router.submit_call(CLIENT, function=JOBS)
     removal = CATALOGUE._replace(keys=[jobs_key])
 
     if is_removed:  # while the job service is stalled
-        desk.sees(removal)
-    sent = desk.hears(jobs, RESULT.replace(ticket="signed"))
-    desk.sees(removal)
+        router.feed(removal)
+    sent = router.receive(jobs, RESULT.replace(ticket="signed"))
+    router.feed(removal)
 
     assert sent == [(CLIENT, RESULT if is_removed else RESULT.replace(ticket="signed"))]
-    assert desk.dispatch.grants.outlive_key(client_key.public, desk.now) is not is_removed
+    assert router.core.grants.outlive_key(client_key.public, router.now) is not is_removed
 
 
 def test_the_delay_of_an_accept_counts_as_run_time() -> None:
-    desk = LeasingDesk()
-    desk.called(GATEWAY, credential=CLIENT_KEY.token)
-    desk.now += 0.101
-    desk.hears(REPLICA, ACCEPT.replace(delay_ms=100))
+    router = LeasingRouter()
+    router.submit_call(GATEWAY, credential=CLIENT_KEY.token)
+    router.now += 0.101
+    router.receive(REPLICA, ACCEPT.replace(delay_ms=100))
 
-    actions = desk.dispatch.on(read_event(REPLICA, encode(RESULT)), desk.now + 0.1)
+    actions = router.core.on(read_event(REPLICA, encode(RESULT)), router.now + 0.1)
 
     (record,) = [action.record for action in actions if isinstance(action, LogCall)]
     assert (record.start_ms, record.run_ms) == (1, 200)
@@ -365,12 +371,12 @@ def test_the_delay_of_an_accept_counts_as_run_time() -> None:
 @pytest.mark.parametrize("fields", [{}, {"credential": CLIENT_KEY.token}], ids=["key", "token"])
 def test_a_queued_call_is_refused_after_the_removal_of_its_key(fields: dict[str, str]) -> None:
     caller = GATEWAY if fields else CLIENT
-    desk = LeasingDesk(free=0)
-    desk.attach(caller)
-    assert not desk.called(caller, **fields)
+    router = LeasingRouter(free=0)
+    router.attach_caller(caller)
+    assert not router.submit_call(caller, **fields)
 
-    desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY)))
-    desk.now += 0.01
-    ((peer, error),) = desk.hears(REPLICA, a_ready())
+    router.feed(CATALOGUE._replace(keys=without(CLIENT_KEY)))
+    router.now += 0.01
+    ((peer, error),) = router.receive(REPLICA, a_ready())
 
     assert (peer, error.code, error.retry_safe) == (caller, "unauthorized", True)

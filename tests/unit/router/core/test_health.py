@@ -4,117 +4,129 @@ from __future__ import annotations
 
 from funker.protocol.messages import Cancel, Evict, Health, Result
 from funker.util.backoff import INITIAL_DELAY_S
-from tests.unit.router.core.desk import (
-    ANN,
+from tests.unit.router.core.harness import (
+    CALLER,
     ID,
-    ONE,
     OTHER_ID,
+    REPLICA_1,
+    REPLICA_2,
+    REPLICA_3,
     SESSIONS,
-    THREE,
-    TWO,
-    Desk,
+    RouterHarness,
     bye,
-    handed,
+    dispatched,
 )
 
 PROBLEM = "/healthz returns status 500"
 
 
 def with_replicas(*replicas, **fields):
-    desk = Desk()
-    desk.attach()
+    router = RouterHarness()
+    router.attach_caller()
     for replica in replicas:
-        desk.joins(replica, **{"once": False, "slots": 5, "free": 5, **fields})
-    return desk
+        router.join_replica(replica, **{"once": False, "slots": 5, "free": 5, **fields})
+    return router
 
 
-def report(desk, replica, *failures):
+def report_health(router, replica, *failures):
     """Report checks with these counts of failures, and return the replicas that are evicted."""
     evicted = []
     for count in failures:
-        desk.waits(0.01)
-        said = desk.hears(replica, Health(failures=count, problem=PROBLEM if count else ""))
-        evicted += [peer for peer, message in said if isinstance(message, Evict)]
+        router.advance(0.01)
+        sent = router.receive(replica, Health(failures=count, problem=PROBLEM if count else ""))
+        evicted += [peer for peer, message in sent if isinstance(message, Evict)]
     return evicted
 
 
-def rotation(desk):
+def replicas_in_rotation(router):
     """Return the replicas that get calls."""
     replicas = set()
     for _ in range(4):
-        desk.waits(0.001)
-        id = f"{round(desk.now * 1000):032x}"
-        ((replica, _),) = handed(desk.called(id=id))
-        desk.hears(replica, Result(id=id))
+        router.advance(0.001)
+        id = f"{round(router.now * 1000):032x}"
+        ((replica, _),) = dispatched(router.submit_call(id=id))
+        router.receive(replica, Result(id=id))
         replicas.add(replica)
     return replicas
 
 
 def test_the_third_failure_ejects_and_evicts_a_replica_while_another_one_passes():
-    desk = with_replicas(ONE, TWO)
-    assert report(desk, ONE, 1, 2) == []
-    assert (rotation(desk), desk.state().unhealthy) == ({ONE, TWO}, 0)
-    said = desk.hears(ONE, Health(failures=3, problem=PROBLEM))
-    assert said == [(ONE, Evict(session=SESSIONS[ONE]))]
-    assert rotation(desk) == {TWO}
-    state = desk.state()
+    router = with_replicas(REPLICA_1, REPLICA_2)
+    assert report_health(router, REPLICA_1, 1, 2) == []
+    assert (replicas_in_rotation(router), router.status().unhealthy) == ({REPLICA_1, REPLICA_2}, 0)
+    sent = router.receive(REPLICA_1, Health(failures=3, problem=PROBLEM))
+    assert sent == [(REPLICA_1, Evict(session=SESSIONS[REPLICA_1]))]
+    assert replicas_in_rotation(router) == {REPLICA_2}
+    state = router.status()
     assert (state.unhealthy, state.health_problem, state.is_unhealthy) == (1, PROBLEM, False)
     assert [replica.health_problem for replica in state.replicas] == [PROBLEM, ""]
 
 
 def test_replicas_that_fail_and_recover_together_all_stay():
-    desk = with_replicas(ONE, TWO)
-    assert report(desk, TWO, 1) + report(desk, ONE, 1, 2, 3, 4) + report(desk, TWO, 2, 3) == []
-    assert (rotation(desk), desk.state().is_unhealthy) == ({ONE, TWO}, True)
+    router = with_replicas(REPLICA_1, REPLICA_2)
+    assert (
+        report_health(router, REPLICA_2, 1)
+        + report_health(router, REPLICA_1, 1, 2, 3, 4)
+        + report_health(router, REPLICA_2, 2, 3)
+        == []
+    )
+    assert (replicas_in_rotation(router), router.status().is_unhealthy) == (
+        {REPLICA_1, REPLICA_2},
+        True,
+    )
     # The last failed check may have begun before the database was back.
-    assert report(desk, TWO, 0) + report(desk, ONE, 5) == []
-    assert rotation(desk) == {TWO}
-    assert report(desk, ONE, 0) == []
-    assert (rotation(desk), desk.state().unhealthy) == ({ONE, TWO}, 0)
+    assert report_health(router, REPLICA_2, 0) + report_health(router, REPLICA_1, 5) == []
+    assert replicas_in_rotation(router) == {REPLICA_2}
+    assert report_health(router, REPLICA_1, 0) == []
+    assert (replicas_in_rotation(router), router.status().unhealthy) == ({REPLICA_1, REPLICA_2}, 0)
 
 
 def test_the_only_replica_stays():
-    desk = with_replicas(ONE)
-    assert report(desk, ONE, 1, 2, 3, 4) == []
-    assert (rotation(desk), desk.state().is_unhealthy) == ({ONE}, True)
+    router = with_replicas(REPLICA_1)
+    assert report_health(router, REPLICA_1, 1, 2, 3, 4) == []
+    assert (replicas_in_rotation(router), router.status().is_unhealthy) == ({REPLICA_1}, True)
 
 
 def test_an_ejected_replica_gets_the_queued_calls_once_no_other_one_passes():
-    desk = with_replicas(ONE, TWO, slots=1, free=1)
-    report(desk, ONE, 1, 2, 3)
-    assert handed(desk.called()) == [(TWO, ID)]
-    assert handed(desk.called(id=OTHER_ID)) == []
-    desk.hears(TWO, bye(TWO, ID))
-    assert handed(desk.lives(1, ANN, pings=[ONE, TWO])) == [(ONE, OTHER_ID)]
+    router = with_replicas(REPLICA_1, REPLICA_2, slots=1, free=1)
+    report_health(router, REPLICA_1, 1, 2, 3)
+    assert dispatched(router.submit_call()) == [(REPLICA_2, ID)]
+    assert dispatched(router.submit_call(id=OTHER_ID)) == []
+    router.receive(REPLICA_2, bye(REPLICA_2, ID))
+    assert dispatched(router.advance_with_pings(1, CALLER, replicas=[REPLICA_1, REPLICA_2])) == [
+        (REPLICA_1, OTHER_ID)
+    ]
 
 
 def test_an_ejection_recalls_leases_and_a_finished_call_does_not_end_it():
-    desk = with_replicas(ONE, TWO, visits=True, parts=True)
-    assert handed(desk.called(visit=True)) == [(ONE, ID)]
-    report(desk, ONE, 1, 2)
-    assert (ANN, Cancel(id=ID)) in desk.hears(ONE, Health(failures=3))
-    desk.hears(ONE, Result(id=ID))
-    assert rotation(desk) == {TWO}
+    router = with_replicas(REPLICA_1, REPLICA_2, visits=True, parts=True)
+    assert dispatched(router.submit_call(visit=True)) == [(REPLICA_1, ID)]
+    report_health(router, REPLICA_1, 1, 2)
+    assert (CALLER, Cancel(id=ID)) in router.receive(REPLICA_1, Health(failures=3))
+    router.receive(REPLICA_1, Result(id=ID))
+    assert replicas_in_rotation(router) == {REPLICA_2}
 
 
 def test_the_next_eviction_waits_for_the_successor_and_the_backoff():
-    desk = with_replicas(ONE, TWO, THREE)
-    assert report(desk, ONE, 1, 2, 3) + report(desk, TWO, 1, 2, 3) == [ONE]
-    desk.hears(ONE, bye(ONE))
-    desk.lives(INITIAL_DELAY_S + 1, pings=[TWO, THREE])
-    assert report(desk, TWO, 4) == []
-    desk.joins(ONE, once=False)
-    assert report(desk, TWO, 5) == [TWO]
+    router = with_replicas(REPLICA_1, REPLICA_2, REPLICA_3)
+    assert report_health(router, REPLICA_1, 1, 2, 3) + report_health(
+        router, REPLICA_2, 1, 2, 3
+    ) == [REPLICA_1]
+    router.receive(REPLICA_1, bye(REPLICA_1))
+    router.advance_with_pings(INITIAL_DELAY_S + 1, replicas=[REPLICA_2, REPLICA_3])
+    assert report_health(router, REPLICA_2, 4) == []
+    router.join_replica(REPLICA_1, once=False)
+    assert report_health(router, REPLICA_2, 5) == [REPLICA_2]
 
-    desk.hears(TWO, bye(TWO))
-    desk.joins(TWO, once=False)
-    desk.lives(INITIAL_DELAY_S + 1, pings=[ONE, TWO, THREE])
-    assert report(desk, ONE, 1, 2, 3) == []
-    desk.lives(INITIAL_DELAY_S, pings=[ONE, TWO, THREE])
-    assert report(desk, ONE, 4) == [ONE]
+    router.receive(REPLICA_2, bye(REPLICA_2))
+    router.join_replica(REPLICA_2, once=False)
+    router.advance_with_pings(INITIAL_DELAY_S + 1, replicas=[REPLICA_1, REPLICA_2, REPLICA_3])
+    assert report_health(router, REPLICA_1, 1, 2, 3) == []
+    router.advance_with_pings(INITIAL_DELAY_S, replicas=[REPLICA_1, REPLICA_2, REPLICA_3])
+    assert report_health(router, REPLICA_1, 4) == [REPLICA_1]
 
 
 def test_only_a_replica_reports_its_health():
-    desk = with_replicas(ONE)
-    assert report(desk, ANN, 3) == []
-    assert desk.state().unhealthy == 0
+    router = with_replicas(REPLICA_1)
+    assert report_health(router, CALLER, 3) == []
+    assert router.status().unhealthy == 0

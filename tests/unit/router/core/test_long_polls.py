@@ -11,121 +11,121 @@ from funker.router.core.long_polls import (
     LongPolls,
 )
 
-ANN, BOB = b"ann", b"bob"
-FIRST = 1000
+CALLER, OTHER_CALLER = b"ann", b"bob"
+FIRST_VERSION = 1000
 
 
-class Desk:
+class LongPollHarness:
     """Long polls with a clock, and their answers: (peer, number, version)."""
 
     def __init__(self) -> None:
         self.now = 50.0
-        self.long_polls = LongPolls(FIRST)
+        self.long_polls = LongPolls(FIRST_VERSION)
 
-    def ask(self, peer: bytes = ANN, seen: int = 0, wait_s: float = 30.0, **fields: object) -> bool:
+    def poll(
+        self, peer: bytes = CALLER, seen: int = 0, wait_s: float = 30.0, **fields: object
+    ) -> bool:
         values = {"number": 1, "what": "calls", "function": "add", **fields}
         query = Query(seen=seen, wait_ms=round(wait_s * 1000), **values)
         return self.long_polls.hold(peer, query, self.now)
 
-    def answers(self) -> list[tuple[bytes, int]]:
-        return [
-            (question.peer, version) for question, version in self.long_polls.pop_ready(self.now)
-        ]
+    def replies(self) -> list[tuple[bytes, int]]:
+        return [(poll.peer, version) for poll, version in self.long_polls.pop_ready(self.now)]
 
-    def seen(self, peer: bytes = ANN, **fields: object) -> int:
+    def poll_version(self, peer: bytes = CALLER, **fields: object) -> int:
         """Return the version of an immediate answer."""
-        assert self.ask(peer, **fields)  # type: ignore[arg-type]
+        assert self.poll(peer, **fields)  # type: ignore[arg-type]
         assert self.long_polls.due_at <= self.now
-        ((who, version),) = self.answers()
-        assert who == peer
+        ((replied_to, version),) = self.replies()
+        assert replied_to == peer
         return version
 
 
 def test_a_question_without_this_routers_version_is_answered_at_once() -> None:
-    desk = Desk()
-    version = desk.seen()
-    assert version >= FIRST
-    desk.now += MIN_REPLY_INTERVAL_S
-    assert desk.seen(seen=7) == version
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    assert version >= FIRST_VERSION
+    polls.now += MIN_REPLY_INTERVAL_S
+    assert polls.poll_version(seen=7) == version
 
 
 def test_a_question_with_the_latest_version_waits_for_a_change() -> None:
-    desk = Desk()
-    version = desk.seen()
-    desk.now += 1
-    assert desk.ask(seen=version)
-    desk.long_polls.changed("calls", "mul")
-    desk.long_polls.changed("status", "add")
-    assert desk.long_polls.due_at > desk.now
-    assert desk.answers() == []
-    desk.long_polls.changed("calls", "add")
-    assert desk.long_polls.due_at <= desk.now
-    ((peer, newer),) = desk.answers()
-    assert peer == ANN
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    polls.now += 1
+    assert polls.poll(seen=version)
+    polls.long_polls.changed("calls", "mul")
+    polls.long_polls.changed("status", "add")
+    assert polls.long_polls.due_at > polls.now
+    assert polls.replies() == []
+    polls.long_polls.changed("calls", "add")
+    assert polls.long_polls.due_at <= polls.now
+    ((peer, newer),) = polls.replies()
+    assert peer == CALLER
     assert newer != version
 
 
 def test_a_change_between_two_questions_isnt_missed() -> None:
-    desk = Desk()
-    version = desk.seen()
-    desk.long_polls.changed("calls", "add")
-    desk.now += MIN_REPLY_INTERVAL_S
-    assert desk.seen(seen=version) != version
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    polls.long_polls.changed("calls", "add")
+    polls.now += MIN_REPLY_INTERVAL_S
+    assert polls.poll_version(seen=version) != version
 
 
 def test_a_question_without_a_function_hears_of_all_functions() -> None:
-    desk = Desk()
-    version = desk.seen(function="")
-    desk.now += 1
-    desk.ask(function="", seen=version)
-    desk.ask(BOB, function="", seen=version)
-    desk.long_polls.changed("calls", "mul")
-    assert [peer for peer, _ in desk.answers()] == [ANN, BOB]
+    polls = LongPollHarness()
+    version = polls.poll_version(function="")
+    polls.now += 1
+    polls.poll(function="", seen=version)
+    polls.poll(OTHER_CALLER, function="", seen=version)
+    polls.long_polls.changed("calls", "mul")
+    assert [peer for peer, _ in polls.replies()] == [CALLER, OTHER_CALLER]
 
 
 def test_without_news_a_question_is_answered_when_its_time_is_over() -> None:
-    desk = Desk()
-    version = desk.seen()
-    assert desk.ask(seen=version, wait_s=2)
-    assert desk.long_polls.due_at == desk.now + 2
-    desk.now += 2
-    assert desk.answers() == [(ANN, version)]
-    assert desk.ask(seen=version, wait_s=1e6)
-    assert desk.answers() == []
-    assert desk.long_polls.due_at == desk.now + MAX_LONG_POLL_S
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    assert polls.poll(seen=version, wait_s=2)
+    assert polls.long_polls.due_at == polls.now + 2
+    polls.now += 2
+    assert polls.replies() == [(CALLER, version)]
+    assert polls.poll(seen=version, wait_s=1e6)
+    assert polls.replies() == []
+    assert polls.long_polls.due_at == polls.now + MAX_LONG_POLL_S
 
 
 def test_many_changes_make_a_single_answer() -> None:
-    desk = Desk()
-    version = desk.seen()
-    answered_at = desk.now
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    replied_at = polls.now
     for _ in range(5):
-        desk.long_polls.changed("calls", "add")
-    assert desk.ask(seen=version)
-    assert desk.answers() == []
-    assert desk.long_polls.due_at == answered_at + MIN_REPLY_INTERVAL_S
-    desk.now = answered_at + MIN_REPLY_INTERVAL_S
-    ((_, newest),) = desk.answers()
-    assert desk.ask(seen=newest)
-    desk.now += MIN_REPLY_INTERVAL_S
-    assert desk.answers() == []
+        polls.long_polls.changed("calls", "add")
+    assert polls.poll(seen=version)
+    assert polls.replies() == []
+    assert polls.long_polls.due_at == replied_at + MIN_REPLY_INTERVAL_S
+    polls.now = replied_at + MIN_REPLY_INTERVAL_S
+    ((_, newest),) = polls.replies()
+    assert polls.poll(seen=newest)
+    polls.now += MIN_REPLY_INTERVAL_S
+    assert polls.replies() == []
 
 
 def test_other_questions_are_answered_at_once() -> None:
-    desk = Desk()
-    assert not desk.ask(wait_s=0)
-    assert not desk.ask(what="call", id="1d" * 16)
-    assert desk.long_polls.due_at == float("inf")
+    polls = LongPollHarness()
+    assert not polls.poll(wait_s=0)
+    assert not polls.poll(what="call", id="1d" * 16)
+    assert polls.long_polls.due_at == float("inf")
 
 
 def test_nothing_grows_without_bounds() -> None:
-    desk = Desk()
-    version = desk.seen()
-    desk.now += IDLE_TOPIC_TTL_S
-    assert desk.answers() == []
-    assert desk.long_polls.due_at == float("inf")
-    assert desk.seen() != version
-    assert all(desk.ask(function=str(n)) for n in range(MAX_PENDING_POLLS))
-    assert not desk.ask()
-    assert len(desk.answers()) == MAX_PENDING_POLLS
-    assert desk.ask()
+    polls = LongPollHarness()
+    version = polls.poll_version()
+    polls.now += IDLE_TOPIC_TTL_S
+    assert polls.replies() == []
+    assert polls.long_polls.due_at == float("inf")
+    assert polls.poll_version() != version
+    assert all(polls.poll(function=str(n)) for n in range(MAX_PENDING_POLLS))
+    assert not polls.poll()
+    assert len(polls.replies()) == MAX_PENDING_POLLS
+    assert polls.poll()

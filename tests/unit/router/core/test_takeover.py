@@ -22,101 +22,99 @@ from funker.router.core.takeover import (
 )
 from tests.effort import case_count
 
-ANSWERS, LISTENS, CLOSED, SILENT = ControlPort
+RESPONDING, LISTENING, CLOSED, SILENT = ControlPort
 
 
-def takes_over_after(
+def seconds_until_takeover(
     standby: Standby, *ports: ControlPort, begin: float = 0.0, ahead: int = 0
 ) -> float:
     """Return after how many seconds of such looks the standby takes over; infinite: never."""
-    for look in range(1000):
-        if standby.should_take_over(ports, begin + look / 4, ahead=ahead):
-            return look / 4
+    for probe in range(1000):
+        if standby.should_take_over(ports, begin + probe / 4, ahead=ahead):
+            return probe / 4
     return float("inf")
 
 
 def test_where_every_node_refuses_the_connection_the_first_look_is_enough() -> None:
-    assert takes_over_after(Standby(), CLOSED) == 0
-    assert takes_over_after(Standby()) == 0, "it is alone"
+    assert seconds_until_takeover(Standby(), CLOSED) == 0
+    assert seconds_until_takeover(Standby()) == 0, "it is alone"
 
 
 def test_several_standbys_take_over_one_after_the_other() -> None:
-    assert takes_over_after(Standby(), CLOSED, CLOSED, ahead=2) == 2 * TAKEOVER_STAGGER_S
+    assert seconds_until_takeover(Standby(), CLOSED, CLOSED, ahead=2) == 2 * TAKEOVER_STAGGER_S
     assert (
-        takes_over_after(Standby(), CLOSED, SILENT, ahead=1)
+        seconds_until_takeover(Standby(), CLOSED, SILENT, ahead=1)
         == UNREACHABLE_TIMEOUT_S + TAKEOVER_STAGGER_S
     )
 
 
 def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
-    assert takes_over_after(Standby(), ANSWERS, CLOSED) == float("inf")
+    assert seconds_until_takeover(Standby(), RESPONDING, CLOSED) == float("inf")
     busy = Standby()
     for second in range(300):
-        port = ANSWERS if second % 10 == 0 else LISTENS
+        port = RESPONDING if second % 10 == 0 else LISTENING
         assert not busy.should_take_over([port], second)
 
 
 def test_a_router_that_hangs_is_replaced_in_the_end() -> None:
-    assert takes_over_after(Standby(), LISTENS) == HUNG_TIMEOUT_S
+    assert seconds_until_takeover(Standby(), LISTENING) == HUNG_TIMEOUT_S
 
 
 def test_a_node_that_gives_no_reply_is_lost_after_seconds() -> None:
     fresh, standby = Standby(), Standby()
-    assert takes_over_after(fresh, SILENT) == UNREACHABLE_TIMEOUT_S
-    assert not standby.should_take_over([ANSWERS], 0)
-    assert takes_over_after(standby, SILENT, begin=0.25) == UNREACHABLE_TIMEOUT_S - 0.25
+    assert seconds_until_takeover(fresh, SILENT) == UNREACHABLE_TIMEOUT_S
+    assert not standby.should_take_over([RESPONDING], 0)
+    assert seconds_until_takeover(standby, SILENT, begin=0.25) == UNREACHABLE_TIMEOUT_S - 0.25
 
 
 def test_a_single_silent_look_after_slow_answers_proves_nothing() -> None:
     standby = Standby()
-    assert takes_over_after(standby, LISTENS, begin=0) == HUNG_TIMEOUT_S
+    assert seconds_until_takeover(standby, LISTENING, begin=0) == HUNG_TIMEOUT_S
     standby = Standby()
-    for look in range(80):
-        assert not standby.should_take_over([LISTENS], look / 4)
+    for probe in range(80):
+        assert not standby.should_take_over([LISTENING], probe / 4)
     assert not standby.should_take_over([SILENT], 20)
 
 
 def test_time_without_a_processor_proves_nothing() -> None:
     standby = Standby()
-    assert not standby.should_take_over([ANSWERS], 0)
+    assert not standby.should_take_over([RESPONDING], 0)
     assert not standby.should_take_over([SILENT], 100), "this router has slept, not the other"
     assert MAX_SILENCE_PER_PROBE_S < UNREACHABLE_TIMEOUT_S
 
 
-def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
+def probes_under_load(rng: random.Random) -> Iterator[tuple[float, ControlPort]]:
     """Five minutes in which both routers get little processor time.
 
     Looks and answers come late, and now and then packets are lost for a moment.
     """
-    now = answered_at = lost_until = 0.0
+    now = responded_at = lost_until = 0.0
     while now < 300:
-        now += 0.25 + chance.choice([0.0, 0.3, chance.expovariate(1)])
+        now += 0.25 + rng.choice([0.0, 0.3, rng.expovariate(1)])
         if now < lost_until:
             yield now, SILENT
-        elif now > answered_at + chance.uniform(0, 20):
-            answered_at = now
-            yield now, ANSWERS
+        elif now > responded_at + rng.uniform(0, 20):
+            responded_at = now
+            yield now, RESPONDING
         else:
-            yield now, LISTENS
-            if chance.random() < 0.05:
-                lost_until = now + chance.uniform(
-                    0, UNREACHABLE_TIMEOUT_S - MAX_SILENCE_PER_PROBE_S
-                )
+            yield now, LISTENING
+            if rng.random() < 0.05:
+                lost_until = now + rng.uniform(0, UNREACHABLE_TIMEOUT_S - MAX_SILENCE_PER_PROBE_S)
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=case_count(1000))
 def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int) -> None:
     standby = Standby()
-    for now, port in busy_looks(random.Random(seed)):
+    for now, port in probes_under_load(random.Random(seed)):
         assert not standby.should_take_over([port, CLOSED], now)
 
 
 @pytest.mark.parametrize(
-    "told", [(1.0, 1.0), (0.0, STALE_CATALOGUE_MARGIN_S + 1), (float("inf"), 0.0)]
+    "catalogue_ages", [(1.0, 1.0), (0.0, STALE_CATALOGUE_MARGIN_S + 1), (float("inf"), 0.0)]
 )
-def test_exactly_one_of_two_serving_routers_leaves(told: tuple[float, float]) -> None:
-    one, other = ActiveRouter("a", told[0]), ActiveRouter("b", told[1])
+def test_exactly_one_of_two_serving_routers_leaves(catalogue_ages: tuple[float, float]) -> None:
+    one, other = ActiveRouter("a", catalogue_ages[0]), ActiveRouter("b", catalogue_ages[1])
     assert should_step_down(one, [other]) is not should_step_down(other, [one])
 
 

@@ -16,77 +16,81 @@ from funker.router.failover.dispatch_log_file import (
     read_log,
 )
 
-FIRST, SECOND, THIRD = "1e" * 16, "2e" * 16, "3e" * 16
+ROUTER_1, ROUTER_2, ROUTER_3 = "1e" * 16, "2e" * 16, "3e" * 16
 ID, OTHER_ID = "1d" * 16, "0d" * 16
-ONE, TWO = b"R" + b"aa" * 16, b"R" + b"bb" * 16
+REPLICA_1, REPLICA_2 = b"R" + b"aa" * 16, b"R" + b"bb" * 16
 
 
 def test_the_next_router_knows_which_replica_a_call_was_given_to_last(tmp_path: Path) -> None:
-    first = DispatchLogFile(tmp_path, FIRST)
-    first.append(ID, ONE, 7)
-    first.append(ID, TWO, 7)
-    second = DispatchLogFile(tmp_path, SECOND)
-    given = second.find({FIRST: 1}, ID, 0.0)
-    assert given is not None
-    assert given.peer == TWO
-    assert second.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
+    first = DispatchLogFile(tmp_path, ROUTER_1)
+    first.append(ID, REPLICA_1, 7)
+    first.append(ID, REPLICA_2, 7)
+    second = DispatchLogFile(tmp_path, ROUTER_2)
+    dispatch = second.find({ROUTER_1: 1}, ID, 0.0)
+    assert dispatch is not None
+    assert dispatch.peer == REPLICA_2
+    assert second.find({ROUTER_1: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
 
 
 def test_a_requeued_call_counts_as_not_handed_out_for_every_router(
     tmp_path: Path,
 ) -> None:
-    first = DispatchLogFile(tmp_path, FIRST)
-    first.append(ID, ONE, 1)
-    first.append(OTHER_ID, ONE, 1)
+    first = DispatchLogFile(tmp_path, ROUTER_1)
+    first.append(ID, REPLICA_1, 1)
+    first.append(OTHER_ID, REPLICA_1, 1)
     first.append(OTHER_ID, NOT_DISPATCHED.peer, 1)
-    second = DispatchLogFile(tmp_path, SECOND)
+    second = DispatchLogFile(tmp_path, ROUTER_2)
     second.append(ID, NOT_DISPATCHED.peer, 1)
-    third = DispatchLogFile(tmp_path, THIRD)
-    assert third.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
-    assert third.find({FIRST: 1, SECOND: 1}, ID, 0.0) == NOT_DISPATCHED
-    assert third.find({FIRST: 1}, ID, 0.0) != NOT_DISPATCHED
-    second.append(ID, TWO, 1)
-    given = third.find({FIRST: 1, SECOND: 1}, ID, 0.0)
-    assert given is not None
-    assert given.peer == TWO
+    third = DispatchLogFile(tmp_path, ROUTER_3)
+    assert third.find({ROUTER_1: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
+    assert third.find({ROUTER_1: 1, ROUTER_2: 1}, ID, 0.0) == NOT_DISPATCHED
+    assert third.find({ROUTER_1: 1}, ID, 0.0) != NOT_DISPATCHED
+    second.append(ID, REPLICA_2, 1)
+    dispatch = third.find({ROUTER_1: 1, ROUTER_2: 1}, ID, 0.0)
+    assert dispatch is not None
+    assert dispatch.peer == REPLICA_2
 
 
 def test_notes_written_later_are_found_too(tmp_path: Path) -> None:
-    first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
-    assert second.find({FIRST: 1}, ID, 0.0) == NOT_DISPATCHED
-    first.append(ID, ONE, 1)
+    first, second = DispatchLogFile(tmp_path, ROUTER_1), DispatchLogFile(tmp_path, ROUTER_2)
+    assert second.find({ROUTER_1: 1}, ID, 0.0) == NOT_DISPATCHED
+    first.append(ID, REPLICA_1, 1)
     first.append(OTHER_ID, ABANDONED.peer, 1)
-    assert second.find({FIRST: 1}, ID, 0.0) != NOT_DISPATCHED
-    assert second.find({FIRST: 1, SECOND: 1}, OTHER_ID, 0.0) == ABANDONED
+    assert second.find({ROUTER_1: 1}, ID, 0.0) != NOT_DISPATCHED
+    assert second.find({ROUTER_1: 1, ROUTER_2: 1}, OTHER_ID, 0.0) == ABANDONED
 
 
 def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> None:
-    first = DispatchLogFile(tmp_path, FIRST)
-    first.append(ID, ONE, 1)
-    first.append(OTHER_ID, ONE, 1)
-    first.append(ID, ONE, 1, completed=True)
-    second = DispatchLogFile(tmp_path, SECOND)
+    first = DispatchLogFile(tmp_path, ROUTER_1)
+    first.append(ID, REPLICA_1, 1)
+    first.append(OTHER_ID, REPLICA_1, 1)
+    first.append(ID, REPLICA_1, 1, completed=True)
+    second = DispatchLogFile(tmp_path, ROUTER_2)
     assert [second.is_completed(id) for id in (ID, OTHER_ID)] == [True, False]
     assert not first.is_completed(ID), "no router was before it"
 
 
-@pytest.mark.parametrize("epoch", [THIRD, "", "../" + FIRST, "one"])
+@pytest.mark.parametrize("epoch", [ROUTER_3, "", "../" + ROUTER_1, "one"])
 def test_a_router_without_notes_leaves_the_call_unknown(tmp_path: Path, epoch: str) -> None:
-    DispatchLogFile(tmp_path, FIRST)
-    assert DispatchLogFile(tmp_path / "other", SECOND).find({SECOND: 1, epoch: 1}, ID, 0.0) is None
+    DispatchLogFile(tmp_path, ROUTER_1)
+    assert (
+        DispatchLogFile(tmp_path / "other", ROUTER_2).find({ROUTER_2: 1, epoch: 1}, ID, 0.0) is None
+    )
 
 
 def test_notes_that_may_have_been_written_over_are_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
-    first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
+    first, second = DispatchLogFile(tmp_path, ROUTER_1), DispatchLogFile(tmp_path, ROUTER_2)
     ids = [f"{n:032x}" for n in range(20)]
     for stamp, id in enumerate(ids):
-        first.append(id, ONE, stamp)
-    assert [second.find({FIRST: 0}, id, 0.0) is not None for id in ids] == [False] * 16 + [True] * 4
-    assert second.find({FIRST: 16}, OTHER_ID, 0.0) is None
-    assert second.find({FIRST: 17}, OTHER_ID, 0.0) == NOT_DISPATCHED, (
+        first.append(id, REPLICA_1, stamp)
+    assert [second.find({ROUTER_1: 0}, id, 0.0) is not None for id in ids] == [False] * 16 + [
+        True
+    ] * 4
+    assert second.find({ROUTER_1: 16}, OTHER_ID, 0.0) is None
+    assert second.find({ROUTER_1: 17}, OTHER_ID, 0.0) == NOT_DISPATCHED, (
         "it came after all that is missing"
     )
 
@@ -95,20 +99,20 @@ def test_notes_overwritten_during_the_copy_count_as_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
-    ring = DispatchLogFile(tmp_path, FIRST)
+    ring = DispatchLogFile(tmp_path, ROUTER_1)
     for n in range(8):
-        ring.append(f"{n:032x}", ONE, n)
+        ring.append(f"{n:032x}", REPLICA_1, n)
     size = dispatch_log_file._size
 
-    def meanwhile(entries: int) -> int:
+    def size_with_concurrent_append(entries: int) -> int:
         monkeypatch.setattr(dispatch_log_file, "_size", size)
-        notes = size(entries)
-        ring.append(ID, ONE, 8)
-        return notes
+        log_size = size(entries)
+        ring.append(ID, REPLICA_1, 8)
+        return log_size
 
-    assert _LogReader(read_log(tmp_path, FIRST)).find(OTHER_ID, 5) == NOT_DISPATCHED
-    monkeypatch.setattr(dispatch_log_file, "_size", meanwhile)
-    assert _LogReader(read_log(tmp_path, FIRST)).find(OTHER_ID, 5) is None
+    assert _LogReader(read_log(tmp_path, ROUTER_1)).find(OTHER_ID, 5) == NOT_DISPATCHED
+    monkeypatch.setattr(dispatch_log_file, "_size", size_with_concurrent_append)
+    assert _LogReader(read_log(tmp_path, ROUTER_1)).find(OTHER_ID, 5) is None
 
 
 def test_only_the_last_routers_notes_are_kept(tmp_path: Path) -> None:
@@ -122,7 +126,7 @@ def test_a_full_directory_is_an_error_at_once(tmp_path: Path) -> None:
     resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, hard))
     try:
         with pytest.raises(OSError, match="too large"):
-            DispatchLogFile(tmp_path, FIRST)
+            DispatchLogFile(tmp_path, ROUTER_1)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-    assert DispatchLogFile(tmp_path, SECOND).find({FIRST: 1}, ID, 0.0) is None
+    assert DispatchLogFile(tmp_path, ROUTER_2).find({ROUTER_1: 1}, ID, 0.0) is None

@@ -16,7 +16,7 @@ from funker.router.failover.standby import Forwarder
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-HERE, THERE = "127.0.0.1", "127.0.0.2"
+STANDBY_HOST, ACTIVE_HOST = "127.0.0.1", "127.0.0.2"
 
 
 @pytest.fixture
@@ -27,45 +27,45 @@ def port() -> Iterator[int]:
         def handle(self) -> None:
             self.wfile.write(self.rfile.readline())
 
-    with socketserver.ThreadingTCPServer((THERE, free_port()), Echo) as server:
+    with socketserver.ThreadingTCPServer((ACTIVE_HOST, free_port()), Echo) as server:
         threading.Thread(target=server.serve_forever).start()
         yield server.server_address[1]
         server.shutdown()
 
 
 def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
-    with Forwarder(HERE, port) as forwarder:
-        forwarder.forward_to(THERE)
-        with socket.create_connection((HERE, port), timeout=WAIT_TIMEOUT_S) as client:
+    with Forwarder(STANDBY_HOST, port) as forwarder:
+        forwarder.forward_to(ACTIVE_HOST)
+        with socket.create_connection((STANDBY_HOST, port), timeout=WAIT_TIMEOUT_S) as client:
             client.sendall(b"ping\n")
             assert client.makefile("rb").read() == b"ping\n"
-    assert first_listening([HERE], port) == "", "the port is free for the router itself"
+    assert first_listening([STANDBY_HOST], port) == "", "the port is free for the router itself"
 
 
 def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: int) -> None:
-    with Forwarder(HERE, port) as forwarder:
+    with Forwarder(STANDBY_HOST, port) as forwarder:
         forwarder.forward_to("")
-        with socket.create_connection((HERE, port), timeout=WAIT_TIMEOUT_S) as client:
+        with socket.create_connection((STANDBY_HOST, port), timeout=WAIT_TIMEOUT_S) as client:
             until(lambda: forwarder.held, "the connection")
-            forwarder.forward_to(THERE)
+            forwarder.forward_to(ACTIVE_HOST)
             assert client.recv(1) == b""
 
 
 def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(port: int) -> None:
     """A client that is disconnected again and again concludes that the router has another key."""
-    with Forwarder(HERE, port) as forwarder:
+    with Forwarder(STANDBY_HOST, port) as forwarder:
         forwarder.forward_to("127.0.0.3")
-        with socket.create_connection((HERE, port), timeout=0.5) as client:
+        with socket.create_connection((STANDBY_HOST, port), timeout=0.5) as client:
             with pytest.raises(TimeoutError):
                 client.recv(1)
             client.settimeout(WAIT_TIMEOUT_S)
-            forwarder.forward_to(THERE)
+            forwarder.forward_to(ACTIVE_HOST)
             assert client.recv(1) == b""
 
 
 def test_of_several_addresses_the_first_that_answers_is_taken(port: int) -> None:
-    assert first_listening([HERE, THERE], port) == THERE
-    assert first_listening([HERE], port) == ""
+    assert first_listening([STANDBY_HOST, ACTIVE_HOST], port) == ACTIVE_HOST
+    assert first_listening([STANDBY_HOST], port) == ""
 
 
 def test_a_lone_router_doesnt_load_the_standby_module() -> None:

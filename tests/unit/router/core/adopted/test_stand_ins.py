@@ -31,52 +31,54 @@ from funker.router.core.functions.access import Access, fingerprint
 from funker.router.core.functions.catalogue import ReconcilerReports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import Dispatch
-from tests.unit.router.core.desk import BEFORE, ID, OTHER_ID, Desk, a_call
+from tests.unit.router.core.harness import EARLIER_ROUTERS, ID, OTHER_ID, RouterHarness, a_call
 
 GATEWAY = fingerprint("gateway") + b"1"
 CLIENT = fingerprint("client") + b"1"
 KEYS = [gateway_key("gateway"), Key("ada", "ada", call=("*",), token=credential("token"))]
-FIRST = UpstreamTask("t1", "wiki.1.t1", "node1", "10.0.1.5", is_running=True)
-SECOND = UpstreamTask("t2", "wiki.2.t2", "node2", "10.0.1.6", is_running=True)
+TASK_1 = UpstreamTask("t1", "wiki.1.t1", "node1", "10.0.1.5", is_running=True)
+TASK_2 = UpstreamTask("t2", "wiki.2.t2", "node2", "10.0.1.6", is_running=True)
 LEASE = {"function": "wiki", "visit": True, "upload": True, "stream": 1000}
 
 
-class AdoptingRouter(Desk):
+class AdoptingRouter(RouterHarness):
     """A router with keys, a gateway, and the adopted service `wiki`."""
 
     def __init__(self, *tasks, **settings):
         super().__init__()
         access = Access([Key("", "client", call=("*",), serve=("*",))])
-        self.dispatch = Router(epoch="one", now=self.now, access=access, dispatch_log=self)
+        self.core = Router(epoch="one", now=self.now, access=access, dispatch_log=self)
         self._reports = ReconcilerReports()
         self.settings = Upstream(port=80, **settings)
-        self.report(*tasks)
-        self.attach(GATEWAY)
+        self.report_tasks(*tasks)
+        self.attach_caller(GATEWAY)
 
-    def report(self, *tasks):
+    def report_tasks(self, *tasks):
         upstream = UpstreamReport(self.settings, tasks).to_json()
         wiki = {"names": [], "wanted": len(tasks), "adopted": {"kind": "web"}, "upstream": upstream}
         functions = {"wiki": wiki, "open": {"names": [], "http": {"public": True}}}
         body = {"functions": functions, "keys": [key.to_json() for key in KEYS]}
-        return self.sees(self._reports.update(json.dumps(body).encode(), self.now))
+        return self.feed(self._reports.update(json.dumps(body).encode(), self.now))
 
     def report_probe(self, task, problem=""):
-        return self.hears(GATEWAY, Probed(task=task.id, problem=problem))
+        return self.receive(GATEWAY, Probed(task=task.id, problem=problem))
 
     def lease(self, id=ID, **fields):
-        return self.called(GATEWAY, id, **LEASE | {"credential": PROXY_PORT_CREDENTIAL} | fields)
+        return self.submit_call(
+            GATEWAY, id, **LEASE | {"credential": PROXY_PORT_CREDENTIAL} | fields
+        )
 
     def release(self, id=ID):
-        ((_, result),) = self.hears(GATEWAY, Part(id=id, last=True, body=b""))
+        ((_, result),) = self.receive(GATEWAY, Part(id=id, last=True, body=b""))
         assert isinstance(result, Result)
-        self.hears(GATEWAY, Ack(id=id))
+        self.receive(GATEWAY, Ack(id=id))
 
-    def to_probe(self):
-        return [target.task for target in self.dispatch.probe_targets(self.now)]
+    def tasks_to_probe(self):
+        return [target.task for target in self.core.probe_targets(self.now)]
 
     @property
     def wiki(self):
-        return self.state("wiki")
+        return self.status("wiki")
 
 
 def grants(sent):
@@ -84,107 +86,109 @@ def grants(sent):
     return [json.loads(chunk) for body in bodies for chunk in ChunkReader().chunks(body)]
 
 
-def leased():
-    router = AdoptingRouter(FIRST)
-    router.report_probe(FIRST)
+def with_granted_lease():
+    router = AdoptingRouter(TASK_1)
+    router.report_probe(TASK_1)
     router.lease()
     return router
 
 
 def test_a_lease_waits_until_a_gateway_has_probed_the_task():
-    router = AdoptingRouter(FIRST)
-    assert (router.lease(), router.to_probe()) == ([], ["t1"])
-    (grant,) = grants(router.report_probe(FIRST))
+    router = AdoptingRouter(TASK_1)
+    assert (router.lease(), router.tasks_to_probe()) == ([], ["t1"])
+    (grant,) = grants(router.report_probe(TASK_1))
     assert (grant["host"], grant["port"], grant["key"]) == ("10.0.1.5", 80, "")
-    assert (router.wiki.inflight, router.to_probe()) == (1, [])
+    assert (router.wiki.inflight, router.tasks_to_probe()) == (1, [])
     router.release()
     assert (router.wiki.inflight, router.wiki.free) == (0, 1)
 
 
 def test_a_starting_task_is_probed_only_while_no_other_serves():
-    starting = SECOND._replace(is_running=False)
-    router = AdoptingRouter(FIRST, starting)
-    assert router.to_probe() == ["t1", "t2"]
-    router.report_probe(FIRST)
-    assert router.to_probe() == []
-    router.report(FIRST._replace(is_leaving=True), starting)
-    assert router.to_probe() == ["t2"]
+    starting = TASK_2._replace(is_running=False)
+    router = AdoptingRouter(TASK_1, starting)
+    assert router.tasks_to_probe() == ["t1", "t2"]
+    router.report_probe(TASK_1)
+    assert router.tasks_to_probe() == []
+    router.report_tasks(TASK_1._replace(is_leaving=True), starting)
+    assert router.tasks_to_probe() == ["t2"]
 
 
 def test_a_leaving_task_drains_and_can_return():
-    router = leased()
-    assert router.report(FIRST._replace(is_leaving=True)) == [(GATEWAY, Cancel(id=ID))]
+    router = with_granted_lease()
+    assert router.report_tasks(TASK_1._replace(is_leaving=True)) == [(GATEWAY, Cancel(id=ID))]
     assert (router.lease(OTHER_ID), router.wiki.draining) == ([], 1)
-    assert (GATEWAY, OTHER_ID) in [(peer, message.id) for peer, message in router.report(FIRST)]
+    assert (GATEWAY, OTHER_ID) in [
+        (peer, message.id) for peer, message in router.report_tasks(TASK_1)
+    ]
     assert (router.wiki.draining, router.wiki.inflight) == (0, 2)
 
 
 def test_a_drained_task_leaves_with_its_last_lease():
-    router = leased()
-    router.report(FIRST._replace(is_leaving=True))
+    router = with_granted_lease()
+    router.report_tasks(TASK_1._replace(is_leaving=True))
     router.release()
     assert (router.wiki.draining, router.wiki.replicas) == (0, [])
 
 
 def test_the_leases_of_a_task_that_is_gone_end():
-    router = leased()
-    ((_, error),) = router.report()
+    router = with_granted_lease()
+    ((_, error),) = router.report_tasks()
     assert (error.id, error.code) == (ID, "replica_lost")
     assert (router.wiki.inflight, router.wiki.replicas) == (0, [])
 
 
 def test_a_task_that_refuses_connections_gets_no_lease_until_the_next_probe():
-    router = leased()
-    router.report_probe(FIRST, "refused")
-    router.hears(GATEWAY, Cancel(id=ID))
-    router.hears(GATEWAY, Ack(id=ID))
+    router = with_granted_lease()
+    router.report_probe(TASK_1, "refused")
+    router.receive(GATEWAY, Cancel(id=ID))
+    router.receive(GATEWAY, Ack(id=ID))
     assert (router.lease(OTHER_ID), router.wiki.unready) == ([], "refused")
-    assert len(grants(router.report_probe(FIRST))) == 1
+    assert len(grants(router.report_probe(TASK_1))) == 1
 
 
 @pytest.mark.parametrize(("slots", "granted"), [(0, 300), (2, 2)])
 def test_only_a_label_limits_the_requests_of_a_task(slots, granted):
-    router = AdoptingRouter(FIRST, slots=slots)
-    router.report_probe(FIRST)
+    router = AdoptingRouter(TASK_1, slots=slots)
+    router.report_probe(TASK_1)
     assert sum(len(grants(router.lease(f"{number:032x}"))) for number in range(300)) == granted
 
 
 def test_a_long_lease_outlasts_all_timeouts_and_its_gateway_is_reminded():
-    router = leased()
-    sent = router.lives(2 * LEASE_REMINDER_INTERVAL_S + 1, GATEWAY)
+    router = with_granted_lease()
+    sent = router.advance_with_pings(2 * LEASE_REMINDER_INTERVAL_S + 1, GATEWAY)
     assert {type(message) for _, message in sent} == {More}
     assert (router.wiki.inflight, router.wiki.busy) == (1, 1)
 
 
 def test_the_leases_of_a_lost_gateway_free_their_slots():
-    router = AdoptingRouter(FIRST, slots=1)
-    router.report_probe(FIRST)
+    router = AdoptingRouter(TASK_1, slots=1)
+    router.report_probe(TASK_1)
     router.lease()
-    router.waits(30)
-    router.attach(GATEWAY)
+    router.advance(30)
+    router.attach_caller(GATEWAY)
     assert len(grants(router.lease(OTHER_ID))) == 1
 
 
 def test_a_lease_moves_to_the_next_router():
-    old = AdoptingRouter(FIRST)
-    old.report_probe(FIRST)
+    old = AdoptingRouter(TASK_1)
+    old.report_probe(TASK_1)
     call = a_call(**LEASE, credential=PROXY_PORT_CREDENTIAL)
-    actions = old.dispatch.on(read_event(GATEWAY, encode(call)), old.now)
+    actions = old.core.on(read_event(GATEWAY, encode(call)), old.now)
     (logged,) = (action for action in actions if isinstance(action, LogDispatch))
-    new = AdoptingRouter(FIRST)
-    new.given[ID] = Dispatch(logged.peer, new.now)
-    new.lease(resend=True, seen=9, accepted_by=FIRST.name, routers=BEFORE)
-    new.report_probe(FIRST)
+    new = AdoptingRouter(TASK_1)
+    new.dispatch_log[ID] = Dispatch(logged.peer, new.now)
+    new.lease(resend=True, seen=9, accepted_by=TASK_1.name, routers=EARLIER_ROUTERS)
+    new.report_probe(TASK_1)
     assert new.wiki.inflight == 1
     new.release()
     assert new.wiki.inflight == 0
 
 
 def test_addresses_need_a_check_while_the_reconciler_is_silent():
-    router = AdoptingRouter(FIRST)
-    router.report_probe(FIRST)
+    router = AdoptingRouter(TASK_1)
+    router.report_probe(TASK_1)
     assert not grants(router.lease())[0]["is_stale"]
-    router.lives(CATALOGUE_OVERDUE_S, GATEWAY)
+    router.advance_with_pings(CATALOGUE_OVERDUE_S, GATEWAY)
     assert grants(router.lease(OTHER_ID))[0]["is_stale"]
 
 
@@ -200,38 +204,38 @@ def test_addresses_need_a_check_while_the_reconciler_is_silent():
     ],
 )
 def test_only_the_proxy_port_reaches_an_adopted_service_and_nothing_else(peer, fields, message):
-    router = AdoptingRouter(FIRST)
-    router.report_probe(FIRST)
-    router.attach(peer)
-    ((_, error),) = router.called(peer, **LEASE | fields)
+    router = AdoptingRouter(TASK_1)
+    router.report_probe(TASK_1)
+    router.attach_caller(peer)
+    ((_, error),) = router.submit_call(peer, **LEASE | fields)
     assert error.code == "function_not_found"
     assert message in error.message
 
 
 def test_no_replica_can_join_under_its_name_and_only_gateways_report():
-    router = AdoptingRouter(FIRST)
-    router.hears(CLIENT, Probed(task="t1"))
-    router.hears(CLIENT, Provided(proxy="10.0.1.2", loaded=True, body=b"wiki"))
+    router = AdoptingRouter(TASK_1)
+    router.receive(CLIENT, Probed(task="t1"))
+    router.receive(CLIENT, Provided(proxy="10.0.1.2", loaded=True, body=b"wiki"))
     ready = {"function": "wiki", "replica": "wiki.9", "session": "aa" * 16}
-    ((_, error),) = router.hears(CLIENT, Ready(**ready))
+    ((_, error),) = router.receive(CLIENT, Ready(**ready))
     assert isinstance(error, Error)
-    assert (router.wiki.replicas, router.dispatch.providers.provided(router.now)) == ([], {})
+    assert (router.wiki.replicas, router.core.providers.provided(router.now)) == ([], {})
 
 
 @pytest.mark.parametrize(
     ("tasks", "keeps_routes"),
-    [([FIRST], False), ([], True), ([FIRST._replace(is_leaving=True)], True)],
+    [([TASK_1], False), ([], True), ([TASK_1._replace(is_leaving=True)], True)],
 )
 def test_without_the_reconciler_an_awake_service_goes_back_to_traefik(tasks, keeps_routes):
     router = AdoptingRouter(*tasks, routes={"routers": {}})
 
     def has_routes_after(seconds):
-        router.waits(seconds)
-        return bool(router.dispatch.upstreams()["wiki"].routes)
+        router.advance(seconds)
+        return bool(router.core.upstreams()["wiki"].routes)
 
     assert has_routes_after(UNCONFIRMED_ROUTES_TIMEOUT_S - 1)
     assert has_routes_after(3) == keeps_routes
-    router.report(*tasks)
+    router.report_tasks(*tasks)
     assert has_routes_after(2)
 
 
@@ -239,13 +243,13 @@ def test_a_service_is_provided_from_loading_its_routes_until_they_are_gone_or_tr
     router = AdoptingRouter()
 
     def provided_after(services, *, loaded):
-        router.hears(GATEWAY, Provided(proxy="10.0.1.2", loaded=loaded, body=services))
-        return router.dispatch.providers.provided(router.now)
+        router.receive(GATEWAY, Provided(proxy="10.0.1.2", loaded=loaded, body=services))
+        return router.core.providers.provided(router.now)
 
     assert provided_after(b"a\nb", loaded=False) == {}
     assert provided_after(b"a\nb", loaded=True) == {"a": 0, "b": 0}
     router.now += 10
-    assert router.dispatch.providers.provided(router.now) == {"a": 10, "b": 10}
+    assert router.core.providers.provided(router.now) == {"a": 10, "b": 10}
     assert provided_after(None, loaded=False) == {"a": 0, "b": 0}
     assert provided_after(b"b\nc", loaded=False) == {"b": 0}
     router.now += PROVIDER_TIMEOUT_S

@@ -25,18 +25,18 @@ KEYS = [
 ]
 
 
-OWN = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
+CONTROL_KEY = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
 
 
 @pytest.fixture
 def access() -> Access:
-    access = Access([OWN, Key("", "shared", call=DEFAULT_CALL_GRANTS, serve=("*",))])
+    access = Access([CONTROL_KEY, Key("", "shared", call=DEFAULT_CALL_GRANTS, serve=("*",))])
     access.update(KEYS, {"open"})
     return access
 
 
 @pytest.mark.parametrize(
-    ("peer", "credential", "behind", "functions"),
+    ("peer", "credential", "on_behalf_of", "functions"),
     [
         ("gateway", "", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
@@ -53,9 +53,9 @@ def access() -> Access:
     ],
 )
 def test_a_key_may_call_only_its_grants(
-    access: Access, peer: str, credential: str, behind: str, functions: set[str]
+    access: Access, peer: str, credential: str, on_behalf_of: str, functions: set[str]
 ) -> None:
-    every = (
+    all_functions = (
         "open",
         "bill",
         "add",
@@ -66,45 +66,45 @@ def test_a_key_may_call_only_its_grants(
         SIGN_IN,
         "funker.fleet",
     )
-    told = {
+    allowed = {
         function
-        for function in every
-        if access.check_call(fingerprint(peer), credential, function, behind) is None
+        for function in all_functions
+        if access.check_call(fingerprint(peer), credential, function, on_behalf_of) is None
     }
-    assert told == functions
+    assert allowed == functions
 
 
 @pytest.mark.parametrize(
-    ("peer", "credential", "behind"),
+    ("peer", "credential", "on_behalf_of"),
     [("jobs", "", "shop"), ("gateway", "", ""), ("gateway", "new", ""), ("new", "", "")],
 )
 def test_no_key_is_refused_before_the_first_catalogue(
-    peer: str, credential: str, behind: str
+    peer: str, credential: str, on_behalf_of: str
 ) -> None:
-    access = Access([OWN])
-    asked = (fingerprint(peer), credential, "add", behind)
-    assert access.check_call(*asked) is UNDECIDED
+    access = Access([CONTROL_KEY])
+    request = (fingerprint(peer), credential, "add", on_behalf_of)
+    assert access.check_call(*request) is UNDECIDED
     access.update(KEYS, (), is_cached=True)
-    assert access.check_call(*asked) is UNDECIDED, "the key may be newer than what is recalled"
+    assert access.check_call(*request) is UNDECIDED, "the key may be newer than what is recalled"
     access.has_all_tokens = True
     access.update(KEYS[:1], ())
-    refusal = access.check_call(*asked)
+    refusal = access.check_call(*request)
     assert refusal is not None
     assert (refusal.code, refusal.retry_safe) == ("unauthorized", True)
 
 
 def test_a_token_that_only_its_replica_knows_is_awaited_after_a_restart() -> None:
-    access = Access([OWN])
+    access = Access([CONTROL_KEY])
     access.update(KEYS, (), is_cached=True)
     access.update(KEYS, ())
-    asked = (fingerprint("gateway"), "web's", "add")
-    assert access.check_call(*asked) is UNDECIDED
+    request = (fingerprint("gateway"), "web's", "add")
+    assert access.check_call(*request) is UNDECIDED
     access.add_token(fingerprint("web"), "web's")
-    assert access.check_call(*asked) is None
+    assert access.check_call(*request) is None
 
 
 def test_a_new_key_may_connect_after_the_next_catalogue() -> None:
-    access = Access([OWN])
+    access = Access([CONTROL_KEY])
     access.update(KEYS[:1], (), is_cached=True)
     assert [access.may_connect(key) for key in ("gateway", "web")] == [True, None]
     access.update(KEYS, ())
@@ -175,9 +175,9 @@ def test_only_the_jobs_process_learns_the_grants_of_a_key(
 def test_a_caller_sees_only_what_it_may_call(
     access: Access, peer: str, credential: str, visible: set[str]
 ) -> None:
-    every = ("bill", "add", "funker.fleet")
+    all_functions = ("bill", "add", "funker.fleet")
     assert {
-        name for name in every if access.may_see(fingerprint(peer), credential, name)
+        name for name in all_functions if access.may_see(fingerprint(peer), credential, name)
     } == visible
 
 
@@ -189,7 +189,7 @@ def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[
 
 
 @pytest.mark.parametrize(
-    ("peer", "credential", "behind", "name"),
+    ("peer", "credential", "on_behalf_of", "name"),
     [
         ("gateway", "shop's", "", "shop"),
         ("gateway", "a guess", "", ""),
@@ -200,9 +200,9 @@ def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[
     ],
 )
 def test_only_a_gateway_and_the_jobs_process_call_under_another_name(
-    access: Access, peer: str, credential: str, behind: str, name: str
+    access: Access, peer: str, credential: str, on_behalf_of: str, name: str
 ) -> None:
-    assert access.caller(fingerprint(peer), credential, behind) == name
+    assert access.caller(fingerprint(peer), credential, on_behalf_of) == name
 
 
 def test_peers_with_the_same_key_have_the_same_owner(access: Access) -> None:
@@ -240,7 +240,7 @@ def test_a_refusal_names_its_reason_and_is_counted(
 
 
 def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> None:
-    access, gateway = Access([OWN, Key("", "shared")]), fingerprint("gateway")
+    access, gateway = Access([CONTROL_KEY, Key("", "shared")]), fingerprint("gateway")
     assert access.check_call(fingerprint("shared"), "", "add").code == "unauthorized"
     access.update(KEYS, (), is_cached=True)
     access.update(KEYS, ())

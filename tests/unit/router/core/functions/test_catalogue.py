@@ -34,11 +34,11 @@ ADD: dict[str, Any] = {
 }
 
 
-def a_body(**functions) -> bytes:
+def snapshot_body(**functions) -> bytes:
     return json.dumps({"functions": functions}).encode()
 
 
-def repeated(reports: ReconcilerReports, function: str) -> dict[str, Any]:
+def reported_fields(reports: ReconcilerReports, function: str) -> dict[str, Any]:
     """Return the reported fields of a function's status."""
     status = FunctionStatus()
     before = status.to_json()
@@ -49,7 +49,7 @@ def repeated(reports: ReconcilerReports, function: str) -> dict[str, Any]:
 def test_a_snapshot_has_names_and_reports() -> None:
     reports = ReconcilerReports()
     policy = CallPolicy(idempotent=True, retries=3, backoff=0.5, max_inflight=7, max_body=99)
-    catalogue = reports.update(a_body(shop_add=ADD), 5.0)
+    catalogue = reports.update(snapshot_body(shop_add=ADD), 5.0)
     (tag,) = catalogue.access_tags
     assert catalogue == Catalogue(
         {"shop_add": ("add",)},
@@ -61,8 +61,8 @@ def test_a_snapshot_has_names_and_reports() -> None:
         access_tags=frozenset([tag]),
     )
     assert reports.received_at == 5.0
-    told = {k: v for k, v in ADD.items() if k != "calls"}
-    assert repeated(reports, "shop_add") == told | {
+    reported = {k: v for k, v in ADD.items() if k != "calls"}
+    assert reported_fields(reports, "shop_add") == reported | {
         "updating": False,
         "rolled_back": "",
         "rollout": {},
@@ -82,7 +82,7 @@ def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
     reports = ReconcilerReports()
 
     def changed(**functions) -> list[str]:
-        return sorted(reports.update(a_body(**functions), 1.0).changed)
+        return sorted(reports.update(snapshot_body(**functions), 1.0).changed)
 
     assert changed() == [""]
     assert changed(shop_add=ADD, web={"names": []}) == ["shop_add", "web"]
@@ -105,14 +105,14 @@ def test_a_function_is_redeployed_with_a_new_version_and_at_the_end_of_its_rollo
     before: dict[str, object], after: dict[str, object], is_redeployed: bool
 ) -> None:
     reports = ReconcilerReports()
-    reports.update(a_body(add={"names": [], **before}), 1.0)
-    catalogue = reports.update(a_body(add={"names": [], **after}), 2.0)
+    reports.update(snapshot_body(add={"names": [], **before}), 1.0)
+    catalogue = reports.update(snapshot_body(add={"names": [], **after}), 2.0)
     assert ("add" in catalogue.redeployed) is is_redeployed
 
 
 def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     reports = ReconcilerReports()
-    (tag,) = reports.update(a_body(add={"names": [], "colour": "blue"}), 1.0).access_tags
+    (tag,) = reports.update(snapshot_body(add={"names": [], "colour": "blue"}), 1.0).access_tags
     policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
@@ -120,19 +120,21 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
     expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
-    assert repeated(reports, "add") == expected
+    assert reported_fields(reports, "add") == expected
 
 
 def test_a_policy_may_have_unknown_fields() -> None:
-    told = ReconcilerReports().update(
-        a_body(add={**ADD, "calls": {"retries": 2, "colour": "blue"}}), 1.0
+    catalogue = ReconcilerReports().update(
+        snapshot_body(add={**ADD, "calls": {"retries": 2, "colour": "blue"}}), 1.0
     )
-    assert told.policies == {"add": CallPolicy(retries=2)}
+    assert catalogue.policies == {"add": CallPolicy(retries=2)}
 
 
 def test_unrouted_functions_are_listed_separately() -> None:
-    told = ReconcilerReports().update(a_body(add={**ADD, "routed": False}, sub=ADD), 1.0)
-    assert told.unrouted == {"add"}
+    catalogue = ReconcilerReports().update(
+        snapshot_body(add={**ADD, "routed": False}, sub=ADD), 1.0
+    )
+    assert catalogue.unrouted == {"add"}
 
 
 @pytest.mark.parametrize(
@@ -145,27 +147,27 @@ def test_unrouted_functions_are_listed_separately() -> None:
         b'{"functions": []}',
         b'{"functions": {"add": []}}',
         b"[" * 100_000,
-        a_body(add={}),
-        a_body(add={"names": "add"}),
-        a_body(add={"names": [1]}),
-        a_body(add=ADD, sub={**ADD, "wanted": "2"}),
-        a_body(add={**ADD, "running": True}),
-        a_body(add={**ADD, "routed": None}),
-        a_body(add={**ADD, "problem": 5}),
-        a_body(add={**ADD, "scaling": "up"}),
-        a_body(add={**ADD, "calls": None}),
-        a_body(add={**ADD, "calls": {"idempotent": 1}}),
-        a_body(add={**ADD, "calls": {"retries": -1}}),
-        a_body(add={**ADD, "calls": {"retries": "3"}}),
-        a_body(add={**ADD, "calls": {"backoff": "1s"}}),
-        a_body(add={**ADD, "calls": {"max_inflight": 0}}),
-        a_body(add={**ADD, "calls": {"max_inflight": True}}),
-        a_body(add={**ADD, "calls": {"max_body": "1m"}}),
+        snapshot_body(add={}),
+        snapshot_body(add={"names": "add"}),
+        snapshot_body(add={"names": [1]}),
+        snapshot_body(add=ADD, sub={**ADD, "wanted": "2"}),
+        snapshot_body(add={**ADD, "running": True}),
+        snapshot_body(add={**ADD, "routed": None}),
+        snapshot_body(add={**ADD, "problem": 5}),
+        snapshot_body(add={**ADD, "scaling": "up"}),
+        snapshot_body(add={**ADD, "calls": None}),
+        snapshot_body(add={**ADD, "calls": {"idempotent": 1}}),
+        snapshot_body(add={**ADD, "calls": {"retries": -1}}),
+        snapshot_body(add={**ADD, "calls": {"retries": "3"}}),
+        snapshot_body(add={**ADD, "calls": {"backoff": "1s"}}),
+        snapshot_body(add={**ADD, "calls": {"max_inflight": 0}}),
+        snapshot_body(add={**ADD, "calls": {"max_inflight": True}}),
+        snapshot_body(add={**ADD, "calls": {"max_body": "1m"}}),
     ],
 )
 def test_an_invalid_snapshot_is_refused_and_changes_nothing(body: bytes) -> None:
     reports = ReconcilerReports()
-    reports.update(a_body(add=ADD), 1.0)
+    reports.update(snapshot_body(add=ADD), 1.0)
     with pytest.raises(ProtocolError, match="SNAPSHOT: not a catalogue"):
         reports.update(body, 2.0)
-    assert (reports.received_at, repeated(reports, "add")["running"]) == (1.0, 1)
+    assert (reports.received_at, reported_fields(reports, "add")["running"]) == (1.0, 1)

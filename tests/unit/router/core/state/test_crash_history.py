@@ -9,94 +9,102 @@ from funker.protocol.status import CrashLoop
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.state.crash_history import RESET_AFTER_S, RESTART_MARGIN_S
 from funker.router.core.state.liveness import LOST_AFTER_S
-from tests.unit.router.core.desk import ANN, ONE, THREE, TWO, Desk, bye, queued
+from tests.unit.router.core.harness import (
+    CALLER,
+    REPLICA_1,
+    REPLICA_2,
+    REPLICA_3,
+    RouterHarness,
+    bye,
+    with_queued_call,
+)
 
-HOW = "exited with status 1"
+EXIT_REASON = "exited with status 1"
 
 
-def crash(desk: Desk, replica: bytes = ONE, *, count: int = 1) -> None:
+def crash(router: RouterHarness, replica: bytes = REPLICA_1, *, count: int = 1) -> None:
     """Report the crash of a process that was ready for 5 s."""
-    desk.joins(replica)
-    crashed = Crashed(function="add", replica="add.1", how=HOW, uptime_ms=5000, count=count)
-    assert desk.hears(replica, crashed) == []
+    router.join_replica(replica)
+    crashed = Crashed(function="add", replica="add.1", how=EXIT_REASON, uptime_ms=5000, count=count)
+    assert router.receive(replica, crashed) == []
 
 
-def looping() -> Desk:
-    desk = Desk()
+def with_crash_loop() -> RouterHarness:
+    router = RouterHarness()
     for _ in range(3):
-        assert desk.state().crash_loop is None
-        desk.waits(6)
-        crash(desk)
-    return desk
+        assert router.status().crash_loop is None
+        router.advance(6)
+        crash(router)
+    return router
 
 
 def test_three_crashes_in_a_row_are_a_loop_until_the_next_is_overdue() -> None:
-    desk = looping()
-    desk.waits(2 * 6 + RESTART_MARGIN_S - 1)
-    assert desk.state().crash_loop == CrashLoop(crashes=3, how=HOW, uptime_s=5.0)
-    desk.waits(2)
-    assert (desk.state().crash_loop, desk.state().crashes) == (None, 3)
+    router = with_crash_loop()
+    router.advance(2 * 6 + RESTART_MARGIN_S - 1)
+    assert router.status().crash_loop == CrashLoop(crashes=3, how=EXIT_REASON, uptime_s=5.0)
+    router.advance(2)
+    assert (router.status().crash_loop, router.status().crashes) == (None, 3)
 
 
 def test_a_loop_is_back_with_the_first_crash_after_the_function_has_slept() -> None:
-    desk = looping()
-    desk.waits(120)
-    crash(desk)
-    assert desk.state().crash_loop is not None
-    desk.waits(RESET_AFTER_S)
-    crash(desk)
-    assert desk.state().crash_loop is None
+    router = with_crash_loop()
+    router.advance(120)
+    crash(router)
+    assert router.status().crash_loop is not None
+    router.advance(RESET_AFTER_S)
+    crash(router)
+    assert router.status().crash_loop is None
 
 
 def test_one_report_may_confirm_a_whole_loop() -> None:
-    desk = Desk()
-    crash(desk, count=3)
-    assert desk.state().crash_loop is not None
+    router = RouterHarness()
+    crash(router, count=3)
+    assert router.status().crash_loop is not None
 
 
 def test_replicas_that_crash_side_by_side_count_once() -> None:
-    desk = Desk()
-    for replica in (ONE, TWO, THREE):
-        desk.waits(1)
-        crash(desk, replica)
-    assert (desk.state().crash_loop, desk.state().crashes) == (None, 3)
+    router = RouterHarness()
+    for replica in (REPLICA_1, REPLICA_2, REPLICA_3):
+        router.advance(1)
+        crash(router, replica)
+    assert (router.status().crash_loop, router.status().crashes) == (None, 3)
 
 
 def test_a_deploy_ends_the_loop() -> None:
-    desk = looping()
-    desk.sees(Catalogue({"add": ()}, redeployed=("add",)))
-    assert (desk.state().crash_loop, desk.state().crashes) == (None, 3)
+    router = with_crash_loop()
+    router.feed(Catalogue({"add": ()}, redeployed=("add",)))
+    assert (router.status().crash_loop, router.status().crashes) == (None, 3)
 
 
 def test_only_a_replica_reports_crashes() -> None:
-    desk = Desk()
-    desk.joins()
-    desk.hears(TWO, Crashed(function="add", replica="add.one", how=HOW))
-    assert desk.state().crashes == 0
+    router = RouterHarness()
+    router.join_replica()
+    router.receive(REPLICA_2, Crashed(function="add", replica="add.one", how=EXIT_REASON))
+    assert router.status().crashes == 0
 
 
 @pytest.mark.parametrize(
-    ("successor_node", "says_bye", "crashes"),
+    ("successor_node", "sends_bye", "crashes"),
     [("node1", False, 1), ("node2", False, 0), ("node1", True, 0)],
     ids=["killed", "lost node", "orderly end"],
 )
 def test_a_lost_replica_has_crashed_if_its_node_is_still_up(
-    successor_node: str, says_bye: bool, crashes: int
+    successor_node: str, sends_bye: bool, crashes: int
 ) -> None:
-    desk = Desk()
-    desk.joins(ONE, node="node1")
-    if says_bye:
-        desk.hears(ONE, bye(ONE))
-    desk.waits(1)
-    desk.joins(TWO, node=successor_node)
-    desk.lives(LOST_AFTER_S, pings=[TWO])
-    assert (desk.state().free, desk.state().crashes) == (1, crashes)
+    router = RouterHarness()
+    router.join_replica(REPLICA_1, node="node1")
+    if sends_bye:
+        router.receive(REPLICA_1, bye(REPLICA_1))
+    router.advance(1)
+    router.join_replica(REPLICA_2, node=successor_node)
+    router.advance_with_pings(LOST_AFTER_S, replicas=[REPLICA_2])
+    assert (router.status().free, router.status().crashes) == (1, crashes)
 
 
 def test_a_replica_that_dies_with_a_call_has_not_crashed() -> None:
-    desk = queued()
-    desk.joins(ONE, node="node1")
-    desk.waits(1)
-    desk.joins(TWO, node="node1")
-    desk.lives(LOST_AFTER_S, ANN, pings=[TWO])
-    assert (desk.record.outcome, desk.state().crashes) == ("replica_lost", 0)
+    router = with_queued_call()
+    router.join_replica(REPLICA_1, node="node1")
+    router.advance(1)
+    router.join_replica(REPLICA_2, node="node1")
+    router.advance_with_pings(LOST_AFTER_S, CALLER, replicas=[REPLICA_2])
+    assert (router.last_record.outcome, router.status().crashes) == ("replica_lost", 0)

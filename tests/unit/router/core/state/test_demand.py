@@ -26,7 +26,7 @@ START = 1000.25
 VALUES = st.floats(0.001, 1000)
 
 
-def moments(gaps: list[float], since: float = START) -> list[float]:
+def event_times(gaps: list[float], since: float = START) -> list[float]:
     return [since + at for at in accumulate(gaps)]
 
 
@@ -39,20 +39,20 @@ def test_a_rate_is_the_share_of_each_second_that_is_within_the_window(
 ) -> None:
     since = START - 2 * STABLE_WINDOW_S
     rate = Rate(since)
-    arrivals = moments(gaps)
+    arrivals = event_times(gaps)
     for at in arrivals:
         rate.record(at)
     now = (arrivals[-1] if arrivals else START) + later
     second = floor(now)
-    whole = sum(second - window < floor(at) for at in arrivals)
-    partly = sum(floor(at) == second - window for at in arrivals) * (second + 1 - now)
-    assert rate.over(window, now) == pytest.approx((whole + partly) / window)
+    in_full_seconds = sum(second - window < floor(at) for at in arrivals)
+    in_oldest_second = sum(floor(at) == second - window for at in arrivals) * (second + 1 - now)
+    assert rate.over(window, now) == pytest.approx((in_full_seconds + in_oldest_second) / window)
 
 
 @given(GAPS, st.sampled_from([STABLE_WINDOW_S, PANIC_WINDOW_S]))
 def test_a_rate_is_off_by_at_most_a_second_of_calls(gaps: list[float], window: int) -> None:
     rate = Rate(START - 2 * STABLE_WINDOW_S)
-    arrivals = moments(gaps)
+    arrivals = event_times(gaps)
     for at in arrivals:
         rate.record(at)
     now = arrivals[-1] if arrivals else START
@@ -103,7 +103,7 @@ def test_the_first_call_after_a_start_is_no_storm() -> None:
 
 @given(st.lists(st.tuples(VALUES, st.sampled_from([0.0, 0.5, 40.0, 4000.0])), min_size=1))
 def test_a_mean_weighs_each_sample_by_its_age(samples: list[tuple[float, float]]) -> None:
-    mean, times = Ewma(), moments([gap for _, gap in samples])
+    mean, times = Ewma(), event_times([gap for _, gap in samples])
     for (value, _), at in zip(samples, times, strict=True):
         mean.add(value, at)
     weights = [exp((at - times[-1]) / EWMA_TIME_CONSTANT_S) for at in times]
@@ -177,18 +177,18 @@ def test_in_each_slot_the_first_replica_to_leave_is_replaced_first(
     steps: list[tuple[bool, str, float]],
 ) -> None:
     demand, now = DemandMeter(0.0), 0.0
-    gone: dict[str, list[float]] = {}
+    departures_by_slot: dict[str, list[float]] = {}
     times: list[float] = []
-    for leaves, name, gap in steps:
+    for is_departure, name, gap in steps:
         now += gap
-        place = gone.setdefault(name.rpartition(".")[0], [])
-        place[:] = [at for at in place if at >= now - RECYCLE_MAX_S]
-        if leaves:
-            place.append(now)
+        departures = departures_by_slot.setdefault(name.rpartition(".")[0], [])
+        departures[:] = [at for at in departures if at >= now - RECYCLE_MAX_S]
+        if is_departure:
+            departures.append(now)
             demand.departed(name, now)
         else:
-            if place:
-                times.append(now - place.pop(0))
+            if departures:
+                times.append(now - departures.pop(0))
             demand.joined(name, now)
     value = demand.recycle.value
     assert (value is None) == (not times)

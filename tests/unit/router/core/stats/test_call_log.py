@@ -43,9 +43,9 @@ def ids(entries: list[CallRecord]) -> list[str]:
 def test_a_call_is_found_by_its_id_with_its_times_and_the_wall_clocks_time() -> None:
     log = CallLog()
     log.add(a_record("a", message="no", outcome="function_error"), at=1234.56789)
-    found = log.find("a")
-    assert found is not None
-    assert found.to_json() == {
+    record = log.find("a")
+    assert record is not None
+    assert record.to_json() == {
         "id": "a",
         "function": "add",
         "outcome": "function_error",
@@ -90,7 +90,7 @@ def test_the_totals_go_on_counting() -> None:
 def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
     log = a_log(a_record("a"), a_record("b", outcome="replica_lost"))
 
-    def told(image: str = "") -> tuple[int, int, str]:
+    def recent_calls(image: str = "") -> tuple[int, int, str]:
         if image:
             log.update({"add": {"image": image, "created": None, "version": None, "digest": ""}})
         status = FunctionStatus()
@@ -98,18 +98,18 @@ def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
         assert (status.calls, status.errors) == (2, 1)
         return status.recent.calls, status.recent.errors, status.recent.error
 
-    assert told() == told("add:1") == told() == (2, 1, "replica_lost")
-    assert told("add:2") == told() == (0, 0, "")
+    assert recent_calls() == recent_calls("add:1") == recent_calls() == (2, 1, "replica_lost")
+    assert recent_calls("add:2") == recent_calls() == (0, 0, "")
 
 
 def test_while_calls_wait_a_status_tells_how_many_cores_each_call_needs() -> None:
     log = a_log(a_record("a", run_ms=100, cpu_us=30_000))
     log.add(a_record("b", run_ms=300), at=1.0, header=b'{"id":"b","process":{"cpu_us":90000}}')
     log.add(a_record("c", run_ms=1000), at=1.0)  # its CPU time isn't known
-    status, calm = FunctionStatus(queued=1), FunctionStatus()
+    status, without_queue = FunctionStatus(queued=1), FunctionStatus()
     log.add_to({"add": status}, 2.0)
-    log.add_to({"add": calm}, 2.0)
-    assert (status.recent.cores, calm.recent.cores) == (0.3, None)
+    log.add_to({"add": without_queue}, 2.0)
+    assert (status.recent.cores, without_queue.recent.cores) == (0.3, None)
 
 
 def test_output_that_arrives_behind_the_outcome_is_added() -> None:
@@ -128,9 +128,9 @@ def test_the_end_of_a_long_output_is_kept() -> None:
 
 def test_of_a_call_that_ends_twice_the_last_end_counts() -> None:
     log = a_log(a_record("a", outcome="replica_lost"), a_record("a"), calls=1)
-    found = log.find("a")
-    assert found is not None
-    assert found.outcome == "ok"
+    record = log.find("a")
+    assert record is not None
+    assert record.outcome == "ok"
 
 
 def test_the_function_that_was_quiet_longest_is_forgotten() -> None:
@@ -169,7 +169,7 @@ def test_a_function_has_no_failures_of_a_namesake_that_was_removed() -> None:
     assert recent(created=6.0) == 0
 
 
-def told(version: int = 1, created: float = 0.0) -> dict[str, Any]:
+def reconciler_report(version: int = 1, created: float = 0.0) -> dict[str, Any]:
     """What the reconciler tells of a function. Odd versions have the same image."""
     image = version % 2
     return {
@@ -191,13 +191,13 @@ def test_failures_of_a_version_count_before_and_after_the_reconciler_names_it(
     named_at: float,
 ) -> None:
     log = CallLog()
-    log.update({"add": told(1)})
+    log.update({"add": reconciler_report(1)})
     log.add(a_record("a", image="sha256:1"), at=1.0)
     for id in "bcd":
         log.add(a_record(id, outcome="function_error", image="sha256:0"), at=1.0)
-    log.update({"add": told(1)})
+    log.update({"add": reconciler_report(1)})
     assert recent_errors(log, named_at) == (3, 4)
-    log.update({"add": told(2)})
+    log.update({"add": reconciler_report(2)})
     assert recent_errors(log, named_at) == (3, 3)
 
 
@@ -206,9 +206,9 @@ def test_an_earlier_image_is_back_when_a_replica_starts_with_it_outside_of_a_rol
     updating: bool, expected: tuple[int, int]
 ) -> None:
     log = CallLog()
-    log.update({"add": told(1)})
+    log.update({"add": reconciler_report(1)})
     log.add(a_record("a", image="sha256:1"), at=1.0)
-    log.update({"add": told(2) | {"updating": updating}})
+    log.update({"add": reconciler_report(2) | {"updating": updating}})
     log.on_joined("add", "sha256:1")
     log.add(a_record("b", outcome="function_error", image="sha256:1"), at=1.0)
     assert recent_errors(log, 2.0) == expected
@@ -218,7 +218,7 @@ def test_each_version_answers_for_its_own_calls() -> None:
     """The second version fails, and its replicas still end calls after the rollback."""
     log, error = CallLog(), {"outcome": "function_error", "image": "sha256:0"}
     for version, calls in ((1, {"ok": 3}), (2, {"bad": 4}), (3, {"ok": 5, "bad": 2})):
-        log.update({"add": told(version)})
+        log.update({"add": reconciler_report(version)})
         for kind, number in calls.items():
             for id in range(number):
                 fields = error if kind == "bad" else {"image": "sha256:1"}
@@ -228,24 +228,24 @@ def test_each_version_answers_for_its_own_calls() -> None:
     assert (status.recent.calls, status.recent.errors, status.recent.good) == (5, 0, 5)
     assert (status.calls, status.errors) == (14, 6)
     log.end_minute(60.0)
-    minutes = log.outboxes["minutes"]
-    minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
-    answer, _ = minutes.next_batch()
-    rows = {each.version: (each.calls, each.errors) for each in answer["rows"]}
+    outbox = log.outboxes["minutes"]
+    outbox.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
+    batch, _ = outbox.next_batch()
+    rows = {rollup.version: (rollup.calls, rollup.errors) for rollup in batch["rows"]}
     assert rows == {1: (3, 0), 2: (6, 6), 3: (5, 0)}
 
 
 def test_two_functions_of_one_name_count_apart_in_the_same_minute() -> None:
     log = CallLog()
     for created, calls in ((61.5, "abc"), (90.0, "d")):
-        log.update({"add": told(created=created)})
+        log.update({"add": reconciler_report(created=created)})
         for id in calls:
             log.add(a_record(id), at=created + 1)
     log.end_minute(120.0)
-    minutes = log.outboxes["minutes"]
-    minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
-    answer, _ = minutes.next_batch()
-    assert [(each.at, each.calls) for each in answer["rows"]] == [(62, 3), (90, 1)]
+    outbox = log.outboxes["minutes"]
+    outbox.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
+    batch, _ = outbox.next_batch()
+    assert [(rollup.at, rollup.calls) for rollup in batch["rows"]] == [(62, 3), (90, 1)]
 
 
 def test_a_function_is_blamed_for_its_own_errors_and_http_statuses_alone() -> None:

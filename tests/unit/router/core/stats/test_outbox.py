@@ -15,122 +15,122 @@ from funker.router.core.stats.records import MAX_OUTPUT_CHARS, RawPayloadSample
 from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
 from tests.unit.router.core.stats.test_call_log import a_record
 
-FIRST = 1000
-WAITING = Query(number=1, what="receipts", wait_ms=30_000)
+FIRST_SEQUENCE = 1000
+LONG_POLL = Query(number=1, what="receipts", wait_ms=30_000)
 
 
 def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Outbox]:
-    receipts = Outbox(FIRST, CallRecord._fields, name="calls", size=size)
+    outbox = Outbox(FIRST_SEQUENCE, CallRecord._fields, name="calls", size=size)
     log = CallLog()
-    log.record_outbox = receipts
+    log.record_outbox = outbox
     for id in ids:
         log.add(a_record(id), at=1.0)
-    return log, receipts
+    return log, outbox
 
 
-def settle(receipts: Outbox, now: float = 100.0) -> int:
+def settle(outbox: Outbox, now: float = 100.0) -> int:
     """Return the number of answered questions."""
-    return len(receipts.pop_ready(now)) + len(receipts.pop_ready(now + SETTLE_INTERVAL_S))
+    return len(outbox.pop_ready(now)) + len(outbox.pop_ready(now + SETTLE_INTERVAL_S))
 
 
-def told(receipts: Outbox) -> list[object]:
-    answer, _ = receipts.next_batch()
-    return [row[0] for row in answer["calls"]]  # type: ignore[attr-defined]
+def batch_ids(outbox: Outbox) -> list[object]:
+    batch, _ = outbox.next_batch()
+    return [row[0] for row in batch["calls"]]  # type: ignore[attr-defined]
 
 
 def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
-    log, receipts = a_log()
-    assert receipts.hold(b"jobs", WAITING, 99.0)
-    assert settle(receipts) == 0
+    log, outbox = a_log()
+    assert outbox.hold(b"jobs", LONG_POLL, 99.0)
+    assert settle(outbox) == 0
     log.add(a_record("a"), at=1.0)
-    assert receipts.pop_ready(101.0) == []
+    assert outbox.pop_ready(101.0) == []
     log.add_output("a", "late")
     log.add(a_record("b"), at=1.0)
-    assert [question.peer for question in receipts.pop_ready(101.5)] == [b"jobs"]
-    answer, last = receipts.next_batch()
-    assert told(receipts) == ["a"]
-    assert "late" in answer["calls"][0]  # type: ignore[index]
+    assert [poll.peer for poll in outbox.pop_ready(101.5)] == [b"jobs"]
+    batch, last = outbox.next_batch()
+    assert batch_ids(outbox) == ["a"]
+    assert "late" in batch["calls"][0]  # type: ignore[index]
     # Without storing them, the jobs process gets the same calls again.
-    assert not receipts.hold(b"jobs", WAITING, 102.0)
-    assert told(receipts) == ["a"]
-    assert receipts.hold(b"jobs", WAITING.replace(seen=last), 102.0)
-    assert settle(receipts, 102.0) == 1
-    assert told(receipts) == ["b"]
+    assert not outbox.hold(b"jobs", LONG_POLL, 102.0)
+    assert batch_ids(outbox) == ["a"]
+    assert outbox.hold(b"jobs", LONG_POLL.replace(seen=last), 102.0)
+    assert settle(outbox, 102.0) == 1
+    assert batch_ids(outbox) == ["b"]
 
 
 def test_a_call_with_late_output_is_sent_again() -> None:
-    log, receipts = a_log("a", "b")
-    settle(receipts)
-    _, last = receipts.next_batch()
+    log, outbox = a_log("a", "b")
+    settle(outbox)
+    _, last = outbox.next_batch()
     log.add_output("a", "late")
-    receipts.hold(b"jobs", WAITING.replace(seen=last), 102.0)
-    settle(receipts, 102.0)
-    answer, last = receipts.next_batch()
-    assert told(receipts) == ["a"]
-    assert "late" in answer["calls"][0]  # type: ignore[index]
-    receipts.hold(b"jobs", WAITING.replace(seen=last), 103.0)
-    assert (told(receipts), receipts.size) == ([], 0)
+    outbox.hold(b"jobs", LONG_POLL.replace(seen=last), 102.0)
+    settle(outbox, 102.0)
+    batch, last = outbox.next_batch()
+    assert batch_ids(outbox) == ["a"]
+    assert "late" in batch["calls"][0]  # type: ignore[index]
+    outbox.hold(b"jobs", LONG_POLL.replace(seen=last), 103.0)
+    assert (batch_ids(outbox), outbox.size) == ([], 0)
 
 
 def test_another_routers_number_lets_go_of_nothing() -> None:
-    _, receipts = a_log("a")
-    settle(receipts)
-    for seen in (1, FIRST + 1, FIRST + 77):
-        receipts.hold(b"jobs", WAITING.replace(seen=seen), 102.0)
-        assert told(receipts) == ["a"]
+    _, outbox = a_log("a")
+    settle(outbox)
+    for seen in (1, FIRST_SEQUENCE + 1, FIRST_SEQUENCE + 77):
+        outbox.hold(b"jobs", LONG_POLL.replace(seen=seen), 102.0)
+        assert batch_ids(outbox) == ["a"]
 
 
 def test_a_question_is_answered_when_its_time_is_over() -> None:
-    _, receipts = a_log()
-    receipts.hold(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
-    assert receipts.pop_ready(99.9 + MAX_LONG_POLL_S) == []
-    assert len(receipts.pop_ready(100.0 + MAX_LONG_POLL_S)) == 1
+    _, outbox = a_log()
+    outbox.hold(b"jobs", LONG_POLL.replace(wait_ms=10**9), 100.0)
+    assert outbox.pop_ready(99.9 + MAX_LONG_POLL_S) == []
+    assert len(outbox.pop_ready(100.0 + MAX_LONG_POLL_S)) == 1
 
 
 def test_dropped_receipts_are_counted() -> None:
-    log, receipts = a_log(*map(str, range(10)), size=5000)
-    answer, _ = receipts.next_batch()
-    assert (answer["dropped"], answer["dropped_at"]) == (5, 1.0)
+    log, outbox = a_log(*map(str, range(10)), size=5000)
+    batch, _ = outbox.next_batch()
+    assert (batch["dropped"], batch["dropped_at"]) == (5, 1.0)
     log.add_output("9", "x" * MAX_OUTPUT_CHARS)
     log.add_output("9", "")
-    settle(receipts)
-    assert told(receipts) == ["5", "6", "7", "8", "9"]
-    receipts.hold(b"jobs", WAITING.replace(seen=receipts.next_batch()[1]), 100.0)
-    assert receipts.size == 0
+    settle(outbox)
+    assert batch_ids(outbox) == ["5", "6", "7", "8", "9"]
+    outbox.hold(b"jobs", LONG_POLL.replace(seen=outbox.next_batch()[1]), 100.0)
+    assert outbox.size == 0
 
 
 def test_an_answer_has_a_limited_number_of_calls() -> None:
-    _, receipts = a_log(*map(str, range(MAX_REPLY_ROWS + 1)))
-    settle(receipts)
-    assert len(told(receipts)) == MAX_REPLY_ROWS
+    _, outbox = a_log(*map(str, range(MAX_REPLY_ROWS + 1)))
+    settle(outbox)
+    assert len(batch_ids(outbox)) == MAX_REPLY_ROWS
 
 
 def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
-    _, receipts = a_log()
-    receipts.hold(b"jobs", WAITING, 100.0)
-    log, receipts = a_log("a")
-    receipts.hold(b"jobs", WAITING, 100.0)
-    receipts.is_closing = True
-    assert len(receipts.pop_ready(100.0)) == 1
-    answer, last = receipts.next_batch()
-    assert (told(receipts), answer["complete"]) == (["a"], True)
-    receipts.hold(b"jobs", WAITING.replace(seen=last), 100.0)
+    _, outbox = a_log()
+    outbox.hold(b"jobs", LONG_POLL, 100.0)
+    log, outbox = a_log("a")
+    outbox.hold(b"jobs", LONG_POLL, 100.0)
+    outbox.is_closing = True
+    assert len(outbox.pop_ready(100.0)) == 1
+    batch, last = outbox.next_batch()
+    assert (batch_ids(outbox), batch["complete"]) == (["a"], True)
+    outbox.hold(b"jobs", LONG_POLL.replace(seen=last), 100.0)
     log.add(a_record("b"), at=1.0)
-    receipts.pop_ready(100.0)
-    assert told(receipts) == ["b"]
+    outbox.pop_ready(100.0)
+    assert batch_ids(outbox) == ["b"]
 
 
 def test_a_closing_router_sends_seconds_of_a_busy_functions_records_in_one_reply() -> None:
-    _, receipts = a_log(*map(str, range(5000)), size=32 << 20)
-    receipts.is_closing = True
-    receipts.pop_ready(100.0)
-    assert receipts.next_batch()[0]["complete"]
+    _, outbox = a_log(*map(str, range(5000)), size=32 << 20)
+    outbox.is_closing = True
+    outbox.pop_ready(100.0)
+    assert outbox.next_batch()[0]["complete"]
 
 
 def test_the_platforms_own_calls_are_none() -> None:
-    log, receipts = a_log()
+    log, outbox = a_log()
     log.add(a_record("a", "funker.jobs"), at=1.0)
-    assert receipts.size == 0
+    assert outbox.size == 0
     assert log.find("a") is not None
 
 
@@ -138,24 +138,24 @@ def test_the_record_has_the_cpu_time_and_memory_of_the_answer() -> None:
     log, _ = a_log()
     header = b'{"id":"a","times":{"run":1},"process":{"cpu_us":812,"memory":4096}}'
     log.add(a_record("a"), at=1.0, header=header)
-    found = log.find("a")
-    assert found is not None
-    assert (found.cpu_us, found.memory, found.exit) == (812, 4096, None)
+    record = log.find("a")
+    assert record is not None
+    assert (record.cpu_us, record.memory, record.exit) == (812, 4096, None)
 
 
 def test_odd_names_of_figures_are_passed_over() -> None:
     log, _ = a_log()
     log.add(a_record("a"), at=1.0, header=b'{"id":"a","process":{"}":1,"cpu_us":2}}')
-    found = log.find("a")
-    assert found is not None
-    assert found.cpu_us is None
+    record = log.find("a")
+    assert record is not None
+    assert record.cpu_us is None
 
 
 def rows(log: CallLog, what: str, now: float) -> list[dict[str, object]]:
     settle(log.outboxes[what], now)
-    answer, _ = log.outboxes[what].next_batch()
-    assert answer["fields"]
-    return [dict(zip(answer["fields"], row, strict=True)) for row in answer["rows"]]  # type: ignore
+    batch, _ = log.outboxes[what].next_batch()
+    assert batch["fields"]
+    return [dict(zip(batch["fields"], row, strict=True)) for row in batch["rows"]]  # type: ignore
 
 
 def test_the_calls_of_a_minute_are_counted_when_the_minute_is_over() -> None:
@@ -189,12 +189,12 @@ def test_each_version_has_its_own_minute() -> None:
     log = CallLog()
     log.add(a_record("a"), at=60.0)
     for version in (1, 1, 2):
-        told = {"image": "add:1", "created": 5.0, "version": version, "digest": ""}
-        log.update({"add": told})
+        report = {"image": "add:1", "created": 5.0, "version": version, "digest": ""}
+        log.update({"add": report})
         log.add(a_record(f"b{version}"), at=61.0)
     log.end_minute(62.0, is_last=True)
-    found = rows(log, "minutes", 1.0)
-    assert [(row["version"], row["at"], row["calls"]) for row in found] == [
+    rollups = rows(log, "minutes", 1.0)
+    assert [(row["version"], row["at"], row["calls"]) for row in rollups] == [
         (1, 60, 3),
         (2, 60, 1),
     ]
@@ -202,8 +202,8 @@ def test_each_version_has_its_own_minute() -> None:
 
 def test_contents_have_room_of_their_own_and_stay_text() -> None:
     log = CallLog()
-    given = RawPayloadSample("", b'{"x":1}', "application/json", "größe".encode() * 900)
-    log.add(a_record("a"), at=1.0, sample=given, header=b'{"content_type":"text/plain"}')
+    succeeded = RawPayloadSample("", b'{"x":1}', "application/json", "größe".encode() * 900)
+    log.add(a_record("a"), at=1.0, sample=succeeded, header=b'{"content_type":"text/plain"}')
     failed = RawPayloadSample(
         "x=1", b"\xff\x00", "image/png", traceback="a\n" * 9000 + "KeyError: 'x'"
     )
