@@ -151,7 +151,9 @@ class LeasingReplica(SimulatedReplica):
                     self._authorized_at[call.id] = now
             case runtime.ResultStreamStarted(slot=slot) if slot in self._runs:
                 self._runs[slot] = self._runs[slot][0], math.inf  # a stream has no deadline
-        assert not self.alive or all(now <= limit for _, limit in self._runs.values()), "overran"
+        assert not self.alive or all(now <= limit for _, limit in self._runs.values()), (
+            "a call has run past its time limit"
+        )
         super().feed(event)
 
     def _do(self, action: runtime.Action) -> None:

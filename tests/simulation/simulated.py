@@ -16,11 +16,11 @@ from funker_runtime.settings import Settings
 
 
 class SimulatedClock:
-    """A clock that jumps from event to event, and a single source of chance."""
+    """A clock that jumps from event to event, and a single seeded random generator."""
 
     def __init__(self, seed: int, *, fault_rate: float) -> None:
         self.random = random.Random(seed)
-        #: From 0 to 1: how much goes wrong.
+        #: From 0 to 1: how often faults are injected.
         self.fault_rate = fault_rate
         self.now = 0.0
         self.schedule: list[tuple[float, int, Callable[[], None]]] = []
@@ -30,7 +30,7 @@ class SimulatedClock:
         heapq.heappush(self.schedule, (self.now + seconds, next(self.order), then))
 
     def injects_fault(self, weight: float = 1.0) -> bool:
-        """Return whether this goes wrong now."""
+        """Decide at random whether to inject a fault of this relative probability."""
         return self.random.random() < self.fault_rate * weight
 
 
@@ -59,7 +59,7 @@ class BaseSimulatedReplica:
         settings = settings or _random_settings(clock)
         # 0: a single call in all.
         self._slots = 0 if settings.isolation == "container" else settings.slots
-        # Whether workers wait for another call after an answer.
+        # Whether workers are reused after a result.
         self._reuses_workers = settings.isolation == "none"
         self.machine = Replica(identity, settings, now=clock.now)
         # The present worker of each slot; 0: none.
@@ -127,7 +127,7 @@ class BaseSimulatedReplica:
                 if not self._send(peer, message):
                     self.feed(runtime.PeerDisconnected(peer))
             case runtime.Start(call, slot):
-                assert self._workers[slot], "it was given to nobody"
+                assert self._workers[slot], "a call was started in a slot without a worker"
                 self._handle(call, slot)
             case runtime.Kill(slot):
                 self.finish_after(0.002, runtime.Died("was killed", "", slot))
@@ -150,11 +150,11 @@ class BaseSimulatedReplica:
         """Connect to the router again."""
 
     def _handle(self, call: Call, slot: int) -> None:
-        """Decide what the slot's worker does with a call, by `later`."""
+        """Decide what the slot's worker does with a call, by `finish_after`."""
         raise NotImplementedError
 
     def _extend_window(self, slot: int, window_end: int) -> None:
-        """Let the slot's worker continue a streamed answer up to this place."""
+        """Let the slot's worker continue a streamed result up to this offset."""
 
     def _feed_body(self, slot: int, data: bytes, *, last: bool) -> None:
         """Give the slot's worker more of its call's body."""

@@ -161,7 +161,7 @@ class World:
         wanted = decide(stats, self.policy, self.history, self.now).wanted
         self.slots += [Slot(self._work()) for _ in range(wanted - stats.wanted)]
         active = [slot for slot in self.slots if not slot.draining]
-        # Like the swarm, end starting replicas first; a busy replica ends after its answer.
+        # Like the swarm, stop starting replicas first. A busy replica drains.
         active.sort(key=lambda slot: (not slot.is_starting, slot.ends_at is not None))
         for slot in active[: max(0, len(active) - wanted)]:
             if slot.ends_at is None:
@@ -181,7 +181,7 @@ def p99(waits: list[float]) -> float:
     return sorted(waits)[int(0.99 * len(waits))]
 
 
-def test_a_burst_takes_little_longer_than_the_engine_alone() -> None:
+def test_a_burst_takes_little_longer_than_the_engine_s_start_rate_requires() -> None:
     world = World(ScalePolicy(min=2, max=60))
     world.run([5.0] * 60, until=200)
     assert len(world.waits) == 60
@@ -243,7 +243,7 @@ def test_loads_that_go_on_and_off_wait_hardly_more_than_with_a_fixed_pool(seed: 
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_at_a_constant_rate_the_number_changes_rarely(seed: int) -> None:
+def test_at_a_constant_rate_the_replica_count_changes_rarely(seed: int) -> None:
     world = World(ScalePolicy(min=1, max=40), service=0.5)
     world.run(poisson(MAX_STARTS_PER_S * 0.5, 0, 600, random.Random(seed)), until=600)
     settled = world.replica_counts[int(2 * STABILIZATION_WINDOW_S / STEP_S) :]
@@ -435,7 +435,7 @@ class Pool:
 
 
 @every_runtime
-def test_the_first_burst_of_an_empty_handler_starts_no_replica_on_a_guess(runtime: Runtime) -> None:
+def test_the_first_burst_of_an_empty_handler_does_not_scale_up(runtime: Runtime) -> None:
     pool = Pool(EMPTY, runtime)
     pool.run(0.4, connections=16)
     assert pool.peak == 1

@@ -55,7 +55,7 @@ from tests.simulation.world import (
 REPLICA_KINDS = [("none", 1), ("none", 3), ("process", 3)]
 #: The number of calls per gateway.
 CALLS = 1500
-#: Faults of leased calls strike before this time, at which most calls have been made.
+#: Faults are injected before this time, at which most calls have been made.
 LOAD_S = 3.0
 #: Longer than any message takes on a network without faults.
 LATENCY_S = 0.01
@@ -197,7 +197,7 @@ def kill_router_and_break_connection(connection: LeaseConnection) -> None:
 
 
 def inject_while_busy(world: LeasingWorld, inject_fault: ConnectionFault) -> None:
-    """Strike a few connections while they have unanswered calls."""
+    """Inject the fault into a few connections while they have pending calls."""
 
     def poll() -> None:
         if busy := [connection for connection in world.open_connections if len(connection)]:
@@ -210,7 +210,7 @@ def inject_while_busy(world: LeasingWorld, inject_fault: ConnectionFault) -> Non
 
 
 def inject_at_handovers(world: LeasingWorld, inject_fault: ConnectionFault) -> None:
-    """Make all leased calls slow for a few moments, and strike at the first handover of each."""
+    """Slow leased calls down a few times, and inject the fault at each time's first handover."""
 
     def slow_down() -> None:
         world.handler = work_slowly

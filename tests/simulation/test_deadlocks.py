@@ -62,7 +62,7 @@ class World(SimulatedClock):
         super().__init__(seed, fault_rate=0.0)
         self.router = Router(epoch="epoch", now=0.0)
         self.outcomes: list[Result | Error] = []
-        #: How many calls the router has ended because of a circle.
+        #: How many calls the router has ended to break a deadlock.
         self.deadlock_victims = 0
         #: The longest time in which no call started or ended.
         self.longest_stall_s = 0.0
@@ -257,7 +257,7 @@ def errors(world: World) -> int:
 @pytest.mark.parametrize(
     ("slots", "calls", "max_errors"), [(1, 2, 1), (2, 2, 1), (2, 3, 3), (4, 5, 6)]
 )
-def test_functions_that_call_each_other_go_on_after_a_few_errors(
+def test_functions_that_call_each_other_recover_from_a_deadlock_with_few_errors(
     slots: int, calls: int, max_errors: int
 ) -> None:
     world = World(1, {"order": slots, "price": slots})
@@ -280,7 +280,7 @@ def test_slots_stay_reserved_only_while_the_functions_make_nested_calls(has_chai
     assert bool(world.router.status(world.now)["order"].circle) is has_chains
 
 
-def test_callers_of_one_function_dont_keep_the_others_from_their_turn() -> None:
+def test_callers_of_one_function_do_not_starve_those_of_another() -> None:
     world = World(1, {"order": 1, "price": 1})
     ended: list[float] = []
 
@@ -310,7 +310,7 @@ def test_a_chain_that_needs_more_slots_than_there_are_ends_soon() -> None:
     callers=st.sampled_from([10, 30]),
 )
 @settings(max_examples=case_count(200))
-def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
+def test_call_chains_that_fit_into_the_slots_succeed_except_for_a_few_deadlock_victims(
     seed: int, depth: int, spare: int, callers: int
 ) -> None:
     world = World(seed, dict.fromkeys(FUNCTIONS, depth + spare))
@@ -330,7 +330,7 @@ def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     lost=st.sampled_from([0, 5]),
 )
 @settings(max_examples=case_count(1000))
-def test_each_call_ends_even_if_replicas_get_lost_and_handlers_call_again(
+def test_each_call_ends_even_if_replicas_get_lost_and_handlers_retry(
     seed: int, depth: int, slots: list[int], callers: int, retries: float, lost: int
 ) -> None:
     world = World(seed, dict(zip(FUNCTIONS, slots, strict=True)))
@@ -340,15 +340,15 @@ def test_each_call_ends_even_if_replicas_get_lost_and_handlers_call_again(
     world.run_load(make_plan, callers=callers, seconds=5)
 
 
-def test_functions_that_only_wait_for_others_lose_nothing() -> None:
-    """More callers than slots, and calls that wait for long, but no circle."""
+def test_nested_calls_without_a_cycle_are_never_ended_as_deadlock_victims() -> None:
+    """More callers than slots, and calls that wait for long, but no wait-for cycle."""
     world = World(1, {"shop": 4, "order": 2, "price": 1})
     world.run_load(lambda _: ring("shop", "order", "price", calls=3), callers=200, seconds=20)
     assert errors(world) == world.deadlock_victims == 0
     assert not any(status.circle for status in world.router.status(world.now).values())
 
 
-def test_callers_may_name_any_parent() -> None:
+def test_a_cycle_of_made_up_parent_ids_is_not_treated_as_a_deadlock() -> None:
     """Calls that name each other as their parents, in a ring, wait like all others."""
     world = World(1, {"order": 1})
     ids = [f"{number:032x}" for number in range(10**9, 10**9 + 400)]
@@ -358,7 +358,7 @@ def test_callers_may_name_any_parent() -> None:
     assert world.deadlock_victims == 0
 
 
-def test_a_function_need_not_wait_for_its_jobs() -> None:
+def test_a_queued_job_of_a_running_call_is_not_a_deadlock() -> None:
     """So a job that can't start yet keeps no call from going on."""
     world = World(1, {"order": 1})
     world.call(Plan("order", work_s=3 * STUCK_AFTER_S), lambda _: None, id="1" * 32)

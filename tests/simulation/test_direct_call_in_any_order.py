@@ -81,7 +81,7 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
     st.just(Tick()),
 )
 IDLE = Pong(number=1, function="add", names=("add",), session=OLD, state="idle")
-#: First the caller connects to all replicas, and usually hears that all are idle.
+#: First the caller connects to all replicas, which usually all report that they are idle.
 SETUP_EVENTS: list[tuple[float, Event]] = [
     (0.001, Resolved(tuple(ADDRESSES))),
     *[(0.0, ConnectedTo(address)) for address in ADDRESSES],
@@ -94,7 +94,7 @@ EVENT_SEQUENCES = st.tuples(
 
 
 class InvariantChecker:
-    """Watches a call, and fails the test at the first broken promise."""
+    """Drives a direct call, and fails the test at the first violated invariant."""
 
     def __init__(self, *, idempotent: bool) -> None:
         self.now = 0.0
@@ -114,19 +114,19 @@ class InvariantChecker:
         while self.finished is None and (due := self.machine.wakeup()) <= end:
             self.now = max(self.now, due)
             idle_ticks = 0 if self.feed(Tick()) else idle_ticks + 1
-            assert idle_ticks < 3, "it would spin"
+            assert idle_ticks < 3, "the timer busy-loops"
         self.now = end
 
     def feed(self, event: Event) -> list[Action]:
         self.track_holder(event)
         actions = self.machine.on(event, self.now)
         for action in actions:
-            assert self.finished is None, "something follows its outcome"
+            assert self.finished is None, "an action follows the outcome"
             self.check(event, action)
         return actions
 
     def track_holder(self, event: Event) -> None:
-        """Note which replica has the call now, by the rules of the protocol."""
+        """Track which replica has the call now, by the rules of the protocol."""
         if isinstance(event, CallerCancelled):
             self.cancelled = True
         if self.holder is None:
@@ -190,7 +190,7 @@ class InvariantChecker:
 
 @given(EVENT_SEQUENCES, st.booleans())
 @settings(max_examples=400)
-def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
+def test_a_direct_call_ends_once_in_time_and_is_never_at_two_replicas_for_any_events(
     events, idempotent: bool
 ) -> None:
     checker = InvariantChecker(idempotent=idempotent)
@@ -203,7 +203,9 @@ def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
 
 
 @given(EVENT_SEQUENCES, st.booleans())
-def test_it_asks_only_for_connections_that_make_sense(events, idempotent: bool) -> None:
+def test_a_direct_call_resolves_once_at_a_time_and_sends_only_over_its_own_connections(
+    events, idempotent: bool
+) -> None:
     checker = InvariantChecker(idempotent=idempotent)
     is_resolving = False
     wanted: set[str] = set()
@@ -229,6 +231,6 @@ def test_it_asks_only_for_connections_that_make_sense(events, idempotent: bool) 
                 case DisconnectFrom(address):
                     wanted.discard(address)
                 case SendTo(address, Call() | Ping() | Cancel()):
-                    assert address in wanted, "it talks to somebody who isn't there"
+                    assert address in wanted, "a message was sent without a connection"
                 case _:
                     pass

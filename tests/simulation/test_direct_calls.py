@@ -279,7 +279,7 @@ def test_each_call_has_one_outcome_and_runs_at_most_once_whatever_the_network_do
 
 @given(seed=st.integers(0, 2**32), replicas=st.integers(1, 4), callers=st.integers(1, 16))
 @settings(max_examples=case_count(1000))
-def test_on_a_sound_network_every_call_is_answered_and_runs_exactly_once(
+def test_on_a_reliable_network_every_call_succeeds_and_runs_exactly_once(
     seed: int, replicas: int, callers: int
 ) -> None:
     # 16 callers on one replica that takes up to 1.4 s for each turn would outlast the deadline.

@@ -18,7 +18,7 @@ from funker.telemetry.latency_regression import Latency
 from funker.telemetry.rollups import MINUTE_S, Rollup, bucket_of
 from tests.effort import by_tier
 
-START = 1_700_000_040  # a whole minute
+START = 1_700_000_040  # the start of a minute
 MINUTES = by_tier(6 * 60, release=24 * 60)
 
 
@@ -67,7 +67,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 def latency_by_minute(
     store: Store, traffic: Traffic, begin: int, minutes: int, *, baselines: Baselines | None = None
 ) -> Iterator[Latency]:
-    """Yield what is said after each minute. Without `paces`, the jobs process has just started."""
+    """Yield the latency after each minute. Without `baselines`, the job service is new."""
     rollups = RollupStore(store)
     baselines = baselines or Baselines(rollups)
     for at in range(begin, begin + minutes * MINUTE_S, MINUTE_S):
@@ -88,7 +88,7 @@ def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
 
 @pytest.mark.parametrize("median_ms", [20, 300])
 @pytest.mark.parametrize("seed", range(by_tier(2, release=10)))
-def test_a_doubled_time_is_named_within_five_minutes(
+def test_a_doubled_latency_is_detected_within_five_minutes(
     store: Store, median_ms: float, seed: int
 ) -> None:
     traffic = Traffic(seed, median_ms)
@@ -99,7 +99,7 @@ def test_a_doubled_time_is_named_within_five_minutes(
     latencies = [*latency_by_minute(store, traffic, START + 30 * MINUTE_S, 90, baselines=baselines)]
     detected = [latency.slower_since == 2 for latency in latencies]
     assert True in detected[:5]
-    assert sum(detected) > 80, "half an hour later, being slow isn't usual"
+    assert sum(detected) > 80, "the slow version has become the baseline"
     traffic.version, traffic.median_ms = 3, median_ms
     first, *_, last = latency_by_minute(
         store, traffic, START + 120 * MINUTE_S, 6, baselines=baselines
@@ -109,7 +109,7 @@ def test_a_doubled_time_is_named_within_five_minutes(
     assert not last.recovered_at
 
 
-def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
+def test_a_slowdown_without_a_deploy_is_detected_and_blamed_on_no_version(store: Store) -> None:
     traffic = Traffic(1, 100)
     for latency in latency_by_minute(store, traffic, START, 60):
         assert not latency.is_slower
@@ -119,7 +119,9 @@ def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
     assert latencies[-1].baseline_ms == pytest.approx(100, rel=0.25)
 
 
-def test_the_rows_of_a_deploy_s_minute_come_one_after_another(store: Store) -> None:
+def test_a_regression_is_detected_if_the_rollups_of_a_deploy_s_minute_arrive_separately(
+    store: Store,
+) -> None:
     rollups = RollupStore(store)
     baselines = Baselines(rollups)
     for version, ms in ((1, 20), (2, 200)):

@@ -1,4 +1,4 @@
-"""A replica keeps its promises to gateways with leases, for any order of events."""
+"""Property tests: a replica keeps the invariants of leases for any event order."""
 
 from __future__ import annotations
 

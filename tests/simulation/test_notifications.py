@@ -191,7 +191,7 @@ def test_a_failing_channel_catches_up_and_causes_no_repeats_on_others() -> None:
     assert not alerts.is_delivery_failing(simulation.state, simulation.now)
 
 
-def test_a_new_channel_is_told_about_open_problems(simulation: Simulation) -> None:
+def test_a_new_channel_is_notified_of_open_problems(simulation: Simulation) -> None:
     simulation.run(HOUR, status(pay=FAILING))
     simulation.sent["mail"] = []
     simulation.run(HOUR, status(pay=FAILING))

@@ -102,7 +102,7 @@ STEPS = st.tuples(
 
 
 class InvariantChecker:
-    """Watches a replica, and fails the test at the first broken promise."""
+    """Drives a replica, and fails the test at the first violated invariant."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -121,7 +121,7 @@ class InvariantChecker:
         while not self.exited and (due := self.replica.wakeup()) <= end:
             self.now = max(self.now, due)
             self.feed(Tick())
-            assert self.exited or self.replica.wakeup() > self.now, "it would spin"
+            assert self.exited or self.replica.wakeup() > self.now, "the timer busy-loops"
         self.now = end
 
     def feed(self, event: Event) -> list[Action]:
@@ -143,7 +143,7 @@ class InvariantChecker:
             late = [
                 p for p, at in self.idle_pong_sent_at.items() if self.now - at <= IDLE_PEER_TTL_S
             ]
-            assert not late, "some were told idle, and not told that it is over"
+            assert not late, "a peer got an idle PONG, but no BYE"
         return actions
 
     def check(self, event: Event, action: Action) -> None:
@@ -159,11 +159,11 @@ class InvariantChecker:
                 self.idle_pong_sent_at.pop(peer, None)
                 assert len(self.accepted) == 1, "it accepted two calls"
             case Send(peer, Busy(id=id)):
-                assert id not in self.accepted, "it doesn't know its own call any more"
+                assert id not in self.accepted, "it sent BUSY for a call that it had accepted"
             case Send(peer, Result(id=id) | Error(id=id) as outcome):
                 assert id is not None
                 assert not (isinstance(event, Received) and isinstance(event.message, Error)), (
-                    "it answered an ERROR"
+                    "it replied to an ERROR"
                 )
                 if id in self.accepted:
                     assert self.outcomes.setdefault(id, outcome) == outcome, "two outcomes"
@@ -173,7 +173,7 @@ class InvariantChecker:
             case Send(peer, Pong(state="idle")):
                 self.idle_pong_sent_at[peer] = self.now
             case Send(peer, Bye()):
-                del self.idle_pong_sent_at[peer]  # KeyError: the peer never heard «idle»
+                del self.idle_pong_sent_at[peer]  # KeyError: the peer never got an idle PONG
             case Exit():
                 self.exited = True
             case _:
@@ -182,7 +182,9 @@ class InvariantChecker:
 
 @given(STEPS)
 @settings(max_examples=300)
-def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps) -> None:
+def test_a_one_shot_replica_starts_one_call_and_gives_each_one_outcome_for_any_events(
+    steps,
+) -> None:
     checker = InvariantChecker()
     for seconds, event in steps:
         checker.wait(seconds)
@@ -195,7 +197,7 @@ def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps) 
 
 @given(STEPS, st.booleans())
 @settings(max_examples=200)
-def test_after_sigterm_it_exits_in_time_whatever_it_has_seen_and_if_the_worker_never_dies(
+def test_a_replica_exits_in_time_after_sigterm_even_if_its_worker_never_dies(
     steps, killable: bool
 ) -> None:
     checker = InvariantChecker()
@@ -261,7 +263,7 @@ class SlotInvariantChecker(InvariantChecker):
         for action in actions:
             match action:
                 case Start(call, slot):
-                    assert slot in self.waiting, "nobody waits there"
+                    assert slot in self.waiting, "the slot has no idle worker"
                     self.waiting.remove(slot)
                     assert call.id not in self.running, "it runs already"
                     self.running.add(call.id)
@@ -278,7 +280,7 @@ class SlotInvariantChecker(InvariantChecker):
                         if self.now - at <= IDLE_PEER_TTL_S
                     ]
                     booted = self.replica.state is State.DRAINING
-                    assert not (booted and late), "some were told idle, and not that it is over"
+                    assert not (booted and late), "a peer got an idle PONG, but no BYE"
                     self.exited = True
         return actions
 
@@ -290,7 +292,7 @@ class SlotInvariantChecker(InvariantChecker):
     ),
 )
 @settings(max_examples=300)
-def test_with_slots_each_worker_has_one_call_and_after_sigterm_it_exits_in_time(
+def test_a_replica_with_slots_gives_each_worker_one_call_and_exits_in_time_after_sigterm(
     steps: list[tuple[float, Event]],
 ) -> None:
     checker = SlotInvariantChecker()

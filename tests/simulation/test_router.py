@@ -52,7 +52,7 @@ from tests.simulation.world import (
     simulate,
 )
 
-#: Seconds that callers wait for a router. If they wait forever, a router answers each call.
+#: Seconds that callers wait for a router. If they wait forever, each call reaches a router.
 ROUTER_WAITS = st.sampled_from([0.0, 0.5, 3.0, float("inf")])
 #: Seconds after which routers that live for 4 s each have reported every lost call.
 SHORT_LIVED_S = 30.0
@@ -72,7 +72,7 @@ CALL_POLICIES = st.fixed_dictionaries(
 
 
 def random_router_faults(world: World) -> None:
-    """Routers die, sleep and run in pairs. A single router remains in the end."""
+    """Routers are killed, are suspended and run in pairs. A single router remains in the end."""
     SimulatedRouter(world)
     at = 0.0
     while world.injects_fault(0.6) and at < 8:
@@ -93,12 +93,12 @@ def random_router_faults(world: World) -> None:
 
 
 def router_restarts(world: World) -> None:
-    """A router is killed and restarted, on a sound network."""
+    """A router is killed and restarted, on a reliable network."""
     _restart(world, lambda: None)
 
 
 def router_restarts_on_other_node(world: World) -> None:
-    """As `restarted`, each time on another node."""
+    """As `router_restarts`, each time on another node."""
     _restart(world, world.dispatch_logs.move)
 
 
@@ -115,9 +115,7 @@ def _restart(world: World, move: Callable[[], None]) -> None:
 
 
 def router_outage(world: World, seconds: float = 30) -> None:
-    """The router is killed with calls waiting, running and answered. The next router comes much
-    later.
-    """
+    """The router is killed with calls in all phases. The next router starts much later."""
     SimulatedRouter(world)
     at = world.uniform(0.2, 3)
     world.after(at, lambda: world.routers[0].die())
@@ -125,13 +123,13 @@ def router_outage(world: World, seconds: float = 30) -> None:
 
 
 def router_and_replica_killed(world: World) -> None:
-    """The router is killed just after a hand-out, and then the replica."""
+    """The router is killed just after a dispatch, and then the replica."""
     SimulatedRouter(world)
     world.double_kill_rate = 0.2
 
 
 def short_lived_routers(world: World) -> None:
-    """As `doubled` for 4 s. After that, each router lives for some seconds, but less than 8."""
+    """As `router_and_replica_killed` for 4 s. After that, each router lives for 4 to 7 s."""
     router_and_replica_killed(world)
     at = 4.0
     world.after(at, lambda: setattr(world, "double_kill_rate", 0.0))
@@ -185,7 +183,7 @@ def node_lost(world: World) -> None:
 
 
 def scaled_down(world: World) -> None:
-    """The router is killed, and idle replicas are told to end before the next router comes."""
+    """The router is killed, and idle replicas get SIGTERM before the next router starts."""
     SimulatedRouter(world)
     at, down = world.uniform(0.2, 3), world.uniform(0.1, 6)
 
@@ -228,7 +226,7 @@ def router_partitioned(world: World) -> None:
 
 
 def router_moved(world: World) -> None:
-    """The router ends in order, and the next router is on another node without any notes."""
+    """The router shuts down gracefully. The next is on another node, without any dispatch log."""
     SimulatedRouter(world)
     at = world.uniform(0.2, 6)
     world.after(at, lambda: world.routers[0].stop())
@@ -239,7 +237,7 @@ def router_moved(world: World) -> None:
 def callers_miss_a_router(world: World) -> None:
     """Callers are cut off from the death of a router until the next router has come and gone.
 
-    So replicas join the second router with calls that no caller asks for.
+    So replicas join the second router with calls that no caller resends.
     """
     SimulatedRouter(world)
     at = world.uniform(1, 6)
@@ -264,7 +262,7 @@ def flaky_connections(world: World) -> None:
 
 
 def flaky_connections_and_kills(world: World) -> None:
-    """As `flaky`, and replicas are killed, perhaps in the middle of a streamed answer."""
+    """As `flaky_connections`, and replicas are killed, perhaps in the middle of a stream."""
     flaky_connections(world)
     for _ in range(world.random.randrange(1, 6)):
         world.after(world.uniform(0, 10), lambda: _kill_random_replica(world))
@@ -358,7 +356,7 @@ def test_after_any_fault_one_of_two_routers_soon_serves_again(seed: int) -> None
 
 
 def check_all_succeeded(world: World) -> None:
-    """Check that every call has an answer, or was returned in time for a direct call.
+    """Check that every call has a result, or was returned in time for a direct call.
 
     Calls on their way to a replica when the router died may be lost: if the replica has also ended
     before the next router comes, for example after a direct call, no process knows of these calls.
@@ -387,7 +385,7 @@ def check_all_succeeded(world: World) -> None:
     call_policies=st.just({}) | CALL_POLICIES,
 )
 @settings(max_examples=case_count(500))
-def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
+def test_each_call_has_one_outcome_and_at_most_one_run_under_random_faults(
     seed: int,
     replicas: int,
     callers: int,
@@ -420,7 +418,7 @@ def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
     router_wait=ROUTER_WAITS,
 )
 @settings(max_examples=case_count(250))
-def test_callers_and_replicas_between_two_routers_run_no_call_twice(
+def test_no_call_runs_twice_while_two_routers_are_active(
     seed: int, replicas: int, callers: int, call_count: int, router_wait: float
 ) -> None:
     world = simulate(
@@ -458,7 +456,7 @@ def test_callers_and_replicas_between_two_routers_run_no_call_twice(
     router_wait=ROUTER_WAITS,
 )
 @settings(max_examples=case_count(200))
-def test_connections_that_break_and_routers_that_are_away_cost_callers_nothing_but_time(
+def test_broken_connections_and_router_outages_fail_no_call_that_has_started(
     routers: Callable[[World], None],
     seed: int,
     replicas: int,
@@ -517,7 +515,7 @@ def test_no_call_runs_twice_even_if_its_replica_and_its_router_are_gone(
 
 
 def fault_while_prefetching(world: World, inject_fault: Callable[[SimulatedReplica], None]) -> None:
-    """Whenever a replica has prefetched calls, it may be struck. Dead routers are replaced."""
+    """Inject the fault at random into replicas with prefetched calls. Dead routers are replaced."""
     SimulatedRouter(world)
 
     def poll() -> None:
@@ -596,7 +594,7 @@ def test_prefetched_calls_run_at_most_once(
     ),
 )
 @settings(max_examples=by_tier(8, release=300))
-def test_bursts_of_quick_calls_run_at_most_once_in_any_world(
+def test_bursts_of_quick_calls_run_at_most_once_under_random_faults(
     seed: int,
     replicas: int,
     fault_rate: float,
@@ -649,14 +647,14 @@ def test_a_lost_call_ends_soon_even_after_many_routers(
     handler_failure_rate=st.sampled_from([0.0, 0.2, 0.6]),
 )
 @settings(max_examples=case_count(150))
-def test_failures_are_tried_again_as_often_as_may_be_and_no_more_run_at_once_than_may(
+def test_retries_and_max_inflight_follow_the_function_s_policy_exactly(
     seed: int,
     replicas: int,
     call_count: int,
     call_policies: dict[str, CallPolicy],
     handler_failure_rate: float,
 ) -> None:
-    """With a single router and a sound network, retries and limits hold exactly."""
+    """With a single router and a reliable network, retries and limits hold exactly."""
     world = simulate(
         seed,
         replicas=replicas,
@@ -788,6 +786,6 @@ def test_a_call_of_a_function_without_replicas_starts_a_replica_at_once() -> Non
     world.run(until=6.5)
     caller.call("0" * 32, "add", idempotent=False)
     world.run(until=6.5 + 0.1)
-    assert world.wanted["add"] == 1, "before the reconciler looks again"
+    assert world.wanted["add"] == 1, "before the reconciler's next pass"
     world.run(until=10)
     assert isinstance(caller.outcomes["0" * 32][0], Result)

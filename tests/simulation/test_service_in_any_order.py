@@ -62,7 +62,7 @@ STEPS = st.lists(
 
 
 class InvariantChecker:
-    """Watches a platform function, and fails the test at the first broken promise."""
+    """Drives a built-in function's session, and fails the test at the first violated invariant."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -80,7 +80,7 @@ class InvariantChecker:
         while (due := self.session.due()) <= end:
             self.now = max(self.now, due)
             self.check(self.session.on_time(self.now))
-            assert self.session.due() > self.now, "it would spin"
+            assert self.session.due() > self.now, "the timer busy-loops"
         self.now = end
 
     def feed(self, step: Message | str) -> None:
@@ -106,22 +106,22 @@ class InvariantChecker:
                 case StartHandler(call):
                     assert call.attempt > self.started.get(call.id, 0), "it started twice"
                     assert call.id not in self.running
-                    assert not self.closed, "it took a call after its end"
+                    assert not self.closed, "it started a call after it was closed"
                     self.started[call.id] = call.attempt
                     self.running.add(call.id)
                     assert len(self.running) <= SLOTS
                 case CancelHandler(id):
                     assert id in self.running
                 case Ready(free=free, held=held):
-                    assert self.running <= set(held), "it hides what it runs"
+                    assert self.running <= set(held), "READY omits a running call"
                     assert free <= SLOTS - len(self.running)
                 case Busy(id=id) if received_call is not None:
                     assert received_call.attempt > self.started.get(id, 0), (
-                        "it denies what it has run"
+                        "BUSY for a started attempt"
                     )
                 case Error(id=str(id), retry_safe=True) if received_call is not None:
                     assert received_call.attempt > self.started.get(id, 0), (
-                        "it denies what it has run"
+                        "a started attempt is retry-safe"
                     )
                 case Result(id=id):
                     assert self.outcomes[id, self.started[id]] == action, "two outcomes"
@@ -129,7 +129,7 @@ class InvariantChecker:
 
 @settings(max_examples=300)
 @given(st.sampled_from(SETUP_EVENTS), STEPS)
-def test_a_service_keeps_its_promises(
+def test_a_builtin_function_runs_each_attempt_once_within_its_slots_for_any_events(
     before: list[Message | str], steps: list[tuple[float, Message | str]]
 ) -> None:
     checker = InvariantChecker()

@@ -250,7 +250,9 @@ def apply(controller: Controller, kind: str, argument) -> None:
 
 @settings(max_examples=by_tier(40, release=400))
 @given(st.lists(EVENTS, min_size=5, max_size=20))
-def test_changes_have_the_same_effect_as_whole_lists(events: list[tuple[str, Any]]) -> None:
+def test_incremental_snapshots_have_the_same_effect_as_full_ones(
+    events: list[tuple[str, Any]],
+) -> None:
     changes = Controller()
     full = Controller(sends_changes=False)
     for event in [("add", "add"), ("add", "mul"), ("run", 14), *events]:

@@ -47,7 +47,7 @@ from tests.deployed import deployed
 from tests.simulation.simulated import BaseSimulatedReplica, SimulatedClock, replica_settings
 
 FUNCTIONS = ("add", "sub")
-#: Seconds for which an ending router still speaks.
+#: Seconds for which a closing router still forwards messages.
 SHUTDOWN_GRACE_S = 0.3
 #: How likely a call in a quick world is slow, streams its result, or streams its body.
 RARE_CALL_RATE = 0.01
@@ -106,14 +106,14 @@ class World(SimulatedClock):
         self.direct_callers: dict[bytes, DirectCaller] = {}
         self.direct_call_ids: set[str] = set()
         self.started: Counter[str] = Counter()
-        # By call, the received parts of the answer, and the whole answer of the last run.
+        # By call, the received chunks of the result, and the complete result of the last run.
         self.received: defaultdict[str, bytes] = defaultdict(bytes)
         self.streamed: dict[str, bytes] = {}
-        # Bodies sent in parts.
+        # Streamed request bodies.
         self.uploads: dict[str, bytes] = {}
-        #: How likely the router and the replica of a new hand-out both die.
+        #: How likely both the router and the replica are killed just after a dispatch.
         self.double_kill_rate = 0.0
-        #: How likely a router is suspended before noting or sending a hand-out.
+        #: How likely a router is suspended before logging or sending a dispatch.
         self.suspend_rate = 0.0
         self.dispatch_logs = SimulatedDispatchLogs(self)
 
@@ -176,9 +176,9 @@ class World(SimulatedClock):
 
 
 class SimulatedDispatchLogs:
-    """The notes of all routers, by epoch.
+    """The dispatch logs of all routers, by epoch.
 
-    Notes from another node must be fetched. The copy takes a moment, and lacks later notes.
+    A log on another node must be fetched. The copy takes a moment, and lacks later entries.
     """
 
     def __init__(self, world: World) -> None:
@@ -276,8 +276,8 @@ class RouterConnection:
 class Dealer:
     """A client's socket, which reconnects when it notices a broken connection.
 
-    Messages wait while there is no connection. The client hears of changes a moment later, so its
-    messages until then reach the next router. An `immediate` dealer sends nothing in that moment.
+    Messages wait while there is no connection. The client is notified of changes a moment later,
+    so its messages until then reach the next router. An `immediate` dealer sends nothing meanwhile.
     """
 
     def __init__(
@@ -300,7 +300,7 @@ class Dealer:
         self._unsent: list[Message] = []
         self._dials = 0
         self._closed = False
-        # How often the client has dropped its connection, and when it hears of the last change.
+        # How often the client has dropped its connection, and when it learns of the last change.
         self._redials = 0
         self._notified_at = 0.0
         #: Until when the client reaches no router.
@@ -395,7 +395,7 @@ class SimulatedRouter:
         self._dispatch_log = world.dispatch_logs.by_epoch[self.epoch] = {}
         self.alive = True
         self.connections: dict[bytes, RouterConnection] = {}
-        # What to note and send, and the attempts that would come too early.
+        # What to log and send, and the earliest time of each retry.
         self._log_entries: list[events.LogDispatch] = []
         self._outbox: list[events.Send] = []
         self._decided_at = world.now
@@ -459,7 +459,7 @@ class SimulatedRouter:
                 connection.sever()
 
     def stop(self) -> None:
-        """End in order: callers hear it, and take their waiting calls along."""
+        """Shut down gracefully: callers get a BYE, and their queued calls back."""
         if self.alive:
             self._queue_actions(self.machine.close(self.world.now))
             self.world.after(SHUTDOWN_GRACE_S, self.die)
@@ -493,7 +493,7 @@ class SimulatedRouter:
             self.sleep(self.world.uniform(0, 4))
 
     def _flush(self) -> None:
-        """Like the real server: write the notes, read the clock, then send."""
+        """Like the real server: write the dispatch log, read the clock, then send."""
         if self.world.now < self._sleeps_until:
             self.world.after(self._sleeps_until - self.world.now, self._flush)
             return
@@ -527,7 +527,7 @@ class SimulatedRouter:
                 self.world.after(self.world.latency(), lambda: reconciler.on_demand(statuses))
 
     def _record_backoff(self, id: str) -> None:
-        """Note that a failed call may not return before the end of its backoff."""
+        """Record that a failed call may not be retried before the end of its backoff."""
         call = self.machine._open.get(id)
         if call is not None and call.phase is Phase.RETRYING:
             policy = self.world.call_policies[call.function]
@@ -555,7 +555,7 @@ class SimulatedRouter:
         if action.call:
             assert isinstance(message, Call)
             due = self._not_before.get(f"{message.id}.{message.attempt}", 0.0)
-            assert self.world.now >= due - 1e-6, "tried again too early"
+            assert self.world.now >= due - 1e-6, "retried too early"
         connection.send("down", cast(Message, message))
         if (
             action.call
@@ -585,7 +585,7 @@ class SimulatedReplica(BaseSimulatedReplica):
         # Routed calls by slot.
         self._running = Counter[int]()
         self._streams: dict[int, SimulatedStream] = {}
-        # By slot, the call with a body in parts, and the parts so far.
+        # By slot, the call with a streamed body, and the bytes so far.
         self._bodies: dict[int, tuple[Call, bytes]] = {}
         self.dealer = Dealer(
             world,
@@ -634,7 +634,7 @@ class SimulatedReplica(BaseSimulatedReplica):
     def _handle(self, call: Call, slot: int) -> None:
         world = self.world
         world.started[call.id] += 1
-        assert not world.received[call.id], "its caller has some of another run's answer"
+        assert not world.received[call.id], "its caller has chunks of another run's result"
         assert call.function == self.function
         if call.id not in world.direct_call_ids:
             self._count(slot, 1)
@@ -689,7 +689,7 @@ class SimulatedReplica(BaseSimulatedReplica):
 
 
 class SimulatedStream:
-    """A worker that streams its answer, and may fail or hang on the way."""
+    """A worker that streams its result, and may fail or hang on the way."""
 
     def __init__(self, replica: SimulatedReplica, call: Call, slot: int) -> None:
         world = replica.world
@@ -728,7 +728,7 @@ class SimulatedStream:
 
 
 class SimulatedReconciler:
-    """Looks at the replicas, reports them to a router, and carries out its planner's commands."""
+    """Observes the replicas, reports them to a router, and executes its planner's commands."""
 
     def __init__(self, world: World, policies: Mapping[str, ScalePolicy]) -> None:
         self.world, self.policies = world, policies
@@ -788,7 +788,7 @@ class SimulatedReconciler:
 
 
 class DirectCaller:
-    """Makes a single direct call to any replica, and may leave before the end."""
+    """Makes a single direct call to any replica, and may disconnect before the end."""
 
     def __init__(self, world: World, number: int) -> None:
         self.world = world
@@ -969,9 +969,9 @@ def simulate(
     calls_over_s: float = 3.0,
     quick: bool = False,
 ) -> World:
-    """Run a world with its calls, made in the first `over` seconds, until all calls have ended.
+    """Make calls during the first `calls_over_s` seconds, and run until all of them have ended.
 
-    With `policies` the reconciler chooses the number of replicas, starting with `replicas`.
+    With `scale_policies` the reconciler chooses the number of replicas, starting with `replicas`.
     """
     world = World(
         seed,
@@ -1011,7 +1011,7 @@ def simulate(
 
 
 def check_invariants(world: World) -> None:
-    """Check the promises that hold after any fault."""
+    """Check the invariants that hold after any fault."""
     assert all(
         world.started[direct_caller.id] <= 1 for direct_caller in world.direct_callers.values()
     )
@@ -1022,7 +1022,7 @@ def check_invariants(world: World) -> None:
             policy = world.policy_of(call)
             assert policy.idempotent or starts <= 1, (id, starts)
             max_attempts = max(1 + policy.retries, retry_policy.REPLICA_LOST_MAX_ATTEMPTS)
-            assert starts <= max_attempts * world.routers_started, "tried again and again"
+            assert starts <= max_attempts * world.routers_started, "retried too often"
             assert len(outcomes) == (1 if caller.alive else len(outcomes)) <= 1, (id, outcomes)
             for outcome in outcomes:
                 assert outcome.id == id

@@ -92,7 +92,7 @@ def test_an_invalid_limit_is_refused(text: str) -> None:
         max_body({"FUNKER_MAX_BODY": text})
 
 
-def test_the_way_changes_with_the_settings_and_the_key_file(key_file: Path) -> None:
+def test_the_transport_key_changes_with_the_settings_and_the_key_file(key_file: Path) -> None:
     environ = {"FUNKER_KEY_FILE": str(key_file)}
     keys = [
         transport_key(environ),
@@ -124,7 +124,7 @@ def test_a_caller_s_service_comes_from_a_variable_or_is_looked_up_once(
     assert len(lookups) == 1
 
 
-def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypatch):
+def test_a_caller_that_has_no_name_yet_looks_it_up_again_but_not_for_each_call(monkeypatch):
     lookups = []
 
     def named_after_ten_seconds():

@@ -129,14 +129,14 @@ def test_arguments_that_cant_be_sent_raise_a_type_error_with_advice(value) -> No
         ("image/png", b"\x89PNG", b"\x89PNG"),
     ],
 )
-def test_an_answers_bytes_become_the_handlers_value(content_type: str, body: bytes, value) -> None:
+def test_a_result_is_decoded_by_its_content_type(content_type: str, body: bytes, value) -> None:
     assert decode_value(content_type, body) == value
 
 
 @pytest.mark.parametrize(
     ("content_type", "body"), [(JSON, b""), (JSON, b"{"), (JSON, b"[" * 100_000), (TEXT, b"\xff")]
 )
-def test_an_answer_that_contradicts_its_content_type_is_a_protocol_error(
+def test_a_result_that_contradicts_its_content_type_is_a_protocol_error(
     content_type: str, body: bytes
 ) -> None:
     with pytest.raises(ProtocolError, match="the result isn't valid "):
@@ -144,12 +144,12 @@ def test_an_answer_that_contradicts_its_content_type_is_a_protocol_error(
 
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), st.lists, max_leaves=5))
-def test_json_values_survive(value) -> None:
+def test_json_values_survive_encoding_and_decoding(value) -> None:
     assert decode_value(*encode_value(value)) == value
 
 
 class EchoTransport(FakeTransport):
-    """Answers each call with its own body."""
+    """Returns each call's body as its result."""
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
         self.calls.append(call)
@@ -213,13 +213,13 @@ async def test_a_function_can_be_awaited(direct: EchoTransport) -> None:
     assert await functions.function("echo").aio(b"x") == b"x"
 
 
-def test_map_yields_answers_in_the_order_of_the_values(direct: EchoTransport) -> None:
+def test_map_yields_results_in_the_order_of_the_values(direct: EchoTransport) -> None:
     values = [{"x": 1}, 2, b"3", [4]]
     assert list(functions.function("echo").map(values, concurrency=2)) == values
     assert list(functions.function("echo").map([])) == []
 
 
-def test_leaving_a_map_cancels_its_running_calls(direct: EchoTransport) -> None:
+def test_closing_a_map_cancels_its_running_calls(direct: EchoTransport) -> None:
     results = functions.function("echo").map([1, 2, 3], concurrency=2)
     assert next(results) == 1
     assert direct.cancel is not None

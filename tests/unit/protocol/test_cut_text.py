@@ -19,6 +19,6 @@ def test_a_cut_loses_only_the_character_that_it_goes_through(text: str, at: int)
     assert 0 <= len(data) - len(beginning) - len(end.encode()) <= 4
 
 
-def test_other_bytes_stay() -> None:
+def test_invalid_utf_8_is_not_stripped() -> None:
     for data in (b"", b"\xff", b"a\x80\x80\x80\x80", b"\x80"):
         assert strip_partial_utf8(data) == data

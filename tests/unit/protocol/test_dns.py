@@ -81,12 +81,12 @@ def test_circular_pointers_end() -> None:
 
 
 @given(st.binary(max_size=512), st.integers(0, 512))
-def test_any_answer_gives_a_name_or_none(data: bytes, skip: int) -> None:
+def test_any_response_gives_a_name_or_none(data: bytes, skip: int) -> None:
     assert isinstance(dns._first_name(data, skip), str)
 
 
 @given(st.data(), st.integers(1, 8))
-def test_an_answer_with_flipped_bits_or_cut_short_gives_a_name_or_none(
+def test_a_response_with_flipped_bits_or_cut_short_gives_a_name_or_none(
     data: st.DataObject, flips: int
 ) -> None:
     broken = bytearray(response_with(encoded(NAME)))
@@ -102,7 +102,7 @@ def test_an_answer_with_flipped_bits_or_cut_short_gives_a_name_or_none(
 
 @contextmanager
 def dns_server(respond: Callable[[bytes], bytes | None]) -> Iterator[int]:
-    """Start a DNS server for one question on this machine. Returns the port."""
+    """Start a DNS server for one query on this machine. Yields the port."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.settimeout(WAIT_TIMEOUT_S)
         sock.bind(("127.0.0.1", 0))
@@ -118,7 +118,7 @@ def dns_server(respond: Callable[[bytes], bytes | None]) -> Iterator[int]:
         thread.join()
 
 
-def test_a_server_is_asked_for_the_name_of_an_address_and_answers() -> None:
+def test_a_reverse_lookup_sends_a_ptr_query_and_returns_the_name() -> None:
     queries = []
 
     def respond(query: bytes) -> bytes:
@@ -130,7 +130,7 @@ def test_a_server_is_asked_for_the_name_of_an_address_and_answers() -> None:
     assert queries == [struct.pack(">5H", 0x0100, 1, 0, 0, 0) + QUESTION]
 
 
-def test_an_answer_to_another_question_is_no_answer() -> None:
+def test_a_response_with_another_query_id_is_ignored() -> None:
     def respond(query: bytes) -> bytes:
         return bytes([query[0] ^ 1]) + query[1:2] + response_with(encoded(NAME))[2:]
 
@@ -138,7 +138,7 @@ def test_an_answer_to_another_question_is_no_answer() -> None:
         assert dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port) == ""
 
 
-def test_a_server_that_doesnt_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reverse_lookup_times_out_without_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns, "REVERSE_LOOKUP_TIMEOUT_S", 0.01)
     with dns_server(lambda _: None) as port, pytest.raises(TimeoutError):
         dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port)
@@ -170,12 +170,14 @@ def test_a_name_is_known_if_there_is_an_address(
     assert queries[:1] == [encoded("shop_add") + struct.pack(">2H", A, 1)]
 
 
-def test_a_name_without_a_quick_answer_counts_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_name_without_a_quick_response_counts_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns, "SERVER", "")
     monkeypatch.setattr(dns, "LOOKUP_TIMEOUT_S", 0.01)
     with dns_server(lambda _: None) as port:
         assert not dns.addresses("shop_add", server="127.0.0.1", port=port)
-        assert dns.look_up("shop_add", server="127.0.0.1", port=port) is None, "nobody knows"
+        assert dns.look_up("shop_add", server="127.0.0.1", port=port) is None, (
+            "a timeout is inconclusive"
+        )
         assert not any(dns.addresses(name, port=port) for name in ("", "a..b", "ä", "a" * 64))
 
 

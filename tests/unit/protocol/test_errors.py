@@ -91,7 +91,7 @@ def test_retry_safe_follows_from_the_code_by_default(
 
 
 @pytest.mark.parametrize("cls", CODES.values(), ids=CODES.keys())
-def test_an_error_crosses_process_borders_whole(cls: type[CallError]) -> None:
+def test_an_error_survives_pickling_with_all_fields(cls: type[CallError]) -> None:
     error = cls("no", hint="try 2", id=ID, function="add", retry_safe=True, traceback="line\n")
     again = pickle.loads(pickle.dumps(error))
     assert type(again) is cls
@@ -109,6 +109,6 @@ def test_funker_error_catches_all_errors() -> None:
     )
 
 
-def test_an_error_that_answers_an_unreadable_message_has_no_id() -> None:
+def test_an_error_about_an_unreadable_message_has_no_id() -> None:
     assert Error(code="protocol_error", message="unknown kind").id is None
     assert ProtocolError("unknown kind").fields()["id"] is None

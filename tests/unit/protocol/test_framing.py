@@ -13,7 +13,9 @@ CHUNKS = st.lists(st.binary(max_size=300), max_size=8)
 
 
 @given(CHUNKS, st.lists(st.integers(0, 3000), max_size=12))
-def test_parts_survive_wherever_they_are_cut(chunks: list[bytes], cuts: list[int]) -> None:
+def test_chunks_are_reassembled_wherever_the_stream_is_split(
+    chunks: list[bytes], cuts: list[int]
+) -> None:
     sent = b"".join(map(framed, chunks))
     offsets = sorted({0, len(sent), *(cut for cut in cuts if cut < len(sent))})
     reads = [sent[start:end] for start, end in pairwise(offsets)]

@@ -80,7 +80,7 @@ def test_the_frames_of_a_valid_vector_decode_to_its_message(vector: dict[str, An
 
 
 @for_each_vector([vector for vector in VALID if not vector.get("decode_only")])
-def test_a_vectors_message_is_encoded_as_frames_that_say_the_same(vector: dict[str, Any]) -> None:
+def test_a_vectors_message_is_encoded_as_equivalent_frames(vector: dict[str, Any]) -> None:
     kind, header, *body = encode(message_of(vector))
     wanted_kind, wanted_header, *wanted_body = frames_of(vector)
     assert (kind, json.loads(header), body) == (

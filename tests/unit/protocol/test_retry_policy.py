@@ -38,7 +38,7 @@ def test_a_delay_is_the_same_in_every_process(hash_seed: str) -> None:
     assert json.loads(printed) == [backoff_delay(*case) for case in cases]
 
 
-def test_delays_are_spread_over_the_whole_bound() -> None:
+def test_delays_are_spread_uniformly_up_to_their_bound() -> None:
     shares = sorted(backoff_delay(f"{n:032x}", 3, 1.0) / 4 for n in range(1000))
     assert all(abs(share - n / 1000) < 0.06 for n, share in enumerate(shares))
 
@@ -62,7 +62,7 @@ def test_a_call_is_retried_as_often_as_its_policy_says(
     assert (wait is not None) == is_tried_again
 
 
-def test_no_retry_follows_an_answer_that_can_never_be_sent() -> None:
+def test_a_permanent_error_is_never_retried() -> None:
     error = Error(code="function_error", message="", permanent=True)
     policy = CallPolicy(retries=2, idempotent=True)
     assert policy.retry_delay(error, id="1d" * 16, attempt=1) is None

@@ -37,14 +37,14 @@ def set_dns_addresses(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     return set_addresses
 
 
-def test_the_serving_router_is_chosen(port: int, set_dns_addresses: Callable[..., None]) -> None:
+def test_the_active_router_is_chosen(port: int, set_dns_addresses: Callable[..., None]) -> None:
     set_dns_addresses(DEAD, STANDBY, SERVING)
     assert select_router("routers", port, []) == SERVING
     set_dns_addresses(DEAD, STANDBY)
     assert select_router("routers", port, []) == STANDBY
 
 
-def test_a_serving_router_is_found_though_dns_names_only_the_dead_one(
+def test_a_active_router_is_found_though_dns_names_only_the_dead_one(
     port: int, set_dns_addresses: Callable[..., None]
 ) -> None:
     seen: list[str] = []

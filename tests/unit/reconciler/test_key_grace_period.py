@@ -9,7 +9,7 @@ ADD, SUB = (function_key(name, f"{name}'s public half", ("*",)) for name in ("ad
 ADA = Key("ada", "ada's public half", serve=("ada",), token="hash")
 
 
-def test_a_new_router_accepts_the_replicas_that_still_leave() -> None:
+def test_a_new_router_accepts_the_keys_of_removed_functions_while_their_replicas_drain() -> None:
     keys = KeyGracePeriod()
     assert keys.with_retained_keys([ADD, SUB], 0.0) == [ADD, SUB]
     assert keys.with_retained_keys([SUB], 1.0) == [SUB], "the router knows these replicas"

@@ -66,7 +66,7 @@ def harness() -> PlannerHarness:
     return PlannerHarness()
 
 
-def test_the_first_look_is_reported_in_a_single_line(harness: PlannerHarness) -> None:
+def test_the_first_observation_is_reported_in_a_single_line(harness: PlannerHarness) -> None:
     assert harness.observe(add_function(), add_function(name="mul")) == [
         "found 2 functions: add, mul"
     ]
@@ -76,7 +76,7 @@ def test_the_first_look_is_reported_in_a_single_line(harness: PlannerHarness) ->
     assert PlannerHarness().observe() == ["found no functions"]
 
 
-def test_each_change_is_said_once(harness: PlannerHarness) -> None:
+def test_each_change_is_logged_once(harness: PlannerHarness) -> None:
     harness.observe()
     assert harness.observe(add_function(wanted=1), seconds=5) == ["add is new: 1 replica wanted"]
     assert harness.observe(add_function(wanted=5, running=5)) == ["add: 5 replicas wanted (were 1)"]
@@ -95,7 +95,7 @@ def test_replicas_that_are_missing_for_a_moment_are_left_to_the_swarm(
     assert harness.repair_times == []
 
 
-def test_a_function_of_which_replicas_stay_away_is_revived_ever_more_rarely(
+def test_missing_replicas_are_repaired_with_increasing_backoff(
     harness: PlannerHarness,
 ) -> None:
     harness.observe(add_function(running=1), seconds=300)
@@ -105,7 +105,7 @@ def test_a_function_of_which_replicas_stay_away_is_revived_ever_more_rarely(
     assert set(delays[6:]) <= {MAX_REPAIR_DELAY_S}
 
 
-def test_a_try_that_helped_is_followed_by_the_next_at_once(harness: PlannerHarness) -> None:
+def test_a_repair_that_helped_resets_the_backoff(harness: PlannerHarness) -> None:
     harness.observe(add_function(running=1), seconds=100)
     before = harness.now
     harness.repair_times.clear()
@@ -115,7 +115,7 @@ def test_a_try_that_helped_is_followed_by_the_next_at_once(harness: PlannerHarne
     assert delays[:2] == [REPAIR_DELAY_S, 4]
 
 
-def test_a_function_that_was_complete_again_is_revived_without_delay(
+def test_a_full_recovery_resets_the_repair_backoff(
     harness: PlannerHarness,
 ) -> None:
     harness.observe(add_function(running=1), seconds=100)
@@ -125,12 +125,12 @@ def test_a_function_that_was_complete_again_is_revived_without_delay(
     assert len(harness.repair_times) == 1
 
 
-def test_a_function_scaled_to_zero_is_not_revived(harness: PlannerHarness) -> None:
+def test_a_function_scaled_to_zero_is_not_repaired(harness: PlannerHarness) -> None:
     harness.observe(add_function(running=0, wanted=0), seconds=30)
     assert harness.repair_times == []
 
 
-def test_a_function_of_which_too_many_stay_is_revived_ever_more_rarely(
+def test_surplus_replicas_are_repaired_with_increasing_backoff(
     harness: PlannerHarness,
 ) -> None:
     harness.observe(add_function(running=2, wanted=0), seconds=30)
@@ -158,7 +158,7 @@ def test_a_problem_that_comes_and_goes_is_reported_once(harness: PlannerHarness)
     assert harness.observe(bad, seconds=5) == ["add: no suitable node"]
 
 
-def test_two_troubles_by_turns_are_said_once_each(harness: PlannerHarness) -> None:
+def test_two_alternating_problems_are_logged_once_each(harness: PlannerHarness) -> None:
     harness.observe(add_function())
     log = []
     for _ in range(10):
@@ -197,7 +197,7 @@ def test_a_function_that_cant_join_the_router_is_named_once(harness: PlannerHarn
     assert harness.observe(add_function())[0] == "add: its replicas can join the router now"
 
 
-def test_each_result_of_a_revival_is_reported_once(harness: PlannerHarness) -> None:
+def test_each_result_of_a_repair_is_reported_once(harness: PlannerHarness) -> None:
     harness.observe(add_function(running=0), seconds=10)
     assert "restart policy" in texts(harness.planner.on_repaired("add"))[0]
     assert harness.planner.on_repaired("add") == []
@@ -253,7 +253,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
     }
 
 
-def test_the_gateway_hears_of_each_address_only_once(harness: PlannerHarness) -> None:
+def test_a_host_that_two_functions_claim_goes_to_the_older_one(harness: PlannerHarness) -> None:
     labels = {"funker.http.host": "shop.example.com"}
     late = add_function(name="late", created=2.0, labels=labels)
     log = harness.observe(late, add_function(name="shop", created=1.0, labels=labels))
@@ -266,7 +266,7 @@ def test_the_gateway_hears_of_each_address_only_once(harness: PlannerHarness) ->
     assert functions["late"]["http"] == {"host": "shop.example.com"}
 
 
-def test_a_function_being_deployed_is_in_the_snapshot_before_the_first_look_shows_it(
+def test_a_function_being_deployed_is_in_the_snapshot_before_it_is_observed(
     harness: PlannerHarness,
 ) -> None:
     """So its calls wait for the first replica."""
@@ -293,7 +293,7 @@ def test_keys_are_in_the_snapshot_until_they_expire(harness: PlannerHarness) -> 
     ]
 
 
-def test_edited_policies_are_said_once(harness: PlannerHarness) -> None:
+def test_edited_policies_are_logged_once(harness: PlannerHarness) -> None:
     harness.observe(add_function())
     scaled = add_function(scale=ScalePolicy(min=0, max=9, idle=60))
     assert harness.observe(scaled, seconds=5) == [
@@ -315,7 +315,7 @@ def test_edited_policies_are_said_once(harness: PlannerHarness) -> None:
         max_size=200,
     )
 )
-def test_whatever_happens_nothing_is_done_or_said_without_end(
+def test_repairs_are_rate_limited_and_log_messages_stop_for_any_observations(
     observations: list[tuple[int, int, str, bool]],
 ) -> None:
     harness = PlannerHarness()
@@ -337,7 +337,7 @@ def test_whatever_happens_nothing_is_done_or_said_without_end(
 
 
 @given(st.integers(0, 2), st.integers(1, 200))
-def test_a_function_with_missing_replicas_is_revived_again_and_again(
+def test_a_function_with_missing_replicas_is_repaired_indefinitely(
     running: int, steps: int
 ) -> None:
     harness = PlannerHarness()

@@ -46,7 +46,7 @@ def test_a_function_has_one_restart_at_a_time_and_backs_off_after_it():
     assert backend.finish() == ["shop"]
 
 
-def test_a_recovery_during_the_preflight_calls_the_restart_off():
+def test_a_recovery_during_the_preflight_cancels_the_restart():
     backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
     restarts.observe(["shop"], 0)

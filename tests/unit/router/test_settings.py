@@ -45,7 +45,7 @@ def test_invalid_numbers_are_refused(name: str, value: str) -> None:
         settings({**INSECURE, name: value})
 
 
-def test_without_keys_the_router_doesnt_start_by_itself(tmp_path: Path) -> None:
+def test_the_router_refuses_to_start_without_keys(tmp_path: Path) -> None:
     with pytest.raises(FunkerError, match="no router key") as caught:
         settings({"FUNKER_ROUTER_KEY_FILE": str(tmp_path / "none")})
     assert "funker up" in caught.value.hint

@@ -35,7 +35,7 @@ def test_messages_survive_byte_by_byte(messages: list[list[bytes]]) -> None:
 
 
 @given(MESSAGES, st.data())
-def test_messages_survive_in_any_portions(messages: list[list[bytes]], data) -> None:
+def test_messages_survive_any_split_of_the_stream(messages: list[list[bytes]], data) -> None:
     stream = b"".join(map(pack, messages))
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=20)))
     unpacker = Unpacker()
@@ -57,7 +57,7 @@ def test_an_incomplete_message_waits_for_the_rest(messages: list[list[bytes]], d
     assert first + unpacker.feed(stream[end:]) == messages
 
 
-def test_a_message_of_many_megabytes_arrives_whole() -> None:
+def test_a_message_of_many_megabytes_is_reassembled() -> None:
     call = Call(id="1d" * 16, function="add", body=bytes(range(256)) * 65536)
     stream = pack(encode(call))
     unpacker = Unpacker()

@@ -60,11 +60,10 @@ class SessionHarness:
         return self.session.on_handler_done(outcome.id, outcome, self.now)
 
     def advance(self, seconds: float) -> list[Action]:
-        """Return the actions while time passes and the router answers each PING, without the
-        PINGs."""
+        """Let time pass while the router replies to each PING. Return all other actions."""
         end, actions = self.now + seconds, []
         while (due := self.session.due()) <= end:
-            assert due > self.now or not actions, "it doesn't get on"
+            assert due > self.now or not actions, "the timer busy-loops"
             self.now = due
             actions += self.session.on_time(self.now)
             self.receive(Pong(number=0, epoch="one", stamp=1))
@@ -99,7 +98,7 @@ def function() -> SessionHarness:
     return SessionHarness()
 
 
-def test_a_call_is_started_answered_and_forgotten(function: SessionHarness) -> None:
+def test_a_call_is_started_completed_and_forgotten(function: SessionHarness) -> None:
     call = a_call()
     assert function.receive(call) == [StartHandler(call)]
     assert function.finish_call() == [RESULT]
@@ -162,7 +161,7 @@ def test_a_new_router_gets_the_held_calls_and_their_outcomes(
     assert function.advance(ACCEPT_DELAY_S) == []  # READY has the call
 
 
-def test_a_call_that_certainly_hasn_t_run_is_busy(function: SessionHarness) -> None:
+def test_a_call_that_cannot_start_or_is_unknown_gets_a_busy(function: SessionHarness) -> None:
     busy = Busy(id=ID, session=SESSION)
     assert function.receive(a_call(session="0" * 32)) == [busy]
     assert function.receive(a_call(resend=True, body=None)) == [busy]
@@ -194,7 +193,7 @@ def test_calls_that_cant_run_are_refused(
     assert (error.id, error.code, error.retry_safe) == (ID, code, True)
 
 
-def test_an_answer_that_is_too_large_is_an_error(function: SessionHarness) -> None:
+def test_a_result_that_is_too_large_is_an_error(function: SessionHarness) -> None:
     function.receive(a_call())
     (error,) = function.finish_call(Result(id=ID, body=b"x" * 101))
     assert isinstance(error, Error)

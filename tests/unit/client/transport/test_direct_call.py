@@ -47,9 +47,7 @@ EPSILON_S = 1e-6
 
 
 class DirectCallHarness:
-    """A call and its clock. `sees` returns the actions after an event, `waits` while time
-    passes.
-    """
+    """Drives a direct call's state machine with a fake clock. Methods return its actions."""
 
     def __init__(self, name: str = "add", *, fixed: bool = False, **fields) -> None:
         self.now = 1000.0
@@ -80,12 +78,12 @@ class DirectCallHarness:
             step = self.feed(Tick())
             actions += step
             idle_ticks = 0 if step else idle_ticks + 1
-            assert idle_ticks < 3, "it would spin"
+            assert idle_ticks < 3, "the timer busy-loops"
         self.now = end
         return actions + self.feed(Tick())
 
     def advance_with_pongs(self, seconds: float, pong: Pong) -> None:
-        """As `waits`, while A answers each PING with this PONG."""
+        """As `advance`, while replica A replies to each PING with this PONG."""
         end = self.now + seconds
         while self.now < end and self.state is DirectCallState.SEEKING:
             actions = self.advance(0.01)
@@ -122,7 +120,7 @@ def a_pong(
 
 
 def seeking_call(*states: str, **fields) -> DirectCallHarness:
-    """Return a call with connections to A, B, …, which answered with these states."""
+    """Return a call with connections to replicas A, B, …, which have reported these states."""
     caller = DirectCallHarness(**fields)
     addresses = list(SESSIONS)[: len(states)]
     caller.resolve(*addresses)
@@ -135,7 +133,7 @@ def seeking_call(*states: str, **fields) -> DirectCallHarness:
 
 
 def sent_call(*others: str, **fields) -> DirectCallHarness:
-    """Return a call that A has, while other replicas answered with these states."""
+    """Return a call that was sent to replica A, while the others have reported these states."""
     caller = seeking_call("idle", *others, **fields)
     assert caller.state is DirectCallState.SENT
     return caller
@@ -149,7 +147,7 @@ def running_call(*others: str, **fields) -> DirectCallHarness:
 
 
 def reconnecting_call(*, accepted: bool, **fields) -> DirectCallHarness:
-    """A's connection breaks, and another one opens."""
+    """The connection to replica A has broken, and the call is reconnecting."""
     caller = running_call(**fields) if accepted else sent_call(**fields)
     assert caller.feed(DisconnectedFrom(REPLICA_A)) == [
         DisconnectFrom(REPLICA_A),
@@ -269,7 +267,7 @@ def test_an_address_that_refuses_is_tried_again_soon() -> None:
 
 
 @pytest.mark.parametrize("connected", [False, True])
-def test_an_address_that_is_silent_is_given_up_and_tried_again_later(connected: bool) -> None:
+def test_an_address_that_is_silent_is_disconnected_and_tried_again_later(connected: bool) -> None:
     caller = DirectCallHarness()
     caller.resolve(REPLICA_A)
     if connected:
@@ -316,7 +314,7 @@ def test_a_replica_that_says_bye_gets_an_ack_and_counts_as_busy() -> None:
     assert caller.state is DirectCallState.SEEKING
 
 
-def test_messages_out_of_turn_change_nothing() -> None:
+def test_unexpected_messages_change_nothing() -> None:
     caller = seeking_call("busy")
     for message in (Accept(id=ID), Busy(id=ID, session=SESSIONS[REPLICA_A]), Result(id=ID)):
         assert caller.receive(message) == []
@@ -362,7 +360,7 @@ def test_a_name_that_appears_late_is_found() -> None:
     assert call_recipients(caller.receive(a_pong("idle"))) == [REPLICA_A]
 
 
-def test_an_alias_waits_until_all_addresses_have_answered() -> None:
+def test_an_alias_waits_until_all_addresses_have_replied() -> None:
     caller = DirectCallHarness()
     caller.resolve(REPLICA_A, REPLICA_B)
     caller.feed(ConnectedTo(REPLICA_A))
@@ -461,7 +459,7 @@ def test_a_function_of_that_very_name_or_of_the_same_stack_is_called_at_once(
         ("", "add", ()),
     ],
 )
-def test_a_service_s_name_tells_the_full_names_of_its_neighbours(
+def test_a_short_name_expands_to_full_names_in_the_caller_s_stacks(
     service: str, name: str, full: tuple[str, ...]
 ) -> None:
     assert names_in_stack(name, service) == full
@@ -495,7 +493,7 @@ def test_a_failed_replica_is_skipped_if_another_may_serve() -> None:
     ]
 
 
-def test_a_call_fails_only_after_all_replicas_have_answered() -> None:
+def test_a_call_fails_only_after_all_replicas_have_replied() -> None:
     caller = DirectCallHarness()
     caller.resolve(REPLICA_A, REPLICA_B)
     caller.feed(ConnectedTo(REPLICA_A))
@@ -565,7 +563,7 @@ def test_a_bye_that_holds_the_call_means_that_it_was_accepted() -> None:
     assert caller.state is DirectCallState.SENT
 
 
-def test_a_bye_of_another_session_says_nothing_about_the_call() -> None:
+def test_a_bye_of_another_session_means_that_the_replica_is_lost() -> None:
     caller = sent_call("idle")
     assert failure(caller.receive(Bye(replica="add.1", session=SESSIONS[REPLICA_C]))) == (
         "replica_lost",
@@ -573,7 +571,7 @@ def test_a_bye_of_another_session_says_nothing_about_the_call() -> None:
     )
 
 
-def test_busy_of_another_session_says_nothing_about_the_call() -> None:
+def test_busy_of_another_session_means_that_the_replica_is_lost() -> None:
     caller = sent_call("idle")
     assert failure(caller.receive(Busy(id=ID, session=SESSIONS[REPLICA_C]))) == (
         "replica_lost",
@@ -607,7 +605,7 @@ def test_after_accept_all_other_connections_are_closed() -> None:
     assert caller.state is DirectCallState.RUNNING
 
 
-def test_an_answer_that_overtakes_the_accept_counts() -> None:
+def test_a_result_that_overtakes_the_accept_counts() -> None:
     caller = sent_call()
     assert caller.receive(Result(id=ID)) == [SendTo(REPLICA_A, Ack(id=ID)), EndWith(Result(id=ID))]
 
@@ -664,7 +662,7 @@ def test_after_the_outcome_events_have_no_effect() -> None:
         assert caller.feed(event) == []
 
 
-def test_signs_of_life_keep_a_long_call_alive() -> None:
+def test_heartbeats_keep_a_long_call_alive() -> None:
     caller = running_call()
     for _ in range(200):
         assert caller.advance(0.5) == []
@@ -701,11 +699,11 @@ def test_busy_after_accept_means_that_another_replica_has_the_address() -> None:
     )
 
 
-# ASKING: after a broken connection
+# RECONNECTING: after a broken connection
 
 
 @pytest.mark.parametrize("accepted", [False, True])
-def test_after_a_broken_connection_the_same_session_is_asked_again(accepted: bool) -> None:
+def test_after_a_broken_connection_the_same_session_gets_the_call_resent(accepted: bool) -> None:
     caller = reconnecting_call(accepted=accepted)
     caller.advance(0.01)
     assert caller.feed(ConnectedTo(REPLICA_A)) == [caller.expected_send(resend=True)]
@@ -714,7 +712,7 @@ def test_after_a_broken_connection_the_same_session_is_asked_again(accepted: boo
     assert caller.receive(Result(id=ID)) == [SendTo(REPLICA_A, Ack(id=ID)), EndWith(Result(id=ID))]
 
 
-def test_a_refusing_replica_is_asked_again_for_a_while() -> None:
+def test_a_refusing_replica_is_redialled_until_the_reconnect_timeout() -> None:
     caller = reconnecting_call(accepted=True)
     started, attempts, actions = caller.now, 0, []
     while caller.state is not DirectCallState.DONE:
@@ -727,13 +725,13 @@ def test_a_refusing_replica_is_asked_again_for_a_while() -> None:
     assert failure(actions) == ("replica_lost", False)
 
 
-def test_a_silent_replica_is_given_up_in_time() -> None:
+def test_a_replica_that_is_silent_during_a_reconnect_is_lost_at_the_timeout() -> None:
     caller = reconnecting_call(accepted=True)
     assert caller.advance(RECONNECT_TIMEOUT_S - EPSILON_S) == []
     assert failure(caller.advance(2 * EPSILON_S)) == ("replica_lost", False)
 
 
-def test_a_replica_that_keeps_breaking_connections_is_given_up() -> None:
+def test_a_replica_that_keeps_breaking_connections_is_lost() -> None:
     # As a replica with a lower limit for messages does.
     caller = sent_call("idle")
     started, sent_again, actions = caller.now, 0, []
@@ -831,10 +829,10 @@ def test_a_deadline_that_passes_while_waiting_is_safe_to_retry() -> None:
     ]
 
 
-def test_a_replica_that_is_asked_again_at_the_deadline_was_busy_when_it_last_spoke() -> None:
+def test_a_deadline_error_shows_the_last_known_state_of_a_replica_that_is_being_probed() -> None:
     caller = seeking_call("busy", deadline_ms=int(BUSY_PROBE_INTERVAL_S * 1000) + 20)
     assert any(isinstance(a, SendTo) for a in caller.advance(BUSY_PROBE_INTERVAL_S)), (
-        "it isn't asked again"
+        "it wasn't probed again"
     )
     error = outcome(caller.advance(0.02))
     assert isinstance(error, Error)
@@ -850,7 +848,7 @@ def test_a_replica_that_was_idle_and_refused_the_call_is_busy() -> None:
 
 
 @pytest.mark.parametrize("accepted", [False, True])
-def test_after_the_deadline_of_a_running_call_the_replica_has_the_last_word(
+def test_the_replica_s_outcome_counts_during_the_grace_period_after_the_deadline(
     accepted: bool,
 ) -> None:
     caller = running_call(deadline_ms=5000) if accepted else sent_call(deadline_ms=5000)
@@ -859,7 +857,7 @@ def test_after_the_deadline_of_a_running_call_the_replica_has_the_last_word(
     assert caller.receive(error) == [SendTo(REPLICA_A, Ack(id=ID)), EndWith(error)]
 
 
-def test_without_the_replicas_word_the_call_is_cancelled_after_the_deadline() -> None:
+def test_without_an_outcome_the_call_is_cancelled_after_the_deadline() -> None:
     caller = running_call(deadline_ms=5000)
     assert caller.advance(5 + GRACE_PERIOD_S) == [
         SendTo(REPLICA_A, Cancel(id=ID)),
@@ -867,14 +865,14 @@ def test_without_the_replicas_word_the_call_is_cancelled_after_the_deadline() ->
     ]
 
 
-def test_a_deadline_that_passes_while_asking_ends_the_call() -> None:
+def test_a_deadline_that_passes_while_reconnecting_ends_the_call() -> None:
     caller = reconnecting_call(accepted=True, deadline_ms=500)
     assert failure(caller.advance(0.5 + GRACE_PERIOD_S)) == ("deadline_exceeded", False)
 
 
 def test_nothing_is_sent_after_the_deadline() -> None:
     caller = seeking_call("busy", deadline_ms=5000)
-    caller.now += 5  # an event that waited while this process slept
+    caller.now += 5  # an event that waited while this process was suspended
     assert failure(caller.receive(a_pong("idle"))) == ("deadline_exceeded", True)
     caller = sent_call("idle", deadline_ms=5000)
     caller.advance(5.1)
@@ -894,12 +892,12 @@ def test_cancelling_before_a_replica_is_found_is_safe_to_retry() -> None:
     ]
 
 
-def test_cancelling_while_asking_ends_the_call() -> None:
+def test_cancelling_while_reconnecting_ends_the_call() -> None:
     assert failure(reconnecting_call(accepted=True).feed(CallerCancelled())) == ("cancelled", False)
 
 
 @pytest.mark.parametrize("accepted", [False, True])
-def test_cancelling_a_running_call_waits_for_the_replicas_word(
+def test_cancelling_a_running_call_waits_for_the_replica_s_outcome(
     accepted: bool,
 ) -> None:
     caller = running_call() if accepted else sent_call()
@@ -909,13 +907,13 @@ def test_cancelling_a_running_call_waits_for_the_replicas_word(
     assert caller.receive(error) == [SendTo(REPLICA_A, Ack(id=ID)), EndWith(error)]
 
 
-def test_an_answer_that_crosses_the_cancel_counts() -> None:
+def test_a_result_that_crosses_the_cancel_counts() -> None:
     caller = running_call()
     caller.feed(CallerCancelled())
     assert outcome(caller.receive(Result(id=ID))) == Result(id=ID)
 
 
-def test_without_the_replicas_word_a_cancelled_call_ends_after_the_grace() -> None:
+def test_without_an_outcome_a_cancelled_call_ends_after_the_grace() -> None:
     caller = running_call()
     caller.feed(CallerCancelled())
     assert caller.advance(GRACE_PERIOD_S - EPSILON_S) == []
@@ -930,7 +928,7 @@ def test_a_cancelled_call_goes_to_no_other_replica() -> None:
     ]
 
 
-def test_a_cancelled_idempotent_call_isnt_made_again_after_a_loss() -> None:
+def test_a_cancelled_idempotent_call_is_not_retried_after_a_loss() -> None:
     caller = sent_call("idle", idempotent=True)
     caller.feed(CallerCancelled())
     assert failure(caller.receive(Busy(id=ID, session=SESSIONS[REPLICA_C]))) == ("cancelled", False)

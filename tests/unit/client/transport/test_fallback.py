@@ -84,7 +84,7 @@ def test_a_call_of_a_platform_function_never_goes_directly() -> None:
     assert direct.calls == []
 
 
-def test_a_call_past_its_deadline_isn_t_sent() -> None:
+def test_a_call_after_its_deadline_isn_t_sent() -> None:
     returned, direct, _ = run(NO_ROUTER, Result(id=CALL.id), CALL.replace(deadline_ms=0))
     assert returned is NO_ROUTER
     assert direct.calls == []

@@ -59,11 +59,11 @@ def streaming_caller() -> SessionHarness:
 # The caller
 
 
-def test_an_answer_that_begins_after_the_router_s_bye_ends_without_another_router() -> None:
+def test_a_stream_that_begins_after_the_router_s_bye_fails_if_no_router_follows() -> None:
     caller = streaming_caller()
     caller.submit(stream=100)
     caller.receive(Bye(replica="", session="one"))
-    caller.receive(CHUNK)  # the router still passes answers on for 0.3 s
+    caller.receive(CHUNK)  # the router still forwards results for 0.3 s
     caller.feed(Disconnected())
     assert error_codes(caller.advance(STREAM_RECONNECT_TIMEOUT_S + 70)) == ["router_unavailable"]
 
@@ -141,7 +141,7 @@ def test_a_gap_after_the_loss_of_the_replica_ends_the_call() -> None:
     assert {code for _, code, _ in errors(output)} == {"replica_lost"}
 
 
-def test_a_call_isnt_restarted_after_its_first_part() -> None:
+def test_a_call_isnt_restarted_after_its_first_chunk() -> None:
     router = with_recovering_call(idempotent=True, stream=100)
     router.join_replica(REPLICA_1)  # the call still waits for a worker, so READY doesn't list it
     assert (CALLER, CHUNK) in router.receive(REPLICA_1, CHUNK)
@@ -151,7 +151,7 @@ def test_a_call_isnt_restarted_after_its_first_part() -> None:
     assert errors(output) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_call_isnt_restarted_if_another_router_delivered_a_part() -> None:
+def test_a_call_isnt_restarted_if_another_router_delivered_a_chunk() -> None:
     router = with_running_call(idempotent=True, stream=100)
     # Both were with another router, and the caller comes back first.
     router.submit_call(
@@ -169,7 +169,7 @@ def test_a_call_isnt_restarted_if_another_router_delivered_a_part() -> None:
     assert errors(output) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_call_under_way_has_no_deadline_at_the_router_it_returns_to() -> None:
+def test_a_started_stream_has_no_deadline_at_the_router_that_it_returns_to() -> None:
     router = with_running_call(stream=100)
     router.submit_call(
         resend=True,
@@ -193,7 +193,7 @@ def test_an_unacknowledged_stream_is_forgotten_with_its_replica() -> None:
 # The replica
 
 
-def test_one_gap_in_a_body_is_asked_for_once() -> None:
+def test_one_gap_in_a_body_is_requested_once() -> None:
     harness = ReplicaHarness(call=call_to_replica(upload=True, body=b""))
     harness.receive(harness.call)
     requests = 0
@@ -202,7 +202,7 @@ def test_one_gap_in_a_body_is_asked_for_once() -> None:
     assert requests == 1
 
 
-def test_a_replica_accepts_no_more_of_a_body_than_it_has_room_for() -> None:
+def test_a_replica_accepts_no_more_of_a_body_than_its_window() -> None:
     harness = ReplicaHarness(call=call_to_replica(upload=True, body=b""))
     harness.receive(harness.call)
     accepted_bytes = 0

@@ -62,9 +62,7 @@ TOO_LARGE = "the result has 3 bytes, the limit is 2"
 
 
 class SessionHarness:
-    """A session and its clock. `sees` returns the actions after an event, `waits` while time
-    passes.
-    """
+    """Drives a caller's session with a fake clock. Methods return its actions."""
 
     def __init__(self, *, attached: bool = True) -> None:
         self.now = 1000.0
@@ -92,7 +90,7 @@ class SessionHarness:
     def receive_pong(
         self, epoch: str = "one", *, known: bool = True, number: int = 0
     ) -> list[Action]:
-        """The router answers a PING, by default the latest."""
+        """Receive the router's PONG for a PING, by default the latest."""
         self.stamp += 1
         number = number or self.pings
         return self.receive(Pong(number=number, epoch=epoch, known=known, stamp=self.stamp))
@@ -105,12 +103,12 @@ class SessionHarness:
             step = self.feed(Tick())
             actions += step
             idle_ticks = 0 if step else idle_ticks + 1
-            assert idle_ticks < 3, "it would spin"
+            assert idle_ticks < 3, "the timer busy-loops"
         self.now = end
         return actions + self.feed(Tick())
 
     def advance_with_pongs(self, seconds: float, epoch: str = "one") -> list[Action]:
-        """Let time pass while the router answers each PING."""
+        """Let time pass while the router replies to each PING."""
         actions: list[Action] = []
         end = self.now + seconds
         while self.now < end:
@@ -439,10 +437,10 @@ def test_a_router_that_stays_away_causes_ever_rarer_reconnects() -> None:
     assert caller.advance(2 + 4 + 8 + 16 + 16 + EPSILON_S).count(Reconnect()) == 5
 
 
-def test_a_router_on_a_busy_machine_gets_to_answer() -> None:
+def test_a_slow_router_gets_enough_time_for_its_pong() -> None:
     caller = with_running_call()
     assert Reconnect() in caller.advance(3)
-    for _ in range(5):  # each answer takes 3 s
+    for _ in range(5):  # each PONG takes 3 s
         caller.connect()
         if not caller.session.is_attached and Reconnect() not in caller.advance(3):
             caller.receive_pong()
@@ -527,7 +525,7 @@ def test_a_router_that_comes_back_gets_no_echo_before_the_calls() -> None:
 
 
 @pytest.mark.parametrize(("moved", "safe"), [(False, True), (True, False)])
-def test_a_router_doesnt_decide_alone_on_a_call_that_another_had(moved: bool, safe: bool) -> None:
+def test_an_error_is_not_retry_safe_if_another_router_had_the_call(moved: bool, safe: bool) -> None:
     caller = SessionHarness()
     caller.submit()
     for epoch in ("two", "one") if moved else ():
@@ -557,7 +555,7 @@ def test_a_router_that_forgot_the_caller_gets_its_calls_again_at_once() -> None:
 # Cancelling
 
 
-def test_a_visit_that_is_asked_back_before_it_begins_ends_at_once() -> None:
+def test_a_lease_that_is_recalled_before_its_grant_ends_at_once() -> None:
     caller = SessionHarness()
     caller.submit(visit=True, stream=100)
     actions = caller.receive(Cancel(id=ID))
@@ -565,7 +563,7 @@ def test_a_visit_that_is_asked_back_before_it_begins_ends_at_once() -> None:
     assert failure(actions) == ("replica_lost", True)
 
 
-def test_a_visit_that_has_begun_is_asked_back() -> None:
+def test_a_cancel_of_a_granted_lease_recalls_it() -> None:
     caller = SessionHarness()
     caller.submit(visit=True, stream=100)
     caller.receive(Part(id=ID, body=b"address"))
@@ -578,7 +576,7 @@ def test_an_unsent_call_is_cancelled_at_once() -> None:
     assert failure(caller.feed(CancelRequested(ID))) == ("cancelled", True)
 
 
-def test_a_call_that_was_sent_is_cancelled_by_the_routers_word() -> None:
+def test_a_cancelled_call_that_was_sent_ends_with_the_router_s_outcome() -> None:
     caller = with_running_call()
     assert caller.feed(CancelRequested(ID)) == [SendToRouter(Cancel(id=ID))]
     assert caller.feed(CancelRequested(ID)) == []
@@ -586,13 +584,13 @@ def test_a_call_that_was_sent_is_cancelled_by_the_routers_word() -> None:
     assert caller.receive(outcome)[0] == EndCall(ID, outcome)
 
 
-def test_an_answer_may_overtake_a_cancellation() -> None:
+def test_a_result_may_overtake_a_cancellation() -> None:
     caller = with_running_call()
     caller.feed(CancelRequested(ID))
     assert caller.receive(Result(id=ID))[0] == EndCall(ID, Result(id=ID))
 
 
-def test_without_the_routers_word_a_call_is_cancelled_after_the_grace() -> None:
+def test_without_an_outcome_a_call_is_cancelled_after_the_grace() -> None:
     caller = with_running_call()
     caller.feed(CancelRequested(ID))
     assert not [a for a in caller.advance(GRACE_PERIOD_S - EPSILON_S) if isinstance(a, EndCall)]
@@ -609,7 +607,7 @@ def test_cancelling_an_ended_or_unknown_call_does_nothing(id: str) -> None:
 # Deadlines
 
 
-def test_a_sent_call_waits_past_its_deadline_for_the_routers_word() -> None:
+def test_a_sent_call_waits_after_its_deadline_for_the_router_s_outcome() -> None:
     caller = with_running_call()
     actions = caller.advance_with_pongs(DEADLINE_S + GRACE_PERIOD_S - 0.01)
     assert not [a for a in actions if isinstance(a, EndCall)]
@@ -617,7 +615,7 @@ def test_a_sent_call_waits_past_its_deadline_for_the_routers_word() -> None:
     assert caller.receive(outcome)[0] == EndCall(ID, outcome)
 
 
-def test_without_the_routers_word_the_deadline_is_exceeded_after_the_grace() -> None:
+def test_without_an_outcome_the_deadline_is_exceeded_after_the_grace() -> None:
     caller = with_running_call()
     actions = caller.advance_with_pongs(DEADLINE_S + GRACE_PERIOD_S + 0.01)
     assert failure(actions) == ("deadline_exceeded", False)
@@ -817,14 +815,14 @@ def test_broken_handshakes_followed_by_silence_mean_a_dead_router(times: int) ->
     assert failure(caller.advance(ROUTER_WAIT_S)) == ("router_unavailable", True)
 
 
-# Questions
+# Queries
 
 
 def query_results(actions: list[Action]) -> list[EndQuery]:
     return [action for action in actions if isinstance(action, EndQuery)]
 
 
-def test_a_question_is_sent_and_answered_by_number() -> None:
+def test_a_query_is_matched_with_its_reply_by_number() -> None:
     caller = SessionHarness()
     query = Query(number=7, what="status")
     assert SendToRouter(query) in caller.feed(QuerySubmitted(query))
@@ -835,7 +833,7 @@ def test_a_question_is_sent_and_answered_by_number() -> None:
     assert caller.receive(reply) == []
 
 
-def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> None:
+def test_a_query_waits_for_a_router_and_is_repeated_on_each_connection() -> None:
     caller = SessionHarness(attached=False)
     query = Query(number=7, what="status")
     assert caller.feed(QuerySubmitted(query)) == []
@@ -844,7 +842,7 @@ def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> N
         assert SendToRouter(query) in caller.receive_pong()
 
 
-def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
+def test_a_query_keeps_pings_going_until_it_times_out() -> None:
     caller = SessionHarness()
     caller.feed(QuerySubmitted(Query(number=7, what="status")))
     assert query_results(caller.advance_with_pongs(QUERY_TIMEOUT_S - 0.1)) == []
@@ -855,7 +853,7 @@ def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
     assert caller.session.wakeup() == float("inf")
 
 
-def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
+def test_a_long_poll_s_timeout_includes_its_wait_only_while_the_router_is_connected() -> None:
     caller = SessionHarness()
     query = Query(number=7, what="status", seen=1, wait_ms=60_000)
     caller.feed(QuerySubmitted(query))
@@ -869,7 +867,7 @@ def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
     assert "no router at" in result.outcome.message
 
 
-def test_a_question_without_a_router_ends_like_a_call() -> None:
+def test_a_query_without_a_router_ends_like_a_call() -> None:
     caller = SessionHarness(attached=False)
     caller.feed(QuerySubmitted(Query(number=7, what="status")))
     (result,) = query_results(caller.advance(ROUTER_WAIT_S))
@@ -885,12 +883,12 @@ def test_a_question_without_a_router_ends_like_a_call() -> None:
 # Routers that shut down
 
 
-def test_a_call_that_a_leaving_router_returns_goes_to_the_next_router() -> None:
+def test_a_call_that_a_closing_router_returns_goes_to_the_next_router() -> None:
     caller = SessionHarness()
     caller.submit()
     caller.submit(OTHER_ID)
     caller.receive(Bye(replica="", session="one"))
-    assert sent(caller.submit(THIRD_ID)) == [], "nothing is sent to a router that ends"
+    assert sent(caller.submit(THIRD_ID)) == [], "nothing is sent to a closing router"
     caller.receive(Busy(id=ID, session="one"))
     caller.receive(Busy(id=OTHER_ID, session="another one"))
     caller.feed(Disconnected())
@@ -908,7 +906,7 @@ def test_a_call_that_a_leaving_router_returns_goes_to_the_next_router() -> None:
 # Returning routers
 
 
-def test_a_router_that_comes_back_first_hears_of_the_calls_that_ended() -> None:
+def test_a_router_that_comes_back_first_gets_acks_for_the_calls_that_ended_elsewhere() -> None:
     caller = SessionHarness()
     caller.submit()
     caller.connect()
@@ -917,10 +915,10 @@ def test_a_router_that_comes_back_first_hears_of_the_calls_that_ended() -> None:
     caller.receive(Result(id=ID))
     caller.advance_with_pongs(10 * ACK_HISTORY_TTL_S, "two")
     caller.connect()
-    assert sent(caller.receive_pong("one"))[0] == Ack(id=ID), "it may have the call waiting still"
+    assert sent(caller.receive_pong("one"))[0] == Ack(id=ID), "the call may still be queued there"
     caller.advance_with_pongs(10 * ACK_HISTORY_TTL_S, "one")
     caller.connect()
-    assert Ack(id=ID) not in sent(caller.receive_pong("two")), "who has given the outcome knows"
+    assert Ack(id=ID) not in sent(caller.receive_pong("two")), "this router sent the outcome"
 
 
 # Cost
@@ -955,7 +953,7 @@ def test_ended_calls_are_forgotten_long_before_their_deadlines() -> None:
 # Calls that outlive their caller
 
 
-def test_the_outcome_of_a_kept_call_is_acknowledged_once_settled() -> None:
+def test_the_outcome_of_a_job_s_call_is_acknowledged_once_settled() -> None:
     caller = SessionHarness()
     caller.feed(RouterRecorded("one"))
     caller.submit(keep_ms=1000)
@@ -965,7 +963,7 @@ def test_the_outcome_of_a_kept_call_is_acknowledged_once_settled() -> None:
     assert Ack(id=ID) in sent(caller.receive(Result(id=ID)))
 
 
-def test_a_kept_call_is_sent_only_to_a_noted_router() -> None:
+def test_a_job_s_call_is_sent_only_to_a_router_that_has_been_recorded() -> None:
     caller = SessionHarness()
     assert calls(caller.submit(keep_ms=1000)) == []
     assert calls(caller.advance(1.0)) == []
@@ -995,7 +993,7 @@ def test_a_call_of_an_earlier_process_is_repeated_with_its_routers(
     assert caller.session.routers == {"one": caller.stamp}
 
 
-def test_an_answer_that_is_too_large_is_an_error_and_acknowledged() -> None:
+def test_a_result_that_is_too_large_is_an_error_and_acknowledged() -> None:
     caller = SessionHarness()
     caller.submit(max_answer=2)
     caller.submit(OTHER_ID)

@@ -41,7 +41,7 @@ class StreamingSessionHarness(SessionHarness):
 
 
 def with_started_stream(**fields) -> StreamingSessionHarness:
-    """Return a caller with five bytes of an answer."""
+    """Return a caller that has received five bytes of a streamed result."""
     caller = StreamingSessionHarness()
     caller.submit(stream=100, **fields)
     assert delivered(caller.receive(chunk(0, b"abcde"))) == [chunk(0, b"abcde")]
@@ -69,20 +69,20 @@ def test_a_call_asks_for_a_stream_only_if_the_router_supports_streams() -> None:
         assert call.stream == stream
 
 
-def test_each_part_is_delivered_once_and_in_order() -> None:
+def test_each_chunk_is_delivered_once_and_in_order() -> None:
     caller = with_started_stream()
     assert delivered(caller.receive(chunk(0, b"abcde"))) == []
     assert delivered(caller.receive(chunk(3, b"defg"))) == [chunk(5, b"fg")]
     actions = caller.receive(chunk(9, b"j"))
     assert actions == [SendToRouter(More(id=ID, seen=7, room=100, again=True))]
-    assert caller.receive(chunk(10, b"k")) == [], "it was asked for once"
+    assert caller.receive(chunk(10, b"k")) == [], "a gap is requested only once"
     assert delivered(caller.receive(chunk(7, b"hi"))) == [chunk(7, b"hi")]
 
 
-def test_a_full_room_is_reported_to_the_replica() -> None:
+def test_a_full_window_is_reported_to_the_replica() -> None:
     caller = with_started_stream()
     filled = caller.receive(chunk(5, b"f" * 95))
-    assert sent(filled) == [More(id=ID, seen=100, room=100)], "it needn't keep it any longer"
+    assert sent(filled) == [More(id=ID, seen=100, room=100)], "the replica may discard these bytes"
 
 
 def test_the_result_ends_a_complete_stream() -> None:
@@ -93,7 +93,7 @@ def test_the_result_ends_a_complete_stream() -> None:
     assert caller.receive(result) == [EndCall(ID, result), SendToRouter(Ack(id=ID))]
 
 
-def test_the_deadline_ends_with_the_first_part() -> None:
+def test_the_deadline_no_longer_applies_after_the_first_chunk() -> None:
     waiting = StreamingSessionHarness()
     waiting.submit(stream=100)
     assert failure(waiting.advance_with_pongs(DEADLINE_S + 1)) == ("deadline_exceeded", False)
@@ -122,14 +122,14 @@ def test_a_stream_ends_at_a_router_without_streams() -> None:
     assert failure(ended) == ("router_unavailable", False)
 
 
-def test_a_stream_breaks_off_after_a_while_without_a_router() -> None:
+def test_a_stream_fails_after_a_while_without_a_router() -> None:
     caller = with_started_stream()
     caller.feed(Disconnected())
     assert not any(isinstance(a, EndCall) for a in caller.advance(STREAM_RECONNECT_TIMEOUT_S - 1))
     assert failure(caller.advance(2)) == ("router_unavailable", False)
 
 
-def test_an_error_after_a_part_is_never_safe_to_retry() -> None:
+def test_an_error_after_a_chunk_is_never_safe_to_retry() -> None:
     caller = with_started_stream()
     error = Error(id=ID, code="replica_lost", message="gone", function="add", retry_safe=True)
     assert failure(caller.receive(error)) == ("replica_lost", False)
@@ -160,7 +160,7 @@ def test_a_body_is_sent_as_the_function_reads_it() -> None:
     assert caller.receive(More(id=ID, seen=3, room=12)) == [AdmitBody(ID, 12)]
 
 
-def test_lost_parts_of_a_body_are_sent_again() -> None:
+def test_lost_chunks_of_a_body_are_sent_again() -> None:
     caller = with_started_upload()
     caller.feed(BodyRead(ID, b"abc", last=False))
     caller.feed(BodyRead(ID, b"de", last=False))
@@ -177,21 +177,21 @@ def test_a_large_body_needs_a_router_with_streams() -> None:
 
 
 @pytest.mark.parametrize("message", [chunk(0, b"x"), More(id=ID, room=9)])
-def test_parts_of_an_ended_call_are_answered_with_cancel(message) -> None:
+def test_chunks_of_an_ended_call_get_a_cancel(message) -> None:
     """Their sender has missed the first CANCEL."""
     assert StreamingSessionHarness().feed(MessageReceived(message)) == [SendToRouter(Cancel(id=ID))]
     caller = StreamingSessionHarness()
     caller.submit(stream=100)
     caller.receive(Result(id=ID))
-    assert caller.feed(MessageReceived(message)) == [], "it is acknowledged, and crosses with that"
+    assert caller.feed(MessageReceived(message)) == [], "the message crosses with the ACK"
 
 
-def test_a_deadline_of_the_caller_covers_the_whole_stream() -> None:
+def test_a_firm_deadline_also_applies_after_the_first_chunk() -> None:
     caller = with_started_stream(firm=True)
     assert failure(caller.advance_with_pongs(DEADLINE_S + 1)) == ("deadline_exceeded", False)
 
 
-def test_an_answer_never_mixes_parts_of_two_replicas() -> None:
+def test_a_result_never_mixes_chunks_of_two_replicas() -> None:
     unstreamed = Result(id=ID, replica="add.two", body=b"abc")
     for message in (
         Accept(id=ID, replica="add.two"),
@@ -211,7 +211,7 @@ def test_an_answer_never_mixes_parts_of_two_replicas() -> None:
         assert acknowledged == SendToRouter(Ack(id=ID))
 
 
-def test_room_for_an_answer_never_shrinks() -> None:
+def test_the_window_of_a_stream_never_shrinks() -> None:
     caller = with_started_stream()
     assert sent(caller.feed(ResultRead(ID, 200))) == [More(id=ID, seen=5, room=200)]
     assert sent(caller.feed(ResultRead(ID, 150))) == [More(id=ID, seen=5, room=200)]

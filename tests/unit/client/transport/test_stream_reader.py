@@ -45,18 +45,18 @@ def new_reader(kind: type[StreamReader]) -> tuple[StreamReader, list[int | None]
 
 
 @both_readers
-def test_parts_arrive_in_order_before_the_result(kind, read) -> None:
+def test_chunks_arrive_in_order_before_the_result(kind, read) -> None:
     reader, window_updates = new_reader(kind)
     result = Result(id=ID, end=6)
     for message in (FIRST_CHUNK, Part(id=ID, at=3, body=b"two"), result):
         reader.put(message)
     assert read(reader) == [b"one", b"two"]
     assert reader.result == result
-    assert window_updates == [], "there is room for much more, and nothing to cancel"
+    assert window_updates == [], "no window update and no cancel is needed"
 
 
 @both_readers
-def test_an_error_follows_the_parts_before_it(kind, read) -> None:
+def test_an_error_follows_the_chunks_before_it(kind, read) -> None:
     reader, window_updates = new_reader(kind)
     reader.put(FIRST_CHUNK)
     reader.put(FAILED)
@@ -74,7 +74,7 @@ def test_closing_the_reader_cancels_the_call_once() -> None:
     assert window_updates == [None]
 
 
-def test_reading_makes_room_for_more() -> None:
+def test_reading_extends_the_window() -> None:
     reader, window_updates = new_reader(StreamReader)
     size = WINDOW_BYTES // 4
     for number in range(4):
@@ -83,13 +83,13 @@ def test_reading_makes_room_for_more() -> None:
     chunks = iter(reader)
     next(chunks)
     next(chunks)
-    assert window_updates == [], "half of the room is left"
+    assert window_updates == [], "half of the window is left"
     next(chunks)
     assert window_updates == [3 * size + WINDOW_BYTES]
     assert len(list(chunks)) == 1
 
 
-def test_a_reader_waits_for_parts_from_another_thread() -> None:
+def test_a_reader_waits_for_chunks_from_another_thread() -> None:
     reader, _ = new_reader(StreamReader)
     thread = threading.Thread(
         target=lambda: [reader.put(FIRST_CHUNK), reader.put(Result(id=ID, end=3))]
@@ -110,7 +110,7 @@ def test_a_reader_waits_for_parts_from_another_thread() -> None:
         (BYTES, False, [b"\xff", b""], [b"\xff", b""]),
     ],
 )
-def test_parts_are_the_values_that_the_function_yields(
+def test_chunks_are_the_values_that_the_function_yields(
     content_type: str, items: bool, chunks: list[bytes], values: list[Any]
 ) -> None:
     decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
@@ -118,7 +118,7 @@ def test_parts_are_the_values_that_the_function_yields(
 
 
 @pytest.mark.parametrize(("content_type", "items"), [(JSON, True), (TEXT, False)])
-def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
+def test_a_chunk_that_contradicts_its_content_type_is_a_protocol_error(
     content_type: str, items: bool
 ) -> None:
     decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
@@ -126,7 +126,7 @@ def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
         decoder.feed(framed(b"\xff"))
 
 
-def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
+def test_a_stream_that_ends_within_a_character_is_a_protocol_error() -> None:
     decoder = ChunkDecoder(FIRST_CHUNK)
     assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
     with pytest.raises(ProtocolError, match="a chunk of the result can't be decoded"):

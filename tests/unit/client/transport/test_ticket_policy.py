@@ -96,5 +96,5 @@ def test_a_failure_does_not_affect_other_job_services(policy):
     ],
     ids=["cancel", "signal", "long poll"],
 )
-def test_a_request_that_is_slow_or_shows_a_repetition_uses_no_ticket(request_):
+def test_a_request_that_is_slow_or_not_repeatable_uses_no_ticket(request_):
     assert not isinstance(request_, jobs_api.RepeatableRequest)

@@ -214,7 +214,7 @@ def with_companions():
     return swarm
 
 
-def test_companions_wake_first_even_if_the_request_gives_up():
+def test_companions_wake_first_even_if_the_request_is_cancelled():
     swarm = with_companions()
     swarm.load["web"] = {"queued": 1}
     swarm.run(1).load["web"] = {}

@@ -135,7 +135,7 @@ class FakeBackend:
 
 
 class FleetHarness:
-    """The service with this backend. `ask` makes a call."""
+    """`funker.fleet` with a fake backend. `send` makes a request."""
 
     def __init__(self, **options) -> None:
         self.backend = FakeBackend()
@@ -184,7 +184,7 @@ def test_a_wrong_field_is_named(
     assert refused.value.message.startswith(message_start)
 
 
-def test_a_secret_that_is_refused_is_not_repeated(fleet: FleetHarness) -> None:
+def test_a_refused_secret_s_value_is_not_in_the_error(fleet: FleetHarness) -> None:
     with pytest.raises(FunkerError) as refused:
         fleet.send("secret_set", value="aHVzaA==")
     assert "aHVzaA" not in refused.value.message
@@ -226,7 +226,7 @@ def test_a_port_gives_root_no_capabilities_that_an_operator_hasn_t(fleet: FleetH
     assert (spec.port, spec.user, spec.cap_add) == (80, "root", ())
 
 
-def test_an_operators_settings_stay_as_they_run(fleet: FleetHarness) -> None:
+def test_a_deploy_with_a_key_keeps_the_operator_s_settings(fleet: FleetHarness) -> None:
     """A deployer may repeat a setting, like a project's file."""
     mounts, labels = ["type=volume,source=data,target=/data"], {"traefik.enable": "true"}
     running = FunctionSpec(
@@ -266,7 +266,7 @@ def test_a_deployer_can_t_take_the_address_of_another_function(fleet: FleetHarne
         fleet.deploy()
 
 
-def test_the_operators_next_deploy_knows_his_earlier_settings(fleet: FleetHarness) -> None:
+def test_a_deploy_with_a_key_keeps_the_operator_s_last_applied_options(fleet: FleetHarness) -> None:
     """Otherwise the operator's deploy would silently remove the settings."""
     options = {"mounts": ["type=volume,source=data,target=/data"], "timeout": "5s"}
     fleet.backend.specs["sub"] = FunctionSpec(
@@ -278,7 +278,7 @@ def test_the_operators_next_deploy_knows_his_earlier_settings(fleet: FleetHarnes
     assert last_applied.read(spec.labels, {}) == {"mounts": options["mounts"]}
 
 
-def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(
+def test_last_applied_options_include_nothing_that_a_deployer_may_not_set(
     fleet: FleetHarness,
 ) -> None:
     """`funker deploy --keep` repeats the options in the function's label."""
@@ -337,7 +337,7 @@ def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(flee
     assert (fleet.backend.about.commit, fleet.backend.about.subject) == ("abc", subject)
 
 
-def test_a_caller_who_may_only_deploy_hears_the_result(fleet: FleetHarness) -> None:
+def test_a_caller_who_may_only_deploy_gets_the_result(fleet: FleetHarness) -> None:
     send = functools.partial(fleet.send, function=fleet_function.DEPLOY)
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
     done = send("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
@@ -352,7 +352,7 @@ def test_a_caller_who_may_only_deploy_hears_the_result(fleet: FleetHarness) -> N
         send("deploy", config=config, wait=True)
 
 
-def test_a_deploy_goes_on_after_its_answer(fleet: FleetHarness) -> None:
+def test_a_deploy_continues_after_its_reply(fleet: FleetHarness) -> None:
     labels = {"com.openfaas.scale.min": "1"}
     begun = fleet.deploy(secrets=["theirs"], labels=labels, env={"A": "b"})
     assert begun == {"name": "sub", "created": True}
@@ -431,7 +431,7 @@ def test_removing_a_function_removes_its_canary(fleet: FleetHarness) -> None:
     assert not existing
 
 
-def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
+def test_a_caller_waiting_for_a_deploy_learns_that_another_replaced_it(
     fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
@@ -463,7 +463,7 @@ def test_a_failed_deploy_is_reported(fleet: FleetHarness) -> None:
     assert "no such module" in fleet.send("ls")[1]["problem"]
 
 
-def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
+def test_a_fixed_replica_count_can_be_changed_only_with_remote_deploys_enabled() -> None:
     fleet = FleetHarness()
     assert fleet.send("scale", name="add", replicas=5) == {"replicas": 5}
     assert fleet.backend.scaled == [("add", 5)]
@@ -471,7 +471,7 @@ def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
         FleetHarness(remote_deploy=False).send("scale", name="add", replicas=5)
 
 
-def test_an_answer_has_as_much_of_a_log_as_fits(
+def test_a_logs_reply_has_the_newest_lines_that_fit(
     fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(function_requests, "MAX_LOG_CHARS", 2)

@@ -40,7 +40,7 @@ def add_function(wanted: int = 2, **fields) -> DeployedFunction:
 
 
 class Swarm:
-    """A planner between functions and a router's figures. Its commands are carried out at once."""
+    """A planner with functions and a router's metrics. Its commands are executed at once."""
 
     def __init__(self, *functions: DeployedFunction) -> None:
         self.planner = Planner()
@@ -133,7 +133,7 @@ def test_waiting_calls_start_replicas_with_a_message_for_growth_and_for_shrinkin
     assert swarm.scaled == [("add", 10), ("add", 2)]
 
 
-def test_a_demand_is_answered_without_a_look() -> None:
+def test_demand_from_the_router_scales_up_without_waiting_for_a_poll() -> None:
     swarm = Swarm(add_function(0, scale=ScalePolicy(min=0)))
     swarm.run()
     swarm.report_demand(queued=1)
@@ -143,7 +143,7 @@ def test_a_demand_is_answered_without_a_look() -> None:
     assert swarm.report_demand("stranger", queued=1) == []
 
 
-def test_the_snapshot_has_the_number_and_the_reason() -> None:
+def test_the_snapshot_has_the_replica_count_and_the_reason() -> None:
     swarm = Swarm(add_function())
     swarm.run()
     swarm.metrics["add"] = {"arrivals": 2.0, "service_s": 0.5, "recycle_s": 1.5}
@@ -179,7 +179,7 @@ def test_a_function_scaled_to_zero_stays_there_until_the_next_call() -> None:
     assert swarm.wanted() > 0
 
 
-def test_a_number_set_by_hand_is_reverted_and_reported_once() -> None:
+def test_a_replica_count_set_by_hand_is_reverted_and_reported_once() -> None:
     swarm = Swarm(add_function())
     swarm.run(5)
     for manual_count in (7, 0, 5):
@@ -201,7 +201,7 @@ def test_a_number_set_by_hand_is_reverted_and_reported_once() -> None:
     assert len(swarm.run(5)) == 1
 
 
-def test_the_number_that_a_deploy_leaves_is_gone_on_from() -> None:
+def test_autoscaling_continues_from_the_replica_count_that_a_deploy_sets() -> None:
     swarm = Swarm(add_function(0, scale=ScalePolicy(min=0, idle=30)))
     swarm.run(100)
     swarm.update_function(wanted=1, running=1)  # to try the new handler
@@ -212,7 +212,7 @@ def test_the_number_that_a_deploy_leaves_is_gone_on_from() -> None:
     assert swarm.wanted() == 3
 
 
-def test_a_pinned_number_stays_until_it_is_unpinned() -> None:
+def test_a_pinned_count_stays_until_it_is_unpinned() -> None:
     swarm = Swarm(add_function())
     swarm.run()
     swarm.update_function(wanted=5, running=5, pinned=True)
@@ -226,7 +226,7 @@ def test_a_pinned_number_stays_until_it_is_unpinned() -> None:
     assert swarm.wanted() > 5
 
 
-def test_edited_bounds_are_kept_to_at_once() -> None:
+def test_edited_bounds_apply_at_once() -> None:
     swarm = Swarm(add_function())
     swarm.run()
     swarm.update_function(scale=ScalePolicy(min=4, max=30))
@@ -238,7 +238,7 @@ def test_edited_bounds_are_kept_to_at_once() -> None:
     assert swarm.wanted() == 3
 
 
-def test_a_number_that_cant_be_set_is_said_once_and_tried_ever_more_rarely() -> None:
+def test_a_failure_to_scale_is_logged_once_and_retried_with_backoff() -> None:
     swarm = Swarm(add_function())
     swarm.run()
     swarm.scale_error = "the service has no number"
@@ -261,7 +261,7 @@ def test_a_sleeping_function_wakes_soon_after_the_swarm_has_a_leader_again() -> 
     assert swarm.scaled == [("add", 1)]
 
 
-def test_a_service_deleted_during_scaling_is_no_problem() -> None:
+def test_a_service_deleted_during_scaling_is_only_logged_as_gone() -> None:
     swarm = Swarm(add_function())
     swarm.run()
     swarm.scale_error = "the service add was removed meanwhile"
@@ -271,7 +271,7 @@ def test_a_service_deleted_during_scaling_is_no_problem() -> None:
     assert swarm.report_demand(queued=5) == []
 
 
-def test_without_the_routers_figures_nothing_is_decided() -> None:
+def test_without_the_router_s_metrics_nothing_is_decided() -> None:
     swarm = Swarm(add_function(), add_function(name="mul", routed=False))
     swarm.run()
     swarm.update_function(wanted=6)
@@ -283,7 +283,7 @@ def test_without_the_routers_figures_nothing_is_decided() -> None:
     assert swarm.wanted("mul") == 2
 
 
-def test_a_new_router_has_heard_no_calls_so_idle_begins_anew() -> None:
+def test_a_router_restart_resets_the_idle_time() -> None:
     swarm = Swarm(add_function(1, scale=ScalePolicy(min=0, idle=30)))
     swarm.run(20)
     swarm.run(29, epoch="2")
@@ -352,7 +352,7 @@ def test_two_growing_functions_share_the_possible_starts() -> None:
     assert (swarm.wanted("add"), swarm.wanted("mul")) == (5, 5)
 
 
-def test_a_limit_that_makes_calls_wait_is_said_once() -> None:
+def test_a_limit_that_makes_calls_wait_is_logged_once() -> None:
     swarm = Swarm(add_function(scale=ScalePolicy(min=2, max=2)))
     swarm.run()
     swarm.metrics["add"] = {"queued": 5, "inflight": 2, "busy": 2, "free": 0}
@@ -367,7 +367,7 @@ def test_a_limit_that_makes_calls_wait_is_said_once() -> None:
     assert not swarm.run(SATURATED_AFTER_S + 60)
 
 
-def test_replicas_that_the_swarm_has_no_room_for_are_the_limit_and_not_the_maximum() -> None:
+def test_replicas_that_cannot_be_scheduled_are_reported_as_the_limit() -> None:
     swarm = Swarm(
         add_function(20, running=3, scale=ScalePolicy(max=20), problem="no suitable node")
     )
@@ -377,7 +377,7 @@ def test_replicas_that_the_swarm_has_no_room_for_are_the_limit_and_not_the_maxim
     assert swarm.scaling_report()["saturated"].endswith("can't start: no suitable node")
 
 
-def test_calls_that_may_not_run_at_once_need_no_more_replicas() -> None:
+def test_calls_beyond_max_inflight_add_no_replicas() -> None:
     swarm = Swarm(add_function(calls=CallPolicy(max_inflight=3)))
     swarm.run()
     swarm.metrics["add"] = {"queued": 50, "inflight": 2, "busy": 2, "free": 0}
@@ -502,7 +502,7 @@ def test_a_replica_that_is_stopping_does_not_end_the_wait_for_a_new_version(
     assert swarm.wanted() == (0 if new_replica_works else 1)
 
 
-def test_a_replica_that_never_comes_is_given_up() -> None:
+def test_a_function_scales_to_zero_if_its_first_replica_never_joins() -> None:
     swarm = Swarm(add_function(1, scale=ScalePolicy(min=0, idle=5)))
     swarm.metrics["add"] = {"free": 0}
     swarm.run(FIRST_REPLICA_TIMEOUT_S + 10)

@@ -67,7 +67,7 @@ def test_requests_that_slow_each_other_down_are_no_reason_for_more_replicas() ->
         (0.0, 0.5, 1.0, 1.0, 1),
     ],
 )
-def test_the_load_and_its_root_are_kept_warm(
+def test_the_target_is_the_load_plus_headroom_times_its_square_root(
     rate: float, service: float, recycle: float, headroom: float, expected: int
 ) -> None:
     function = ScaledFunction(ScalePolicy(min=1, max=100, headroom=headroom))
@@ -75,7 +75,7 @@ def test_the_load_and_its_root_are_kept_warm(
     assert decision.wanted == expected
 
 
-def test_the_reason_has_the_figures() -> None:
+def test_the_reason_shows_the_metrics() -> None:
     decision = ScaledFunction().run(arrivals=2.0, service_s=0.5, recycle_s=1.5)
     assert decision.reason == "λ 2/s · (S 0.5 s + R 1.5 s) = a 4, a + 1·√a → 6"
     assert ScaledFunction().run(inflight=2, waiting=7).reason == "2 calls run and 7 wait"
@@ -85,7 +85,7 @@ def test_the_fast_window_counts_if_its_rate_is_higher() -> None:
     assert ScaledFunction().run(arrivals=1.0, arrivals_fast=4.0, **STEADY).wanted == 9
 
 
-def test_a_replica_with_slots_takes_so_many_calls_and_isnt_replaced() -> None:
+def test_the_target_for_reusable_replicas_is_divided_by_their_slots() -> None:
     metrics = {"arrivals": 40.0, "service_s": 0.4, "recycle_s": 9.0, "one_shot": False}
     assert ScaledFunction().run(slots=4, **metrics).wanted == 5  # (16 + 4) / 4
     assert ScaledFunction().run(slots=4, inflight=3, waiting=30).wanted == 9
@@ -112,7 +112,7 @@ def test_calls_that_start_soon_anyway_need_no_new_replica(
     assert ScaledFunction().run(**{**reused, **metrics}).wanted == expected
 
 
-#: Figures that tell the kinds of replicas apart.
+#: The metrics that distinguish the kinds of replicas.
 KINDS: dict[str, dict[str, Any]] = {
     "reused": {"one_shot": False},
     "web app": {"one_shot": False, "uses_leases": True},
@@ -141,7 +141,7 @@ def test_calls_that_wait_for_the_first_replica_start_no_others(kind: str, expect
         ("container", 0.05, 16),
     ],
 )
-def test_a_first_call_gets_a_moment_to_end(
+def test_scaling_up_waits_briefly_for_the_first_call_to_end(
     kind: str, running_s: float | None, expected: int
 ) -> None:
     metrics = {"inflight": 1, "waiting": 15, "running_s": running_s}
@@ -172,7 +172,9 @@ def test_calls_that_waited_for_a_cold_start_count_if_they_would_outlast_another(
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("reused", 2), ("container", 12), ("adopted", 12)])
-def test_waits_for_a_core_are_no_load(kind: str, expected: int) -> None:
+def test_time_spent_waiting_for_a_cpu_is_not_load_for_reused_replicas(
+    kind: str, expected: int
+) -> None:
     metrics = {"arrivals": 100.0, "service_s": 0.09, "uncontended_s": 0.01, "recycle_s": 0.0}
     assert (
         ScaledFunction().run(**{**KINDS[kind], **metrics, "uses_leases": False}).wanted == expected
@@ -211,7 +213,9 @@ def test_the_cap_yields_to_the_minimum_and_is_reported_as_the_limit() -> None:
     ("kind", "service_s", "expected"),
     [("reused", 0.02, 16), ("reused", 0.001, 1), ("web app", 0.02, 16), ("adopted", 0.02, 1)],
 )
-def test_a_short_queue_counts_once_it_stands(kind: str, service_s: float, expected: int) -> None:
+def test_a_short_queue_adds_replicas_only_if_it_persists(
+    kind: str, service_s: float, expected: int
+) -> None:
     function = ScaledFunction()
     metrics = {**KINDS[kind], "inflight": 1, "service_s": service_s}
     assert function.run(waiting=15, **metrics).wanted == 1
@@ -220,7 +224,7 @@ def test_a_short_queue_counts_once_it_stands(kind: str, service_s: float, expect
     assert function.run(waiting=15, **metrics).wanted == expected
 
 
-def test_calls_that_may_not_run_need_no_replicas() -> None:
+def test_calls_beyond_max_inflight_add_no_replicas() -> None:
     decision = ScaledFunction().run(
         inflight=2, waiting=50, arrivals=20, calls=CallPolicy(max_inflight=3), **STEADY
     )
@@ -235,7 +239,7 @@ def test_a_function_grows_at_once_as_far_as_replicas_may_start() -> None:
     assert function.run(waiting=50, inflight=10, ready=10, start_capacity=8).wanted == 18
 
 
-def test_the_first_replica_waits_for_no_room() -> None:
+def test_the_first_replica_starts_even_without_start_capacity() -> None:
     assert ScaledFunction(SCALES_TO_ZERO, wanted=0).run(waiting=5, start_capacity=0).wanted == 1
 
 
@@ -248,13 +252,13 @@ def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> Non
     assert function.run(10).wanted == 1
 
 
-def test_replicas_wanted_by_a_past_burst_arent_started() -> None:
+def test_replicas_wanted_by_an_earlier_burst_arent_started() -> None:
     function = ScaledFunction(wanted=2)
     assert function.run(waiting=60, start_capacity=8).wanted == 10
     assert function.run(30, start_capacity=8).wanted == 10
 
 
-def test_nothing_goes_while_a_new_version_comes() -> None:
+def test_a_function_does_not_scale_down_during_a_rollout() -> None:
     function = ScaledFunction(wanted=5)
     assert function.run(2 * STABILIZATION_WINDOW_S, updating=True).wanted == 5
     assert function.run().wanted == 1
@@ -270,7 +274,7 @@ def test_the_idle_time_begins_after_a_rollout(metrics: dict[str, Any]) -> None:
     assert function.run(2).wanted == 0
 
 
-def test_zero_comes_after_idle_and_not_before() -> None:
+def test_a_function_scales_to_zero_only_after_its_idle_time() -> None:
     function = ScaledFunction(SCALES_TO_ZERO, wanted=3)
     assert function.run(5, last_call_s=0.0, inflight=1).wanted == 3
     assert function.run(SCALES_TO_ZERO.idle - 1).wanted == 3
@@ -280,7 +284,7 @@ def test_zero_comes_after_idle_and_not_before() -> None:
     assert function.run(waiting=1).wanted == 1
 
 
-def test_a_single_replica_stays_between_the_window_and_idle() -> None:
+def test_one_replica_stays_from_the_stabilization_window_until_the_idle_time() -> None:
     function = ScaledFunction(ScalePolicy(min=0, idle=300), wanted=3)
     assert function.run(200).wanted == 1
     assert function.run(101).wanted == 0
@@ -294,12 +298,12 @@ def test_a_call_that_runs_for_long_keeps_its_replica_and_idle_begins_with_its_en
     assert function.run(1, last_call_s=230.0).wanted == 0
 
 
-def test_a_reconciler_that_restarts_neither_starts_nor_stops_any() -> None:
+def test_a_restarted_reconciler_keeps_the_replica_count() -> None:
     assert ScaledFunction(SCALES_TO_ZERO, wanted=0).run(100, last_call_s=1000.0).wanted == 0
     assert ScaledFunction(wanted=7).run(STABILIZATION_WINDOW_S - 1).wanted == 7
 
 
-def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
+def test_a_failing_function_is_held_at_one_replica_with_increasing_backoff() -> None:
     function = ScaledFunction(wanted=5)
     waits = []
     for _ in range(8):
@@ -315,7 +319,7 @@ def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
     assert function.run(INITIAL_BACKOFF_S, waiting=9).wanted == 9
 
 
-def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() -> None:
+def test_a_function_with_exiting_replicas_starts_one_at_a_time_with_backoff() -> None:
     function = ScaledFunction(wanted=5)
     delays, seen = [], 0.0
     for _ in range(7):
@@ -336,7 +340,7 @@ def test_a_failing_function_still_goes_to_zero() -> None:
     )
 
 
-def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
+def test_the_maximum_is_reported_as_the_limit_while_calls_wait() -> None:
     function = ScaledFunction(ScalePolicy(min=1, max=4), wanted=4)
     busy = {"waiting": 5, "inflight": 4, "ready": 4}
     assert not function.run(SATURATED_AFTER_S, **busy).saturated
@@ -352,7 +356,7 @@ def test_the_maximum_is_not_the_limit_during_a_slow_cold_start() -> None:
     assert not function.run(2 * SATURATED_AFTER_S, waiting=2, ready=0).saturated
 
 
-def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
+def test_the_machine_is_reported_as_the_limit_when_calls_keep_all_cores_busy() -> None:
     function = ScaledFunction(ScalePolicy(min=1, max=4), wanted=4)
     decision = function.run(
         SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_per_call=0.45
@@ -410,7 +414,7 @@ policies = st.builds(
 
 
 @given(policies, st.integers(0, 60), st.lists(metrics, min_size=1, max_size=40))
-def test_the_number_is_within_the_policy_and_enough_for_all_calls(
+def test_the_replica_count_is_within_the_policy_and_enough_for_all_calls(
     policy: ScalePolicy, wanted: int, seen: list[dict[str, Any]]
 ) -> None:
     function = ScaledFunction(policy, wanted)
@@ -447,7 +451,7 @@ def test_more_load_never_means_fewer_replicas(
 
 
 @given(policies, metrics, st.integers(0, 60))
-def test_at_constant_load_the_number_settles(
+def test_at_constant_load_the_replica_count_settles(
     policy: ScalePolicy, constant: dict[str, Any], wanted: int
 ) -> None:
     constant |= {"start_capacity": 3, "updating": False}

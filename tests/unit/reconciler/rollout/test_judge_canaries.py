@@ -62,7 +62,9 @@ def started():
         ((PROMOTION_CALLS - 1, 0), (0, 0), "watching"),
     ],
 )
-def test_few_calls_decide(new, old, phase):
+def test_a_canary_is_promoted_or_aborted_by_its_errors_compared_with_the_current_version(
+    new, old, phase
+):
     record = judged(None, (7, 7), (900, 300))
     assert record.phase == "watching", "earlier calls don't count"
     record = judged(record, (7 + new[0], 7 + new[1]), (900 + old[0], 300 + old[1]))

@@ -61,7 +61,7 @@ def test_a_rollback_that_has_failed_is_not_tried_again():
     ],
     ids=["late", "short", "off", "automatic rollback", "rollout", "stack", "undescribed", "canary"],
 )
-def test_other_crash_loops_stay(fields, state, after_s):
+def test_a_crash_loop_outside_a_watch_period_is_not_rolled_back(fields, state, after_s):
     history = History()
     at = history.deploy("bad", **fields)
     assert not is_rolled_back(judged(None, history.seen(**state), LOOPING, at + after_s))

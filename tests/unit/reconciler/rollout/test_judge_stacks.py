@@ -67,7 +67,7 @@ def test_a_version_that_waits_for_a_dependency_gets_time():
     assert rollback_target(record) == "one"
 
 
-def test_a_version_that_has_loaded_and_fails_later_stays():
+def test_a_version_that_has_loaded_and_fails_later_is_not_rolled_back():
     record = with_stable_version("two", with_stable_version("one"), at=20)
     for now in (40, 100):
         record = judged(record, "two", now, failing("no database"))
@@ -86,7 +86,7 @@ def test_without_a_good_version_there_is_no_rollback():
     assert rollback_target(judged(record, "two", 1, failing("ImportError: x"))) == ""
 
 
-def test_calls_prove_a_version_whose_one_shot_replica_is_never_seen():
+def test_successful_calls_mark_a_version_as_good_even_if_no_replica_is_seen():
     record = judged(None, "one", 0, FunctionStatus(calls=7))
     record = judged(record, "one", STABLE_AFTER_S, FunctionStatus(calls=8))
     assert rollback_target(judged(record, "two", 20, failing("ImportError: x"))) == "one"

@@ -38,14 +38,15 @@ EPSILON_S = 1e-6
 
 
 class RouterHarness:
-    """Feeds a router. `hears` and `waits` return the messages that the router sends meanwhile."""
+    """Drives a router's state machine. Methods return what it sends, as (recipient, message)."""
 
     def __init__(self, *, limits: Limits | None = None, is_established: bool = True) -> None:
+        """With `is_established`, the router has run for long enough to have ended its recovery."""
         self.now = 1000.0
-        #: The notes of earlier routers on calls; None: unknown.
+        #: The entries of earlier routers' dispatch logs, by call id. None: the log is lost.
         self.dispatch_log: dict[str, Dispatch | None] = {}
         self.core = Router(epoch="one", now=self.now, limits=limits or Limits(), dispatch_log=self)
-        #: The earliest time of notes that would have counted at the last look.
+        #: The last lookup accepted only a copy of the log that was made after this time.
         self.log_read_after = 0.0
         self.records: list[CallRecord] = []
         self.logged_output: list[LogOutput] = []
@@ -75,16 +76,14 @@ class RouterHarness:
             self.now = max(due, self.now)
             sent += self.feed(Tick())
             ticks += 1
-        assert ticks <= 10 + 20 * seconds, "it would spin"
+        assert ticks <= 10 + 20 * seconds, "the timer busy-loops"
         self.now = end
         return sent + self.feed(Tick())
 
     def advance_with_pings(
         self, seconds: float, *callers: bytes, replicas: Sequence[bytes] = ()
     ) -> list[tuple[bytes, Message]]:
-        """Let time pass while callers (`peers`) echo their PONGs and replicas (`pings`) send
-        PINGs.
-        """
+        """Let time pass while these callers and replicas stay alive. All others are silent."""
         end, sent = self.now + seconds, []
         while self.now < end:
             sent += self.advance(min(0.25, end - self.now))
@@ -95,7 +94,7 @@ class RouterHarness:
         return sent
 
     def attach_caller(self, caller: bytes = CALLER) -> list[tuple[bytes, Message]]:
-        """Attach a caller: from now on its calls may be handed out."""
+        """Attach a caller: from now on its calls may be dispatched."""
         ((_, pong),) = self.receive(caller, Ping(number=1))
         assert isinstance(pong, Pong)
         sent = self.receive(caller, Ping(number=2, echo=pong.stamp))
@@ -162,18 +161,19 @@ def load_failed(replica: bytes = REPLICA_1, *, killed: bool = False) -> Failed:
 
 
 def dispatched(sent: list[tuple[bytes, Message]]) -> list[tuple[bytes, str]]:
-    """Return the handed-out calls with their replicas."""
+    """Return the dispatched calls, as (replica, call id)."""
     return [(p, m.id) for p, m in sent if isinstance(m, Call) and not m.resend]
 
 
 def queried(sent: list[tuple[bytes, Message]]) -> list[tuple[bytes, str]]:
-    """Return the calls that replicas were asked about."""
+    """Return the router's queries for the state of a call, as (replica, call id)."""
     queries = [(p, m) for p, m in sent if isinstance(m, Call) and m.resend]
-    assert all(m.body is None for _, m in queries), "a question that could start something"
+    assert all(m.body is None for _, m in queries), "a query with a body could start the call"
     return [(p, m.id) for p, m in queries]
 
 
 def errors(sent: list[tuple[bytes, Message]]) -> list[tuple[bytes, str, bool]]:
+    """Return the errors, as (recipient, code, retry_safe)."""
     return [(p, m.code, m.retry_safe) for p, m in sent if isinstance(m, Error)]
 
 
@@ -182,7 +182,7 @@ def error(sent: list[tuple[bytes, Message]]) -> Error:
     return only_error
 
 
-# States to start from
+# Routers with the call `ID` of `CALLER` in each phase. Its replica is `REPLICA_1`.
 
 
 def with_queued_call(**fields) -> RouterHarness:
@@ -203,6 +203,7 @@ def with_sent_call(*others: bytes, **fields) -> RouterHarness:
 
 
 def with_running_call(*others: bytes, **fields) -> RouterHarness:
+    """The replica has accepted the call and sent BYE, as a one-shot replica does."""
     router = with_sent_call(*others, **fields)
     accept = Accept(id=ID, replica="add.one")
     assert router.receive(REPLICA_1, accept) == [(CALLER, accept)]
@@ -214,6 +215,7 @@ def with_running_call(*others: bytes, **fields) -> RouterHarness:
 
 
 def with_answered_call(outcome: Result | Error | None = None, **fields) -> RouterHarness:
+    """The outcome has been forwarded, but the caller has not acknowledged it."""
     router = with_running_call(**fields)
     outcome = outcome or Result(id=ID, replica="add.one", body=b"3")
     assert router.receive(REPLICA_1, outcome) == [(CALLER, outcome)]
@@ -229,7 +231,7 @@ def with_acknowledged_call() -> RouterHarness:
 
 
 def with_recovering_call(**fields) -> RouterHarness:
-    """A new router with a resent call from an earlier router without notes."""
+    """Return a new router with a resent call from an earlier router whose dispatch log is lost."""
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = None
     router.attach_caller()

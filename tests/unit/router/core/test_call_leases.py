@@ -133,7 +133,7 @@ def test_the_gateway_gets_the_terms_and_the_replica_gets_the_lease() -> None:
     ("service_s", "slots", "concurrency"),
     [(0.005, 1, 4), (0.02, 4, 4), (0.0, 1, MAX_CONCURRENCY), (0.001, 200, 200)],
 )
-def test_a_replica_gets_only_as_many_calls_at_a_time_as_it_finishes_soon(
+def test_a_lease_s_concurrency_follows_from_the_service_time_and_the_slots(
     service_s: float, slots: int, concurrency: int
 ) -> None:
     router = LeasingRouter(service_s, slots=slots, free=slots)

@@ -59,7 +59,7 @@ def catalogue_with(**settings) -> Catalogue:
 
 
 def with_sent_call(*others: bytes, call: dict[str, Any] | None = None, **settings) -> RouterHarness:
-    """A call of a function with these rules is in the first replica; the others are free."""
+    """Return a router that has sent a call to the first replica. The others are free."""
     router = RouterHarness()
     router.feed(catalogue_with(**settings))
     router.attach_caller()
@@ -100,14 +100,12 @@ def test_a_phase_follows_another_only_as_declared(before: Phase, after: Phase) -
 
 @pytest.mark.parametrize("code", ["function_error", "function_crashed", "function_timeout"])
 @pytest.mark.parametrize("declared_by", ["the function", "the call"])
-def test_a_failure_of_a_call_that_may_run_twice_is_tried_again(code: str, declared_by: str) -> None:
+def test_a_failed_idempotent_call_is_retried(code: str, declared_by: str) -> None:
     declared = {"idempotent": True}
     by_call, by_function = (declared, {}) if declared_by == "the call" else ({}, declared)
     router = with_sent_call(REPLICA_2, call=by_call, retries=2, backoff=0.1, **by_function)
     sent = router.receive(REPLICA_1, CRASHED.replace(code=code))
-    assert sent == [(REPLICA_1, Ack(id=ID))], (
-        "the replica is acknowledged, the caller hears nothing"
-    )
+    assert sent == [(REPLICA_1, Ack(id=ID))], "the replica gets an ACK, and the caller nothing"
     assert router.phase() == "retrying"
     sent = router.advance_with_pings(0.1, CALLER, replicas=[REPLICA_2])
     assert dispatched(sent) == [(REPLICA_2, ID)]
@@ -125,8 +123,8 @@ def test_a_failure_of_a_call_that_may_run_twice_is_tried_again(code: str, declar
     ("outcome", "settings"),
     [
         pytest.param(CRASHED, {"retries": 5}, id="it may have run"),
-        pytest.param(CRASHED, {"idempotent": True}, id="nobody wants it to be tried again"),
-        pytest.param(INIT_FAILED, {}, id="nobody wants it, though it never ran"),
+        pytest.param(CRASHED, {"idempotent": True}, id="no retries are set"),
+        pytest.param(INIT_FAILED, {}, id="no retries are set, though it never ran"),
         pytest.param(
             CRASHED.replace(code="cancelled"), {"retries": 5, "idempotent": True}, id="cancelled"
         ),
@@ -138,13 +136,15 @@ def test_a_failure_of_a_call_that_may_run_twice_is_tried_again(code: str, declar
         ),
     ],
 )
-def test_other_failures_are_outcomes(outcome: Error, settings: dict[str, Any]) -> None:
+def test_a_failure_that_may_not_be_retried_reaches_the_caller(
+    outcome: Error, settings: dict[str, Any]
+) -> None:
     router = with_sent_call(REPLICA_2, **settings)
     assert router.receive(REPLICA_1, outcome) == [(CALLER, outcome)]
     assert router.phase() == "answered"
 
 
-def test_a_call_that_certainly_did_not_start_is_tried_again_by_any_function() -> None:
+def test_a_call_that_did_not_start_is_retried_even_if_it_is_not_idempotent() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=0.1)
     assert acks(router.receive(REPLICA_1, INIT_FAILED)) == [(REPLICA_1, ID)]
     assert router.phase() == "retrying"
@@ -152,7 +152,7 @@ def test_a_call_that_certainly_did_not_start_is_tried_again_by_any_function() ->
     assert router.records[-1].outcome == "cancelled"
 
 
-def test_a_call_without_its_body_has_no_retry() -> None:
+def test_a_call_whose_large_body_was_discarded_is_not_retried() -> None:
     router = with_sent_call(
         REPLICA_2, call={"body": b"x" * (MAX_RETAINED_MESSAGE_BYTES + 1)}, retries=1
     )
@@ -161,7 +161,7 @@ def test_a_call_without_its_body_has_no_retry() -> None:
     assert errors(router.receive(REPLICA_1, CRASHED)) == [(CALLER, "function_crashed", False)]
 
 
-def test_a_large_body_is_kept_for_the_next_try() -> None:
+def test_a_large_body_is_kept_for_the_next_attempt() -> None:
     body = b"x" * (MAX_RETAINED_MESSAGE_BYTES + 1)
     router = with_sent_call(REPLICA_2, call={"body": body}, retries=1, idempotent=True, backoff=0.1)
     router.receive(REPLICA_1, Accept(id=ID))
@@ -188,12 +188,12 @@ def test_the_last_error_names_the_number_of_attempts() -> None:
     assert error(sent).message == "exit status 3 (attempt 3)"
     assert router.last_record.message == "exit status 3 (attempt 3)"
     assert router.submit_call(resend=True) == [(CALLER, error(sent))], (
-        "who asks again hears the same"
+        "a resend gets the same error"
     )
     assert router.receive(CALLER, Ack(id=ID)) == [(REPLICA_3, Ack(id=ID))]
 
 
-def test_a_call_isnt_tried_before_its_backoff_is_over() -> None:
+def test_a_call_is_not_retried_before_its_backoff_is_over() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=4.0, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     wait = backoff_delay(ID, 1, 4.0)
@@ -229,7 +229,7 @@ def test_a_call_that_may_have_started_is_not_withdrawn() -> None:
     assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, ID)]
 
 
-def test_a_call_that_waits_for_its_next_try_is_cancelled_at_once() -> None:
+def test_a_call_that_waits_for_its_next_attempt_is_cancelled_at_once() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=9.0, idempotent=True)
     router.receive(REPLICA_1, Accept(id=ID, replica="add.one"))
     router.advance(1)
@@ -239,7 +239,7 @@ def test_a_call_that_waits_for_its_next_try_is_cancelled_at_once() -> None:
     assert dispatched(router.advance_with_pings(10, CALLER, replicas=[REPLICA_2])) == []
 
 
-def test_a_call_that_waits_in_the_queue_for_its_next_try_expires_with_the_last_error() -> None:
+def test_a_call_that_waits_in_the_queue_for_its_next_attempt_expires_with_the_last_error() -> None:
     router = with_sent_call(retries=1, backoff=0.1, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     sent = router.advance_with_pings(DEADLINE_S, CALLER)
@@ -247,14 +247,14 @@ def test_a_call_that_waits_in_the_queue_for_its_next_try_expires_with_the_last_e
     assert "attempt 1 failed: function_crashed: exit status 3" in error(sent).message
 
 
-def test_a_call_without_its_caller_has_no_retry() -> None:
+def test_a_call_whose_caller_is_lost_is_not_retried() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=40.0, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     assert dispatched(router.advance_with_pings(50, replicas=[REPLICA_2])) == []
     assert router.phase() is None
 
 
-def test_a_call_that_was_cancelled_is_not_tried_again() -> None:
+def test_a_call_that_was_cancelled_is_not_retried() -> None:
     router = with_sent_call(REPLICA_2, retries=1, idempotent=True)
     router.receive(CALLER, Cancel(id=ID))
     assert errors(router.receive(REPLICA_1, CRASHED)) == [(CALLER, "function_crashed", False)]
@@ -274,12 +274,12 @@ def advance_until_lost(router: RouterHarness, *pings: bytes) -> list[tuple[bytes
     return router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, CALLER, replicas=pings)
 
 
-def test_a_call_that_may_run_twice_is_tried_again_at_once_when_its_replica_is_lost() -> None:
+def test_an_idempotent_call_is_retried_at_once_when_its_replica_is_lost() -> None:
     router = with_sent_call(REPLICA_2, idempotent=True)
     assert dispatched(advance_until_lost(router, REPLICA_2)) == [(REPLICA_2, ID)]
 
 
-def test_a_call_that_loses_replica_after_replica_is_given_up() -> None:
+def test_an_idempotent_call_fails_after_the_maximum_number_of_lost_replicas() -> None:
     router = with_sent_call(idempotent=True, call={"deadline_ms": 600_000})
     for attempt in range(1, REPLICA_LOST_MAX_ATTEMPTS):
         assert errors(advance_until_lost(router)) == []
@@ -292,7 +292,7 @@ def test_a_call_that_loses_replica_after_replica_is_given_up() -> None:
     assert error(sent).message.endswith(f"(attempt {REPLICA_LOST_MAX_ATTEMPTS})")
 
 
-def test_a_call_that_may_not_run_twice_is_lost_with_its_replica() -> None:
+def test_a_call_that_is_not_idempotent_fails_when_its_replica_is_lost() -> None:
     router = with_sent_call(REPLICA_2, retries=9)
     assert errors(advance_until_lost(router, REPLICA_2)) == [(CALLER, "replica_lost", False)]
 
@@ -300,7 +300,7 @@ def test_a_call_that_may_not_run_twice_is_lost_with_its_replica() -> None:
 # Functions that can't be loaded
 
 
-def test_calls_of_a_function_that_cant_load_are_tried_again_too() -> None:
+def test_calls_of_a_function_that_cant_load_are_retried_too() -> None:
     router = RouterHarness()
     router.feed(catalogue_with(retries=1, backoff=0.1))
     router.attach_caller()
@@ -312,7 +312,7 @@ def test_calls_of_a_function_that_cant_load_are_tried_again_too() -> None:
     assert error(sent).message == "ImportError: no numpy (attempt 2)"
 
 
-def test_a_call_that_waits_out_a_failure_is_served() -> None:
+def test_a_call_in_backoff_after_a_load_failure_runs_on_a_replica_that_loads() -> None:
     router = RouterHarness()
     router.feed(catalogue_with(retries=5, backoff=30.0))
     router.attach_caller()
@@ -340,7 +340,7 @@ def test_an_error_that_is_repeated_counts_once() -> None:
     assert [m.attempt for _, m in sent if isinstance(m, Call)] == [2]
 
 
-def test_a_replica_that_comes_back_with_an_error_that_was_taken_is_acknowledged() -> None:
+def test_a_replica_that_rejoins_with_an_already_processed_error_gets_an_ack() -> None:
     router = with_sent_call(retries=3, backoff=9.0, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     sent = router.join_replica(REPLICA_1, once=True, free=0, held=(ID,))
@@ -349,7 +349,7 @@ def test_a_replica_that_comes_back_with_an_error_that_was_taken_is_acknowledged(
     assert router.phase() == "retrying"
 
 
-def test_a_replica_that_stays_may_get_the_next_try_as_well() -> None:
+def test_a_reusable_replica_may_get_the_retry_of_its_own_failed_call() -> None:
     router = RouterHarness()
     router.feed(catalogue_with(retries=1, backoff=0.1, idempotent=True))
     router.attach_caller()
@@ -363,7 +363,7 @@ def test_a_replica_that_stays_may_get_the_next_try_as_well() -> None:
     assert error([(CALLER, router.submit_call(resend=True)[0][1])]).message.endswith("(attempt 2)")
 
 
-def test_an_answer_that_comes_from_another_replica_meanwhile_is_taken() -> None:
+def test_a_result_from_another_replica_ends_a_call_that_awaits_a_retry() -> None:
     router = with_sent_call(retries=1, backoff=9.0, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     router.join_replica(REPLICA_2, once=True, free=0)
@@ -393,7 +393,7 @@ def test_a_new_router_doesnt_retry_calls_that_may_have_run() -> None:
     assert dispatched(sent) == []
 
 
-def test_a_busy_replica_costs_no_try() -> None:
+def test_a_busy_reply_does_not_count_as_an_attempt() -> None:
     router = with_sent_call(retries=1, backoff=0.01)
     router.receive(REPLICA_1, Busy(id=ID, session=SESSIONS[REPLICA_1]))
     assert dispatched(router.join_replica(REPLICA_2, once=True)) == [(REPLICA_2, ID)]
@@ -401,7 +401,7 @@ def test_a_busy_replica_costs_no_try() -> None:
     assert router.phase() is None
 
 
-def test_calls_that_wait_for_a_try_leave_nothing_behind() -> None:
+def test_a_call_acknowledged_during_its_backoff_leaves_no_state_behind() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=0.1, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     router.receive(CALLER, Ack(id=ID))
@@ -420,7 +420,7 @@ def test_a_repeated_last_error_stays_the_same() -> None:
     assert router.receive(REPLICA_2, CRASHED) == [(CALLER, last_error)]
 
 
-def test_a_call_that_has_run_is_never_said_to_be_safe_whatever_its_last_try_was() -> None:
+def test_a_call_that_has_run_is_not_retry_safe_even_if_its_last_attempt_did_not_start() -> None:
     router = with_sent_call(REPLICA_2, retries=1, backoff=0.01, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     router.advance_with_pings(0.1, CALLER, replicas=[REPLICA_2])
@@ -428,7 +428,7 @@ def test_a_call_that_has_run_is_never_said_to_be_safe_whatever_its_last_try_was(
 
 
 @pytest.mark.parametrize("again", [{}, {"accepted_by": "add.three"}])
-def test_a_call_that_another_router_has_given_away_meanwhile_is_not_given_away_here(
+def test_a_call_that_another_router_has_dispatched_meanwhile_is_not_dispatched_again(
     again: dict[str, Any],
 ) -> None:
     for logged, expected in (
@@ -446,7 +446,7 @@ def test_a_call_that_another_router_has_given_away_meanwhile_is_not_given_away_h
             assert queried(router.join_replica(REPLICA_3, held=(ID,), free=0)) == [(REPLICA_3, ID)]
 
 
-def test_a_router_that_has_forgotten_a_call_believes_its_own_notes() -> None:
+def test_a_router_that_has_forgotten_a_call_consults_its_own_dispatch_log() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(REPLICA_2)
@@ -456,8 +456,8 @@ def test_a_router_that_has_forgotten_a_call_believes_its_own_notes() -> None:
     assert queried(router.join_replica(REPLICA_1, held=(ID,), free=0)) == [(REPLICA_1, ID)]
 
 
-def test_an_answer_before_ready_stays_in_the_replica() -> None:
-    """The answer was sent to the previous router, and its connection now leads here."""
+def test_a_result_before_ready_is_ignored_and_forwarded_when_repeated_after_it() -> None:
+    """The result was sent to the previous router, and its connection now leads here."""
     router = RouterHarness()
     router.attach_caller()
     assert router.submit_call(resend=True, routers=EARLIER_ROUTERS, accepted_by="add.one") == []

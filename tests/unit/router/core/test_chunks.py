@@ -32,14 +32,14 @@ def chunk(at: int = 0, body: bytes = b"abc", **fields: object) -> Part:
 
 
 def with_streaming_call(**fields: object) -> RouterHarness:
-    """Part of the answer has been passed on."""
+    """Return a router that has forwarded the first chunk of a result."""
     router = with_sent_call(REPLICA_2, stream=100, **fields)
     assert router.receive(REPLICA_1, chunk()) == [(CALLER, chunk())]
     assert router.phase() == "running"
     return router
 
 
-def test_parts_and_room_for_more_are_passed_on_both_ways() -> None:
+def test_chunks_and_window_updates_are_forwarded() -> None:
     router = with_streaming_call()
     assert router.receive(REPLICA_1, chunk(3)) == [(CALLER, chunk(3))]
     more = More(id=ID, seen=3, room=200)
@@ -47,12 +47,12 @@ def test_parts_and_room_for_more_are_passed_on_both_ways() -> None:
     result = Result(id=ID, end=6)
     assert router.receive(REPLICA_1, result) == [(CALLER, result)]
     assert router.receive(REPLICA_1, chunk(3)) == [(CALLER, chunk(3))], (
-        "its replica was asked again"
+        "a repeated chunk is forwarded, too"
     )
 
 
 @pytest.mark.parametrize("message", [chunk(), More(id=ID, room=9)])
-def test_parts_from_strangers_are_dropped(message: Message) -> None:
+def test_chunks_from_peers_without_the_call_are_dropped(message: Message) -> None:
     router = with_streaming_call()
     assert router.receive(REPLICA_2, message) == []
     assert router.receive(OTHER_CALLER, message) == []
@@ -60,14 +60,14 @@ def test_parts_from_strangers_are_dropped(message: Message) -> None:
     assert RouterHarness().receive(CALLER, message) == []
 
 
-def test_the_deadline_ends_with_the_first_part() -> None:
+def test_the_deadline_no_longer_applies_after_the_first_chunk() -> None:
     router = with_streaming_call()
     assert router.advance_with_pings(3 * DEADLINE_S, CALLER, replicas=[REPLICA_1]) == []
     assert router.phase() == "running"
 
 
 @pytest.mark.parametrize("idempotent", [True, False])
-def test_a_call_of_which_a_part_was_passed_on_isn_t_tried_again(idempotent: bool) -> None:
+def test_a_call_is_not_retried_after_a_chunk_was_forwarded(idempotent: bool) -> None:
     policy = CallPolicy(idempotent=True, retries=3, backoff=0.01)
     catalogue = Catalogue({"add": ()}, policies={"add": policy})
     for failure in ("error", "lost"):
@@ -87,7 +87,7 @@ def test_a_call_of_which_a_part_was_passed_on_isn_t_tried_again(idempotent: bool
             assert errors(ended) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_cancelled_stream_ends_without_the_replicas_word() -> None:
+def test_a_cancelled_stream_ends_even_if_its_replica_sends_no_outcome() -> None:
     router = with_streaming_call()
     assert router.receive(CALLER, Cancel(id=ID)) == [(REPLICA_1, Cancel(id=ID))]
     router.receive(REPLICA_1, chunk(3))
@@ -96,7 +96,7 @@ def test_a_cancelled_stream_ends_without_the_replicas_word() -> None:
     )
 
 
-def test_another_router_asks_the_replica_and_starts_no_second_run() -> None:
+def test_another_router_queries_the_replica_and_starts_no_second_run() -> None:
     router = RouterHarness(is_established=False)
     router.attach_caller()
     router.join_replica(REPLICA_2)
@@ -110,7 +110,7 @@ def test_another_router_asks_the_replica_and_starts_no_second_run() -> None:
 # Bodies
 
 
-def test_a_replica_that_takes_a_body_in_parts_has_the_call_for_good() -> None:
+def test_a_call_is_not_retried_once_its_replica_has_begun_to_read_a_streamed_body() -> None:
     router = with_queued_call(upload=True, body=b"", idempotent=True)
     assert dispatched(router.join_replica(parts=True)) == [(REPLICA_1, ID)]
     router.join_replica(REPLICA_2, parts=True)
@@ -122,12 +122,12 @@ def test_a_replica_that_takes_a_body_in_parts_has_the_call_for_good() -> None:
     assert errors(ended) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_replica_of_an_earlier_release_gets_no_body_in_parts() -> None:
+def test_a_replica_of_an_earlier_release_gets_no_streamed_body() -> None:
     router = with_queued_call(upload=True, body=b"")
     assert errors(router.join_replica()) == [(CALLER, "payload_too_large", True)]
     assert dispatched(router.join_replica(REPLICA_2, parts=True)) == []
 
 
-def test_an_answer_that_was_given_may_be_asked_for_again() -> None:
+def test_a_resent_stream_that_has_ended_is_queried_at_its_replica() -> None:
     router = with_answered_call(stream=100)
     assert queried(router.submit_call(resend=True, stream=100, seen=3)) == [(REPLICA_1, ID)]

@@ -62,7 +62,7 @@ def test_the_third_failure_ejects_and_evicts_a_replica_while_another_one_passes(
     assert [replica.health_problem for replica in state.replicas] == [PROBLEM, ""]
 
 
-def test_replicas_that_fail_and_recover_together_all_stay():
+def test_replicas_that_fail_and_recover_together_are_not_evicted():
     router = with_replicas(REPLICA_1, REPLICA_2)
     assert (
         report_health(router, REPLICA_2, 1)
@@ -81,7 +81,7 @@ def test_replicas_that_fail_and_recover_together_all_stay():
     assert (replicas_in_rotation(router), router.status().unhealthy) == ({REPLICA_1, REPLICA_2}, 0)
 
 
-def test_the_only_replica_stays():
+def test_the_only_replica_is_not_evicted():
     router = with_replicas(REPLICA_1)
     assert report_health(router, REPLICA_1, 1, 2, 3, 4) == []
     assert (replicas_in_rotation(router), router.status().is_unhealthy) == ({REPLICA_1}, True)

@@ -28,7 +28,7 @@ from tests.unit.router.core.harness import (
 
 
 def with_granted_lease() -> RouterHarness:
-    """A visit has begun."""
+    """Return a router whose replica has granted a lease to the gateway `CALLER`."""
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(REPLICA_1, slots=2, free=2, visits=True)
@@ -45,7 +45,7 @@ def report(*records: RequestRecord, **counts: int) -> Served:
     return Served(id=ID, body=stats.to_json())
 
 
-def test_a_visit_takes_a_slot_until_its_end() -> None:
+def test_a_lease_takes_a_slot_until_its_end() -> None:
     router = with_granted_lease()
     assert router.status().inflight == 1
     assert router.status().visits
@@ -54,7 +54,7 @@ def test_a_visit_takes_a_slot_until_its_end() -> None:
     assert router.records == [], "only the requests count"
 
 
-def test_the_requests_of_a_visit_are_the_function_s_load() -> None:
+def test_the_requests_of_a_lease_are_the_function_s_load() -> None:
     router = with_granted_lease()
     router.receive(CALLER, report(RequestRecord("mine", 200, 80), s200=59))
     state = router.status()
@@ -67,13 +67,13 @@ def test_the_requests_of_a_visit_are_the_function_s_load() -> None:
     )
 
 
-def test_a_websocket_s_hours_are_no_load() -> None:
+def test_a_websocket_s_duration_does_not_count_as_service_time() -> None:
     router = with_granted_lease()
     router.receive(CALLER, report(RequestRecord("socket", SWITCHING_PROTOCOLS, 3_600_000)))
     assert router.status().service_s is None
 
 
-def test_a_report_may_come_after_the_visit() -> None:
+def test_a_report_may_come_after_the_lease() -> None:
     router = with_granted_lease()
     router.receive(REPLICA_1, Error(id=ID, code="function_crashed", message="exit status 3"))
     router.receive(CALLER, report(RequestRecord("lost", 0, 5, "replica_lost", "no answer")))
@@ -82,20 +82,20 @@ def test_a_report_may_come_after_the_visit() -> None:
     assert len(router.records) == 1
 
 
-def test_only_the_visit_s_gateway_can_report() -> None:
+def test_only_the_lease_s_gateway_can_report() -> None:
     router = with_granted_lease()
     router.receive(OTHER_CALLER, report(RequestRecord("forged", 200, 1)))
     router.receive(CALLER, report(RequestRecord("unknown", 200, 1)).replace(id=OTHER_ID))
     assert router.records == []
 
 
-def test_a_leaving_replica_asks_for_its_slots() -> None:
+def test_a_draining_replica_has_its_leases_recalled() -> None:
     router = with_granted_lease()
     sent = router.receive(REPLICA_1, Bye(replica="one", session=SESSIONS[REPLICA_1], held=(ID,)))
     assert (CALLER, Cancel(id=ID)) in sent
 
 
-def test_a_leaving_replica_returns_only_the_visits_that_it_has_taken() -> None:
+def test_a_draining_replica_s_unaccepted_lease_requests_are_requeued() -> None:
     router = with_granted_lease()
     router.submit_call(id=OTHER_ID, visit=True, stream=100)
     sent = router.receive(
@@ -105,7 +105,7 @@ def test_a_leaving_replica_returns_only_the_visits_that_it_has_taken() -> None:
     assert router.phase(OTHER_ID) == "queued"
 
 
-def test_a_replica_without_a_web_server_gets_no_visit() -> None:
+def test_a_replica_without_a_web_server_gets_no_lease() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(REPLICA_1)
@@ -114,7 +114,7 @@ def test_a_replica_without_a_web_server_gets_no_visit() -> None:
     assert (peer, error.code, error.retry_safe) == (CALLER, NO_LEASES, True)
 
 
-def test_a_visit_that_never_began_is_a_failed_call() -> None:
+def test_a_lease_that_never_began_is_a_failed_call() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(REPLICA_1, visits=True)
@@ -153,7 +153,7 @@ def test_a_report_arrives_as_it_was_sent() -> None:
     assert read.records[0]._replace(message="") == stats.records[0]._replace(message="")
 
 
-def test_failed_answers_count_as_faults() -> None:
+def test_5xx_responses_count_as_faults() -> None:
     router = with_granted_lease()
     actions = router.core.on(read_event(CALLER, encode(report(s503=4))), router.now)
     counted = [action for action in actions if isinstance(action, CountCalls)]
@@ -169,7 +169,7 @@ def recalled(sent) -> list[str]:
     return [message.id for _, message in sent if isinstance(message, Cancel)]
 
 
-def test_a_client_without_a_lease_gets_one_recalled_from_the_holder_of_all() -> None:
+def test_a_lease_is_recalled_from_a_gateway_that_holds_all_slots_when_another_needs_one() -> None:
     router = with_granted_lease()
     router.attach_caller(OTHER_CALLER)
     router.submit_call(id=OTHER_ID, visit=True, stream=100)
@@ -182,7 +182,7 @@ def test_a_client_without_a_lease_gets_one_recalled_from_the_holder_of_all() -> 
     ) == [OTHER_ID]
 
 
-def test_clients_with_equal_shares_keep_their_leases() -> None:
+def test_gateways_with_equal_shares_keep_their_leases() -> None:
     router = with_granted_lease()
     router.attach_caller(OTHER_CALLER)
     router.submit_call(caller=OTHER_CALLER, id=OTHER_ID, visit=True, stream=100)

@@ -16,7 +16,7 @@ FIRST_VERSION = 1000
 
 
 class LongPollHarness:
-    """Long polls with a clock, and their answers: (peer, number, version)."""
+    """Long polls with a fake clock. `replies` returns (peer, version) pairs."""
 
     def __init__(self) -> None:
         self.now = 50.0
@@ -33,7 +33,7 @@ class LongPollHarness:
         return [(poll.peer, version) for poll, version in self.long_polls.pop_ready(self.now)]
 
     def poll_version(self, peer: bytes = CALLER, **fields: object) -> int:
-        """Return the version of an immediate answer."""
+        """Poll, and return the version of the immediate reply."""
         assert self.poll(peer, **fields)  # type: ignore[arg-type]
         assert self.long_polls.due_at <= self.now
         ((replied_to, version),) = self.replies()
@@ -41,7 +41,7 @@ class LongPollHarness:
         return version
 
 
-def test_a_question_without_this_routers_version_is_answered_at_once() -> None:
+def test_a_poll_without_this_router_s_version_returns_at_once() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     assert version >= FIRST_VERSION
@@ -49,7 +49,7 @@ def test_a_question_without_this_routers_version_is_answered_at_once() -> None:
     assert polls.poll_version(seen=7) == version
 
 
-def test_a_question_with_the_latest_version_waits_for_a_change() -> None:
+def test_a_poll_with_the_latest_version_waits_for_a_change() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     polls.now += 1
@@ -65,7 +65,7 @@ def test_a_question_with_the_latest_version_waits_for_a_change() -> None:
     assert newer != version
 
 
-def test_a_change_between_two_questions_isnt_missed() -> None:
+def test_a_change_between_two_polls_isnt_missed() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     polls.long_polls.changed("calls", "add")
@@ -73,7 +73,7 @@ def test_a_change_between_two_questions_isnt_missed() -> None:
     assert polls.poll_version(seen=version) != version
 
 
-def test_a_question_without_a_function_hears_of_all_functions() -> None:
+def test_a_poll_without_a_function_returns_on_a_change_of_any_function() -> None:
     polls = LongPollHarness()
     version = polls.poll_version(function="")
     polls.now += 1
@@ -83,7 +83,7 @@ def test_a_question_without_a_function_hears_of_all_functions() -> None:
     assert [peer for peer, _ in polls.replies()] == [CALLER, OTHER_CALLER]
 
 
-def test_without_news_a_question_is_answered_when_its_time_is_over() -> None:
+def test_a_poll_without_a_change_returns_at_its_timeout() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     assert polls.poll(seen=version, wait_s=2)
@@ -95,7 +95,7 @@ def test_without_news_a_question_is_answered_when_its_time_is_over() -> None:
     assert polls.long_polls.due_at == polls.now + MAX_LONG_POLL_S
 
 
-def test_many_changes_make_a_single_answer() -> None:
+def test_many_changes_cause_a_single_reply() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     replied_at = polls.now
@@ -111,14 +111,14 @@ def test_many_changes_make_a_single_answer() -> None:
     assert polls.replies() == []
 
 
-def test_other_questions_are_answered_at_once() -> None:
+def test_queries_that_cannot_wait_are_not_held() -> None:
     polls = LongPollHarness()
     assert not polls.poll(wait_s=0)
     assert not polls.poll(what="call", id="1d" * 16)
     assert polls.long_polls.due_at == float("inf")
 
 
-def test_nothing_grows_without_bounds() -> None:
+def test_idle_topics_expire_and_pending_polls_are_limited() -> None:
     polls = LongPollHarness()
     version = polls.poll_version()
     polls.now += IDLE_TOPIC_TTL_S

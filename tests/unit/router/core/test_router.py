@@ -159,11 +159,11 @@ def test_a_queued_call_without_its_caller_never_runs() -> None:
     assert dispatched(router.join_replica()) == []
 
 
-def test_a_call_that_is_kept_goes_on_without_its_caller_for_so_long_and_no_longer() -> None:
+def test_a_job_s_call_outlives_its_caller_for_keep_ms_and_no_longer() -> None:
     router = with_running_call(keep_ms=30_000)
     assert router.advance_with_pings(30, replicas=[REPLICA_1]) == []
     assert router.phase() == "running"
-    # The caller's next process asks for the call.
+    # The caller's next process resends the call.
     assert queried(router.submit_call(OTHER_CALLER, id=ID, resend=True)) == [(REPLICA_1, ID)]
     assert router.receive(REPLICA_1, Result(id=ID)) == [(OTHER_CALLER, Result(id=ID))]
 
@@ -173,16 +173,14 @@ def test_a_call_that_is_kept_goes_on_without_its_caller_for_so_long_and_no_longe
     )
 
 
-def test_the_outcome_of_a_call_that_is_kept_may_be_acknowledged_by_its_caller_s_next_process() -> (
-    None
-):
+def test_a_job_s_outcome_may_be_acknowledged_by_another_caller() -> None:
     router = with_answered_call(keep_ms=600_000)
     assert router.receive(OTHER_CALLER, Ack(id=ID)) == [(REPLICA_1, Ack(id=ID))]
     assert router.phase() is None
     assert with_answered_call().receive(OTHER_CALLER, Ack(id=ID)) == []
 
 
-def test_a_call_that_is_kept_doesn_t_keep_its_replica_from_being_lost() -> None:
+def test_a_job_s_call_does_not_delay_the_detection_of_a_lost_replica() -> None:
     router = with_queued_call(keep_ms=600_000)
     router.join_replica(free=2, slots=2)
     router.submit_call(OTHER_CALLER, id=OTHER_ID)
@@ -191,7 +189,7 @@ def test_a_call_that_is_kept_doesn_t_keep_its_replica_from_being_lost() -> None:
     assert router.phase() is None
 
 
-def test_a_missing_part_of_the_controller_is_named_instead_of_missing_replicas() -> None:
+def test_a_timeout_of_a_builtin_function_blames_the_controller_and_not_replicas() -> None:
     router = RouterHarness()
     router.submit_call(function="funker.jobs", deadline_ms=1000)
     ended = error(router.advance_with_pings(1.1, CALLER))
@@ -215,7 +213,7 @@ def test_an_accept_reaches_the_caller_and_the_call_is_running() -> None:
     assert router.phase() == "running"
 
 
-def test_a_busy_replica_puts_the_call_back_to_the_head() -> None:
+def test_a_busy_replica_puts_the_call_back_at_the_head_of_the_queue() -> None:
     router = with_sent_call()
     router.submit_call(id=OTHER_ID)
     assert router.receive(REPLICA_1, Busy(id=ID)) == []
@@ -232,11 +230,11 @@ def test_a_busy_one_shot_replica_gets_no_call_before_its_next_ready() -> None:
     assert dispatched(router.join_replica(once=True)) == [(REPLICA_1, ID)]
 
 
-def test_a_bye_without_the_call_returns_the_call_to_the_head() -> None:
+def test_a_bye_without_the_call_returns_the_call_to_the_head_of_the_queue() -> None:
     router = with_sent_call(REPLICA_2)
     assert dispatched(router.receive(REPLICA_1, bye())) == [(REPLICA_2, ID)]
     assert router.receive(REPLICA_1, Busy(id=ID)) == [], (
-        "the crossing CALL's answer changes nothing"
+        "the BUSY for the crossing CALL changes nothing"
     )
     assert router.phase() == "sent"
 
@@ -265,7 +263,7 @@ def test_a_one_shot_replica_gets_another_call_after_a_refusal() -> None:
     assert dispatched(router.receive(REPLICA_1, refusal)) == [(REPLICA_1, OTHER_ID)]
 
 
-def test_a_call_too_large_for_the_replica_ends_and_the_next_call_takes_its_place() -> None:
+def test_a_call_too_large_for_the_replica_ends_and_the_next_call_gets_its_slot() -> None:
     router = with_queued_call(body=b"12345")
     router.submit_call(id=OTHER_ID, body=b"1234")
     sent = router.join_replica(max_body=4)
@@ -274,7 +272,7 @@ def test_a_call_too_large_for_the_replica_ends_and_the_next_call_takes_its_place
     assert dispatched(sent) == [(REPLICA_1, OTHER_ID)]
 
 
-def test_a_replica_that_states_no_limit_has_its_functions() -> None:
+def test_a_replica_without_a_body_limit_gets_that_of_its_function() -> None:
     router = RouterHarness()
     policy = CallPolicy(max_body=4)
     router.feed(Catalogue({"add": ()}, policies={"add": policy}))
@@ -284,7 +282,7 @@ def test_a_replica_that_states_no_limit_has_its_functions() -> None:
     assert dispatched(router.submit_call(id=OTHER_ID, body=b"1234")) == [(REPLICA_1, OTHER_ID)]
 
 
-def test_a_replica_hears_how_large_an_answer_may_be() -> None:
+def test_a_replica_gets_the_smaller_of_the_caller_s_and_the_router_s_result_limits() -> None:
     limit = Limits().body
     for requested, expected in ((0, limit), (limit + 1, limit), (100, 100)):
         router = with_queued_call(max_answer=requested)
@@ -442,7 +440,7 @@ def test_the_log_has_a_calls_output() -> None:
     assert router.logged_output == [LogOutput(REPLICA_1, ID, "hello\n")]
 
 
-def test_a_cancelled_running_call_ends_by_its_replicas_word() -> None:
+def test_a_cancelled_running_call_ends_with_its_replica_s_outcome() -> None:
     router = with_running_call()
     assert router.receive(CALLER, Cancel(id=ID)) == [(REPLICA_1, Cancel(id=ID))]
     outcome = Error(id=ID, code="cancelled", message="the caller cancelled it")
@@ -456,7 +454,7 @@ def test_a_cancelled_call_with_a_silent_replica_ends_after_the_grace() -> None:
     assert errors(router.advance(2 * EPSILON_S)) == [(CALLER, "cancelled", False)]
 
 
-def test_a_running_call_past_its_deadline_waits_for_its_replicas_word() -> None:
+def test_a_running_call_past_its_deadline_waits_for_its_replica_s_outcome() -> None:
     router = with_running_call()
     assert (
         errors(
@@ -470,7 +468,7 @@ def test_a_running_call_past_its_deadline_waits_for_its_replicas_word() -> None:
     assert router.receive(REPLICA_1, outcome) == [(CALLER, outcome)]
 
 
-def test_a_replica_silent_past_the_deadline_is_told_to_stop() -> None:
+def test_a_replica_silent_past_the_deadline_gets_a_cancel() -> None:
     router = with_running_call()
     sent = router.advance_with_pings(
         DEADLINE_S + OUTCOME_GRACE_S + 0.01, CALLER, replicas=[REPLICA_1]
@@ -492,7 +490,7 @@ def test_a_running_call_without_its_caller_is_stopped() -> None:
     assert router.receive(REPLICA_1, late) == [(REPLICA_1, Ack(id=ID))]
 
 
-def test_a_router_that_was_cut_off_asks_for_the_outcome_when_all_are_back() -> None:
+def test_a_partitioned_router_queries_the_outcome_when_caller_and_replica_return() -> None:
     router = with_running_call()
     assert router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S) == []
     assert router.phase() is None
@@ -501,7 +499,7 @@ def test_a_router_that_was_cut_off_asks_for_the_outcome_when_all_are_back() -> N
     assert router.receive(REPLICA_1, Result(id=ID)) == [(CALLER, Result(id=ID))]
 
 
-def test_a_replica_that_was_silent_with_its_caller_has_its_time_anew_when_that_is_back() -> None:
+def test_a_replica_s_timeout_restarts_when_its_caller_returns_from_the_same_partition() -> None:
     router = with_running_call()
     router.advance_with_pings(LOST_AFTER_S - 0.5)
     assert errors(router.advance_with_pings(LOST_AFTER_S - 0.5, CALLER)) == []
@@ -509,7 +507,7 @@ def test_a_replica_that_was_silent_with_its_caller_has_its_time_anew_when_that_i
     assert router.receive(REPLICA_1, Result(id=ID)) == [(CALLER, Result(id=ID))]
 
 
-def test_a_caller_silent_together_with_its_replica_gets_time_to_come_back() -> None:
+def test_a_caller_s_timeout_restarts_when_its_replica_returns_from_the_same_partition() -> None:
     router = with_running_call()
     router.advance_with_pings(LOST_AFTER_S - 0.5)
     assert router.advance_with_pings(3, replicas=[REPLICA_1]) == []
@@ -517,7 +515,7 @@ def test_a_caller_silent_together_with_its_replica_gets_time_to_come_back() -> N
     assert router.receive(REPLICA_1, Result(id=ID)) == [(CALLER, Result(id=ID))]
 
 
-def test_a_caller_that_stays_away_has_its_call_stopped() -> None:
+def test_a_caller_that_stays_silent_has_its_call_stopped() -> None:
     router = with_running_call()
     router.advance_with_pings(LOST_AFTER_S - 0.5)
     assert router.advance_with_pings(LOST_AFTER_S + 1, replicas=[REPLICA_1]) == [
@@ -556,13 +554,13 @@ def test_a_running_idempotent_call_runs_again_after_its_replica_is_lost() -> Non
     ) == [(REPLICA_2, ID)]
 
 
-def test_a_running_call_that_its_replica_denies_is_lost() -> None:
+def test_a_running_call_is_lost_if_its_replica_replies_busy() -> None:
     assert errors(with_running_call().receive(REPLICA_1, Busy(id=ID))) == [
         (CALLER, "replica_lost", False)
     ]
 
 
-def test_only_the_word_of_the_calls_own_replica_counts() -> None:
+def test_messages_about_a_call_from_other_replicas_are_ignored() -> None:
     router = with_running_call(REPLICA_2)
     assert router.receive(REPLICA_2, Accept(id=ID)) == []
     assert router.receive(REPLICA_2, Busy(id=ID)) == []
@@ -586,13 +584,13 @@ def test_the_callers_acknowledgement_reaches_the_replica_and_ends_the_call() -> 
     assert router.phase() is None
 
 
-def test_another_callers_acknowledgement_counts_for_nothing() -> None:
+def test_another_callers_acknowledgement_is_ignored() -> None:
     router = with_answered_call()
     assert router.receive(OTHER_CALLER, Ack(id=ID)) == []
     assert router.phase() == "answered"
 
 
-def test_a_caller_that_asks_again_hears_the_answer_from_the_replica() -> None:
+def test_a_resent_call_gets_its_result_from_the_replica_again() -> None:
     router = with_answered_call()
     assert queried(router.submit_call(resend=True, accepted_by="add.one")) == [(REPLICA_1, ID)]
     again = Result(id=ID, replica="add.one", body=b"3")
@@ -600,12 +598,12 @@ def test_a_caller_that_asks_again_hears_the_answer_from_the_replica() -> None:
     assert len(router.records) == 1
 
 
-def test_a_caller_that_asks_again_hears_an_error_from_the_router() -> None:
+def test_a_resent_call_gets_its_error_from_the_router_again() -> None:
     outcome = Error(id=ID, code="function_error", message="ValueError: no")
     assert with_answered_call(outcome).submit_call(resend=True) == [(CALLER, outcome)]
 
 
-def test_a_caller_that_is_gone_is_acknowledged_for() -> None:
+def test_the_router_acknowledges_an_outcome_for_a_lost_caller() -> None:
     router = with_answered_call()
     assert router.advance_with_pings(LOST_AFTER_S + SWEEP_INTERVAL_S, replicas=[REPLICA_1]) == [
         (REPLICA_1, Ack(id=ID))
@@ -613,7 +611,7 @@ def test_a_caller_that_is_gone_is_acknowledged_for() -> None:
     assert router.phase() is None
 
 
-def test_a_caller_that_never_acknowledges_is_acknowledged_for_after_the_deadline() -> None:
+def test_the_router_acknowledges_an_unacknowledged_outcome_after_the_deadline() -> None:
     router = with_answered_call()
     assert (
         router.advance_with_pings(DEADLINE_S + OUTCOME_GRACE_S - 0.01, CALLER, replicas=[REPLICA_1])
@@ -625,20 +623,20 @@ def test_a_caller_that_never_acknowledges_is_acknowledged_for_after_the_deadline
     assert router.phase() is None
 
 
-def test_losing_a_replica_after_its_answer_changes_nothing() -> None:
+def test_losing_a_replica_after_its_result_changes_nothing() -> None:
     router = with_answered_call()
     assert router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, CALLER) == []
     assert router.receive(CALLER, Ack(id=ID)) == []
     assert router.phase() is None
 
 
-def test_a_caller_that_asks_again_hears_that_the_answer_is_lost() -> None:
+def test_a_resent_call_fails_if_its_result_was_lost_with_the_replica() -> None:
     router = with_answered_call()
     router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, CALLER)
     assert errors(router.submit_call(resend=True)) == [(CALLER, "replica_lost", False)]
 
 
-def test_an_answer_that_comes_back_with_its_replica_is_repeated() -> None:
+def test_the_result_of_a_lost_replica_that_rejoins_is_forwarded_again() -> None:
     router = with_answered_call()
     router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, CALLER)
     assert queried(router.join_replica(free=0, held=(ID,))) == [(REPLICA_1, ID)]
@@ -669,13 +667,13 @@ def test_a_caller_that_missed_the_routers_error_gets_the_error_again() -> None:
     assert errors(router.submit_call(resend=True)) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_call_that_is_over_is_remembered_for_a_while() -> None:
+def test_an_ended_call_is_forgotten_after_its_ttl() -> None:
     router = with_acknowledged_call()
     router.advance(ENDED_CALL_TTL_S + 2 * SWEEP_INTERVAL_S)
     assert ID not in router.core._calls.ended
 
 
-def test_a_replica_with_an_ended_call_is_told_to_forget_the_call() -> None:
+def test_a_replica_with_an_ended_call_gets_a_cancel_and_an_ack() -> None:
     router = with_acknowledged_call()
     assert router.join_replica(REPLICA_2, free=0, held=(ID,)) == [
         (REPLICA_2, Cancel(id=ID)),
@@ -686,7 +684,7 @@ def test_a_replica_with_an_ended_call_is_told_to_forget_the_call() -> None:
 # RECOVERING
 
 
-def test_a_call_that_a_replica_holds_already_is_claimed_and_asked_for() -> None:
+def test_a_call_that_a_replica_holds_already_is_claimed_and_queried() -> None:
     router = RouterHarness(is_established=False)
     router.join_replica(free=0, held=(ID,))
     assert queried(router.submit_call(resend=True, accepted_by="add.one")) == [(REPLICA_1, ID)]
@@ -703,7 +701,7 @@ def test_a_call_is_claimed_by_a_replica_that_comes_later(function: str) -> None:
 
 
 @pytest.mark.parametrize("first", [Accept(id=ID), Result(id=ID, body=b"3")])
-def test_a_replica_claims_a_call_by_speaking_of_the_call(first: Message) -> None:
+def test_a_replica_claims_a_call_with_an_accept_or_a_result(first: Message) -> None:
     router = with_recovering_call()
     router.join_replica(REPLICA_2, free=0)
     router.receive(REPLICA_1, a_ready(free=0))
@@ -717,7 +715,7 @@ def test_a_replica_claims_a_call_by_speaking_of_the_call(first: Message) -> None
     )
 
 
-def test_a_recovering_call_isnt_handed_out() -> None:
+def test_a_recovering_call_is_not_dispatched() -> None:
     router = with_recovering_call()
     assert router.join_replica() == []
     assert (
@@ -726,14 +724,14 @@ def test_a_recovering_call_isnt_handed_out() -> None:
     )
 
 
-def test_a_call_that_no_router_gave_away_is_handed_out_at_once() -> None:
+def test_a_call_that_no_router_has_dispatched_is_dispatched_at_once() -> None:
     router = RouterHarness(is_established=False)
     router.attach_caller()
     router.join_replica()
     assert dispatched(router.submit_call(resend=True, routers=EARLIER_ROUTERS)) == [(REPLICA_1, ID)]
 
 
-def test_a_call_that_was_given_to_a_replica_that_is_here_is_asked_for() -> None:
+def test_a_call_in_the_dispatch_log_is_queried_at_its_connected_replica() -> None:
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = Dispatch(REPLICA_1, router.now)
     router.attach_caller()
@@ -744,7 +742,7 @@ def test_a_call_that_was_given_to_a_replica_that_is_here_is_asked_for() -> None:
     )
 
 
-def test_a_call_handed_out_long_ago_is_lost_if_its_replica_has_forgotten_the_call() -> None:
+def test_a_call_dispatched_long_ago_is_lost_if_its_replica_has_forgotten_the_call() -> None:
     router = RouterHarness()
     router.dispatch_log[ID] = Dispatch(REPLICA_1, router.now - GUARANTEED_RETENTION_S - 1)
     router.attach_caller()
@@ -753,7 +751,7 @@ def test_a_call_handed_out_long_ago_is_lost_if_its_replica_has_forgotten_the_cal
     assert errors(router.receive(REPLICA_1, Busy(id=ID))) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_call_waits_for_its_own_replica() -> None:
+def test_a_recovering_call_waits_for_the_replica_in_the_dispatch_log() -> None:
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = Dispatch(REPLICA_2, router.now)
     router.attach_caller()
@@ -783,7 +781,7 @@ def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
     ]
 
 
-def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_is_gone() -> None:
+def test_repeated_resends_do_not_extend_the_wait_for_a_lost_replica() -> None:
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = Dispatch(REPLICA_2, router.now)
     router.attach_caller()
@@ -795,7 +793,7 @@ def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_i
     assert ("replica_lost", False) in [failure[1:] for failure in errors(sent)]
 
 
-def test_a_call_that_was_given_up_is_lost_at_once() -> None:
+def test_a_call_logged_as_abandoned_is_lost_at_once() -> None:
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = ABANDONED
     router.attach_caller()
@@ -828,7 +826,7 @@ def test_the_recovery_time_starts_with_the_router_or_with_a_new_caller(
     ]
 
 
-def test_when_the_window_is_over_calls_go_out_in_their_order() -> None:
+def test_after_the_recovery_window_calls_are_dispatched_in_their_order() -> None:
     router = with_recovering_call(idempotent=True)
     for id in (OTHER_ID, THIRD_ID):
         router.dispatch_log[id] = None
@@ -843,7 +841,7 @@ def test_when_the_window_is_over_calls_go_out_in_their_order() -> None:
     ]
 
 
-def test_when_the_window_is_over_a_call_that_was_accepted_is_lost() -> None:
+def test_after_the_recovery_window_a_call_that_was_accepted_is_lost() -> None:
     router = with_recovering_call(accepted_by="add.9")
     assert errors(router.advance_with_pings(LOST_AFTER_S - 0.01, CALLER)) == []
     sent = router.advance_with_pings(0.02, CALLER)
@@ -851,7 +849,7 @@ def test_when_the_window_is_over_a_call_that_was_accepted_is_lost() -> None:
     assert "add.9 had accepted the call" in error(sent).message
 
 
-def test_a_call_that_was_accepted_may_be_claimed_long_after_the_window() -> None:
+def test_a_call_that_was_accepted_may_be_claimed_after_the_recovery_window() -> None:
     router = with_recovering_call(accepted_by="add.9")
     router.advance_with_pings(RECOVERY_WAIT_S + 1, CALLER)
     router.join_replica(held=(ID,))
@@ -859,7 +857,7 @@ def test_a_call_that_was_accepted_may_be_claimed_long_after_the_window() -> None
     assert errors(router.advance_with_pings(LOST_AFTER_S, CALLER, replicas=[REPLICA_1])) == []
 
 
-def test_when_the_window_is_over_an_idempotent_call_is_run_again() -> None:
+def test_after_the_recovery_window_an_idempotent_call_is_run_again() -> None:
     router = with_recovering_call(accepted_by="add.9", idempotent=True)
     router.join_replica()
     assert dispatched(
@@ -867,7 +865,7 @@ def test_when_the_window_is_over_an_idempotent_call_is_run_again() -> None:
     ) == [(REPLICA_1, ID)]
 
 
-def test_new_calls_are_handed_out_while_others_recover() -> None:
+def test_new_calls_are_dispatched_while_others_recover() -> None:
     router = with_recovering_call()
     router.join_replica()
     assert dispatched(router.submit_call(id=OTHER_ID)) == [(REPLICA_1, OTHER_ID)]
@@ -890,7 +888,7 @@ def test_a_recovering_call_without_its_caller_is_dropped() -> None:
     assert router.phase() is None
 
 
-def test_an_answer_isnt_acknowledged_before_its_caller_comes() -> None:
+def test_a_result_is_not_acknowledged_before_its_caller_resends_the_call() -> None:
     router = RouterHarness(is_established=False)
     router.join_replica(free=0, held=(ID,))
     assert router.receive(REPLICA_1, Result(id=ID)) == []
@@ -914,8 +912,8 @@ def test_a_call_that_was_cancelled_during_a_change_of_routers_is_stopped() -> No
     assert router.receive(CALLER, Cancel(id=ID)) == [(REPLICA_1, Cancel(id=ID))]
 
 
-def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
-    """The caller acknowledged the answer to the dead router, and has exited."""
+def test_a_one_shot_replica_is_soon_released_from_a_delivered_result() -> None:
+    """The caller acknowledged the result to the dead router, and has exited."""
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = Dispatch(REPLICA_1, router.now, completed=True)
     router.join_replica(once=True, free=0, held=(ID,))
@@ -929,7 +927,7 @@ def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
     assert sent == [(REPLICA_1, Cancel(id=ID)), (REPLICA_1, Ack(id=ID))]
 
 
-def test_an_answered_call_has_run_even_if_its_replica_has_forgotten_the_call() -> None:
+def test_a_completed_call_has_run_even_if_its_replica_has_forgotten_the_call() -> None:
     router = RouterHarness(is_established=False)
     router.dispatch_log[ID] = Dispatch(REPLICA_1, router.now, completed=True)
     router.attach_caller()
@@ -938,7 +936,7 @@ def test_an_answered_call_has_run_even_if_its_replica_has_forgotten_the_call() -
     assert errors(router.receive(REPLICA_1, Busy(id=ID))) == [(CALLER, "replica_lost", False)]
 
 
-def test_that_an_answer_is_passed_on_is_noted_where_its_replica_waits_for_that() -> None:
+def test_a_forwarded_result_is_logged_as_completed_only_for_a_one_shot_replica() -> None:
     for once in (True, False):
         router = RouterHarness()
         router.attach_caller()
@@ -948,7 +946,7 @@ def test_that_an_answer_is_passed_on_is_noted_where_its_replica_waits_for_that()
         assert (LogDispatch(ID, REPLICA_1, completed=True) in actions) is once
 
 
-def test_a_call_that_goes_on_without_its_caller_does_so_over_a_restart() -> None:
+def test_a_job_s_call_keeps_running_for_keep_ms_after_a_router_restart() -> None:
     router = RouterHarness(is_established=False)
     router.join_replica(free=0, held=(ID,), keep_ms=600_000)
     assert (REPLICA_1, Cancel(id=ID)) not in router.advance_with_pings(
@@ -959,7 +957,7 @@ def test_a_call_that_goes_on_without_its_caller_does_so_over_a_restart() -> None
     )
 
 
-def test_a_call_that_was_meant_for_another_router_is_passed_over() -> None:
+def test_a_call_that_was_meant_for_another_router_is_ignored() -> None:
     """The call was sent just before a connection broke, and came over the next connection."""
     router = RouterHarness()
     router.attach_caller()
@@ -969,13 +967,13 @@ def test_a_call_that_was_meant_for_another_router_is_passed_over() -> None:
     assert dispatched(router.submit_call(session="one")) == [(REPLICA_1, ID)]
 
 
-def test_an_echo_that_was_meant_for_another_router_says_nothing() -> None:
+def test_routers_of_different_epochs_use_different_stamp_ranges() -> None:
     stamps = {Router(epoch=f"{n:032x}", now=0.0).stamp >> 16 for n in range(100)}
-    assert len(stamps) == 100, "each counts where no other one does"
+    assert len(stamps) == 100, "the ranges overlap"
 
 
-def test_a_full_replica_denies_a_call_and_the_question_about_the_call() -> None:
-    """The second BUSY must not count as the answer to the next attempt, which runs meanwhile."""
+def test_a_call_is_dispatched_again_only_after_both_it_and_its_query_are_refused() -> None:
+    """The second BUSY must not count as the reply to the next attempt, which runs meanwhile."""
     router = RouterHarness()
     router.attach_caller()
     router.join_replica()
@@ -994,7 +992,7 @@ def test_a_full_replica_denies_a_call_and_the_question_about_the_call() -> None:
     ) == [(REPLICA_1, ID)]
 
 
-def test_a_question_that_was_lost_with_its_connection_keeps_no_call_waiting() -> None:
+def test_a_query_lost_with_its_connection_does_not_block_the_call() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(link=1)
@@ -1006,7 +1004,7 @@ def test_a_question_that_was_lost_with_its_connection_keeps_no_call_waiting() ->
     ]
 
 
-def test_a_second_ready_on_the_same_connection_keeps_all_questions_open() -> None:
+def test_a_second_ready_on_the_same_connection_keeps_all_queries_pending() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(link=1)
@@ -1020,8 +1018,8 @@ def test_a_second_ready_on_the_same_connection_keeps_all_questions_open() -> Non
     ) == [(REPLICA_1, ID)]
 
 
-def test_the_router_notes_calls_that_a_replica_is_to_forget() -> None:
-    """The caller may not hear that the call is lost, and ask the next router."""
+def test_a_call_is_logged_as_abandoned_before_its_replica_gets_the_ack() -> None:
+    """The caller may miss the error, and resend the call to the next router."""
     router = with_running_call()
     assert errors(router.advance_with_pings(LOST_AFTER_S + SWEEP_INTERVAL_S, CALLER)) == [
         (CALLER, "replica_lost", False)
@@ -1036,14 +1034,14 @@ def test_the_router_notes_calls_that_a_replica_is_to_forget() -> None:
     ]
 
 
-def test_that_a_call_waits_again_is_noted() -> None:
-    """Otherwise the next router would look for the call in the replica of the last note."""
+def test_a_requeued_call_is_logged_as_not_dispatched() -> None:
+    """Otherwise the next router would look for the call in the replica of the last log entry."""
     for denial in (Busy(id=ID, session=SESSIONS[REPLICA_1]), bye(REPLICA_1)):
         actions = with_sent_call().core.on(read_event(REPLICA_1, encode(denial)), 2000.0)
         assert LogDispatch(ID, NOT_DISPATCHED.peer) in actions
 
 
-def test_notes_from_before_a_replica_joined_are_read_again() -> None:
+def test_the_dispatch_log_is_read_again_after_a_replica_joins() -> None:
     """The last router may have told the replica to forget the call just before."""
     router = RouterHarness(is_established=False)
     router.attach_caller()
@@ -1057,7 +1055,7 @@ def test_notes_from_before_a_replica_joined_are_read_again() -> None:
     assert router.log_read_after >= joined_at
 
 
-def test_a_replica_may_have_forgotten_a_call_for_another_router() -> None:
+def test_a_queried_call_is_lost_if_another_router_has_abandoned_it_meanwhile() -> None:
     router = RouterHarness(is_established=False)
     router.attach_caller()
     router.join_replica()
@@ -1067,7 +1065,7 @@ def test_a_replica_may_have_forgotten_a_call_for_another_router() -> None:
     assert errors(router.join_replica()) == [(CALLER, "replica_lost", False)]
 
 
-def test_after_a_sleep_the_router_gives_missing_peers_time_to_come_back() -> None:
+def test_a_router_that_was_suspended_gives_unreachable_peers_time_to_reconnect() -> None:
     router = with_running_call()
     router.feed(Unreachable(REPLICA_1))
     router.now += LOST_AFTER_S
@@ -1076,7 +1074,7 @@ def test_after_a_sleep_the_router_gives_missing_peers_time_to_come_back() -> Non
     assert router.phase() == "running"
 
 
-def test_no_replica_is_asked_for_a_lost_replicas_calls() -> None:
+def test_a_resent_call_of_a_lost_replica_is_recovering_and_not_queried() -> None:
     router = RouterHarness(is_established=False)
     router.join_replica(free=0, held=(ID,))
     router.advance_with_pings(LOST_AFTER_S + SWEEP_INTERVAL_S)
@@ -1096,7 +1094,7 @@ def test_an_early_acknowledgement_is_passed_on_when_the_replica_joins() -> None:
     assert (REPLICA_1, Ack(id=ID)) in router.join_replica(free=0, held=(ID,))
 
 
-def test_an_acknowledgement_ends_a_call_that_another_router_answered() -> None:
+def test_an_acknowledgement_ends_a_call_that_another_router_completed() -> None:
     router = with_recovering_call()
     assert router.receive(CALLER, Ack(id=ID)) == []
     assert router.phase() is None
@@ -1106,7 +1104,7 @@ def test_an_acknowledgement_ends_a_call_that_another_router_answered() -> None:
 # Resent calls
 
 
-def test_a_resent_call_that_waits_keeps_waiting_in_its_place() -> None:
+def test_a_resent_call_that_waits_keeps_its_position_in_the_queue() -> None:
     router = with_queued_call()
     router.submit_call(id=OTHER_ID)
     router.advance_with_pings(1, CALLER)
@@ -1115,11 +1113,11 @@ def test_a_resent_call_that_waits_keeps_waiting_in_its_place() -> None:
 
 
 @pytest.mark.parametrize("start", [with_sent_call, with_running_call])
-def test_a_resent_call_that_is_with_a_replica_is_asked_for(start) -> None:
+def test_a_resent_call_that_is_with_a_replica_is_queried_there(start) -> None:
     assert queried(start().submit_call(resend=True)) == [(REPLICA_1, ID)]
 
 
-def test_a_question_about_an_unknown_call_starts_nothing() -> None:
+def test_a_query_about_an_unknown_call_starts_nothing() -> None:
     router = RouterHarness()
     router.join_replica()
     sent = router.submit_call(resend=True, body=None)
@@ -1127,23 +1125,23 @@ def test_a_question_about_an_unknown_call_starts_nothing() -> None:
     assert dispatched(sent) == []
 
 
-def test_an_error_on_a_resent_call_is_never_safe() -> None:
+def test_an_error_on_a_resent_call_is_never_retry_safe() -> None:
     router = RouterHarness()
     router.submit_call(resend=True)
     assert errors(router.receive(CALLER, Cancel(id=ID))) == [(CALLER, "cancelled", False)]
 
 
-def test_a_call_that_another_connection_resends_is_that_ones() -> None:
+def test_a_call_s_outcome_goes_to_the_connection_that_resent_it() -> None:
     router = with_running_call()
     assert queried(router.submit_call(OTHER_CALLER, resend=True)) == [(REPLICA_1, ID)]
     outcome = Result(id=ID)
     assert router.receive(REPLICA_1, outcome) == [(OTHER_CALLER, outcome)]
 
 
-# A router that ends
+# A closing router
 
 
-def test_an_ending_router_returns_waiting_calls_and_keeps_running_ones() -> None:
+def test_a_closing_router_returns_waiting_calls_and_keeps_running_ones() -> None:
     router = with_running_call()
     router.submit_call(id=OTHER_ID)
     sent = router._sent_messages(router.core.close(router.now))
@@ -1152,9 +1150,7 @@ def test_an_ending_router_returns_waiting_calls_and_keeps_running_ones() -> None
     assert (CALLER, Busy(id=OTHER_ID, session="one")) in sent
     assert not [message for _, message in sent if isinstance(message, Busy) and message.id == ID]
     assert router.submit_call(id=THIRD_ID) == [(CALLER, Busy(id=THIRD_ID, session="one"))]
-    assert router.receive(CALLER, Ping(number=9)) == [], (
-        "who looks for a router waits for the next one"
-    )
+    assert router.receive(CALLER, Ping(number=9)) == [], "a closing router sends no PONG"
     outcome = Result(id=ID, replica="add.one")
     assert router.receive(REPLICA_1, outcome) == [(CALLER, outcome)]
 
@@ -1162,7 +1158,7 @@ def test_an_ending_router_returns_waiting_calls_and_keeps_running_ones() -> None
 # Two routers for a moment
 
 
-def test_a_call_is_not_handed_out_before_its_caller_has_echoed() -> None:
+def test_a_call_is_not_dispatched_before_its_caller_has_echoed() -> None:
     router = RouterHarness()
     router.join_replica()
     assert dispatched(router.submit_call()) == []
@@ -1172,7 +1168,7 @@ def test_a_call_is_not_handed_out_before_its_caller_has_echoed() -> None:
     assert dispatched(router.receive(CALLER, Ping(number=3, echo=pong.stamp))) == [(REPLICA_1, ID)]
 
 
-def test_a_call_is_handed_out_within_a_while_of_sending_the_pong_that_was_echoed() -> None:
+def test_a_caller_s_attachment_expires_counted_from_the_pong_that_it_echoed() -> None:
     for late, expected in ((-0.01, [(REPLICA_1, ID)]), (0.01, [])):
         router = RouterHarness()
         ((_, pong),) = router.receive(CALLER, Ping(number=1))
@@ -1184,7 +1180,7 @@ def test_a_call_is_handed_out_within_a_while_of_sending_the_pong_that_was_echoed
         assert dispatched(router.join_replica()) == expected
 
 
-def test_another_callers_echo_counts_for_nothing() -> None:
+def test_another_callers_echo_is_ignored() -> None:
     router = RouterHarness()
     router.join_replica()
     router.submit_call()
@@ -1228,7 +1224,7 @@ def test_removing_the_function_of_a_stalled_call_does_no_harm() -> None:
     assert errors(router.feed(Catalogue({}))) == [(CALLER, "function_not_found", True)]
 
 
-def test_a_stalled_call_stays_its_callers_behind_another_connection() -> None:
+def test_a_stalled_call_is_dispatched_when_its_caller_attaches_on_another_connection() -> None:
     router = with_queued_call()
     router.advance(ATTACHMENT_TTL_S)
     router.join_replica()
@@ -1263,7 +1259,7 @@ def test_a_caller_that_stalls_for_seconds_loses_nothing() -> None:
     assert dispatched(router.attach_caller()) == [(REPLICA_1, ID)]
 
 
-def test_a_caller_that_was_given_up_may_come_back_with_calls_that_waited() -> None:
+def test_a_lost_caller_can_resend_calls_that_were_only_queued() -> None:
     router = with_queued_call()
     router.advance(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S)
     router.join_replica()
@@ -1271,7 +1267,7 @@ def test_a_caller_that_was_given_up_may_come_back_with_calls_that_waited() -> No
     assert dispatched(router.submit_call(resend=True, routers={"one": 1})) == [(REPLICA_1, ID)]
 
 
-def test_a_caller_that_was_given_up_hears_of_calls_that_ran() -> None:
+def test_a_lost_caller_that_resends_a_started_call_gets_replica_lost() -> None:
     router = with_running_call()
     router.advance_with_pings(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, replicas=[REPLICA_1])
     assert errors(router.submit_call(resend=True)) == [(CALLER, "replica_lost", False)]
@@ -1280,7 +1276,7 @@ def test_a_caller_that_was_given_up_hears_of_calls_that_ran() -> None:
 # PING and PONG
 
 
-def test_a_ping_is_answered_with_its_number_the_epoch_and_a_new_stamp() -> None:
+def test_a_pong_has_the_ping_s_number_the_epoch_and_a_new_stamp() -> None:
     router = RouterHarness()
     ((peer, first),) = router.receive(CALLER, Ping(number=7))
     ((_, second),) = router.receive(CALLER, Ping(number=8))
@@ -1291,7 +1287,7 @@ def test_a_ping_is_answered_with_its_number_the_epoch_and_a_new_stamp() -> None:
     assert second.stamp != first.stamp
 
 
-def test_a_lost_replica_hears_that_the_router_doesnt_know_it() -> None:
+def test_a_lost_replica_s_pong_says_that_it_is_unknown() -> None:
     router = RouterHarness()
     router.join_replica()
     ((_, pong),) = router.receive(REPLICA_1, Ping(number=0))
@@ -1364,14 +1360,14 @@ def test_a_replica_with_a_call_is_busy_and_gets_no_other() -> None:
     assert router.status().queued_bytes == sum(map(len, encode(a_call(OTHER_ID))[1:]))
 
 
-def test_an_answer_frees_a_slot_of_a_replica_that_stays() -> None:
+def test_a_result_frees_a_slot_of_a_reusable_replica() -> None:
     router = with_sent_call()
     router.submit_call(id=OTHER_ID)
     router.receive(REPLICA_1, Accept(id=ID))
     assert dispatched(router.receive(REPLICA_1, Result(id=ID))) == [(REPLICA_1, OTHER_ID)]
 
 
-def test_an_answer_frees_nothing_of_a_replica_that_leaves() -> None:
+def test_a_result_frees_no_slot_of_a_draining_replica() -> None:
     router = with_running_call()
     router.submit_call(id=OTHER_ID)
     assert dispatched(router.receive(REPLICA_1, Result(id=ID))) == []
@@ -1406,7 +1402,7 @@ def test_silent_peers_get_a_ping_once_a_second() -> None:
     assert sorted(router.pinged) == [CALLER, CALLER, REPLICA_1]
 
 
-def test_an_idle_caller_is_left_alone() -> None:
+def test_an_idle_caller_gets_no_ping() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.advance(LOST_AFTER_S)
@@ -1423,14 +1419,14 @@ def test_an_unreachable_replica_that_joins_again_in_time_keeps_its_call() -> Non
     assert router.receive(REPLICA_1, outcome) == [(CALLER, outcome)]
 
 
-def test_an_unreachable_replica_that_doesnt_is_lost_soon() -> None:
+def test_an_unreachable_replica_that_does_not_rejoin_is_lost_soon() -> None:
     router = with_running_call()
     router.feed(Unreachable(REPLICA_1))
     sent = router.advance_with_pings(REPLICA_RECONNECT_GRACE_S + 2 * SWEEP_INTERVAL_S, CALLER)
     assert errors(sent) == [(CALLER, "replica_lost", False)]
 
 
-def test_a_replica_that_leaves_gets_no_call_and_is_forgotten() -> None:
+def test_a_draining_replica_gets_no_call_and_is_forgotten() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica()
@@ -1439,7 +1435,7 @@ def test_a_replica_that_leaves_gets_no_call_and_is_forgotten() -> None:
     assert dispatched(router.submit_call()) == []
 
 
-def test_a_replica_that_leaves_with_its_call_is_shown_until_the_end() -> None:
+def test_a_draining_replica_with_its_call_is_shown_until_the_end() -> None:
     router = with_running_call()
     assert router.status().busy == 1
     router.receive(REPLICA_1, Result(id=ID))
@@ -1447,7 +1443,7 @@ def test_a_replica_that_leaves_with_its_call_is_shown_until_the_end() -> None:
     assert router.status().replicas == []
 
 
-def test_a_replica_with_a_direct_call_is_shown_as_leaving() -> None:
+def test_a_replica_with_a_direct_call_is_shown_as_draining() -> None:
     router = RouterHarness()
     router.join_replica()
     router.receive(REPLICA_1, bye(REPLICA_1, OTHER_ID))
@@ -1469,7 +1465,7 @@ def test_a_duplicate_ready_changes_nothing() -> None:
     assert dispatched(router.submit_call(id=OTHER_ID)) == []
 
 
-def test_a_ready_that_crosses_a_call_leads_to_a_question_and_no_second_run() -> None:
+def test_a_ready_that_crosses_a_call_leads_to_a_query_and_no_second_run() -> None:
     router = with_sent_call()
     router.submit_call(id=OTHER_ID)
     sent = router.join_replica()
@@ -1478,7 +1474,7 @@ def test_a_ready_that_crosses_a_call_leads_to_a_question_and_no_second_run() -> 
     assert router.phase() == "sent"
 
 
-def test_a_call_that_never_arrived_is_handed_out_again_on_the_replicas_word() -> None:
+def test_a_call_that_never_arrived_is_dispatched_again_after_the_replica_s_busy() -> None:
     router = with_sent_call()
     router.join_replica()
     assert dispatched(router.receive(REPLICA_1, Busy(id=ID))) == [(REPLICA_1, ID)]
@@ -1561,7 +1557,7 @@ def test_a_replica_with_another_protocol_never_gets_a_call() -> None:
     assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, OTHER_ID)]
 
 
-def test_a_router_that_slept_loses_no_peer() -> None:
+def test_a_router_that_was_suspended_loses_no_peer() -> None:
     router = with_running_call()
     router.now += LOST_AFTER_S + 1
     assert router.feed(Tick()) == []
@@ -1579,7 +1575,7 @@ def backoff_s(sent: list[tuple[bytes, Message]]) -> float:
     return ack.wait_ms / 1000
 
 
-def test_a_replica_with_a_broken_handler_is_told_to_wait() -> None:
+def test_a_replica_with_a_broken_handler_gets_a_backoff() -> None:
     router = RouterHarness()
     sent = router.receive(REPLICA_1, load_failed())
     assert sent == [
@@ -1597,7 +1593,7 @@ def test_a_replica_killed_while_loading_restarts_at_once_and_fails_no_call() -> 
     assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, ID)]
 
 
-def test_repeated_kills_while_loading_are_no_accident() -> None:
+def test_repeated_kills_while_loading_count_as_a_load_failure() -> None:
     router = with_queued_call()
     for _ in range(MAX_TRANSIENT_KILLS):
         assert errors(router.receive(REPLICA_1, load_failed(killed=True))) == []
@@ -1610,7 +1606,7 @@ def test_repeated_kills_while_loading_are_no_accident() -> None:
     assert backoff_s(sent) == LOAD_FAILURE_DELAY_S
 
 
-def test_a_loaded_replica_proves_that_kills_were_accidents() -> None:
+def test_a_replica_that_loads_resets_the_count_of_kills_while_loading() -> None:
     router = RouterHarness()
     for _ in range(3 * MAX_TRANSIENT_KILLS):
         assert backoff_s(router.receive(REPLICA_1, load_failed(killed=True))) == 0
@@ -1619,7 +1615,7 @@ def test_a_loaded_replica_proves_that_kills_were_accidents() -> None:
         router.receive(REPLICA_2, bye(REPLICA_2))
 
 
-def test_replicas_that_go_on_failing_wait_longer_and_longer() -> None:
+def test_the_backoff_after_load_failures_doubles_up_to_its_maximum() -> None:
     router = RouterHarness()
     waits = []
     for _ in range(6):
@@ -1636,14 +1632,14 @@ def test_many_failures_at_once_double_the_wait_once() -> None:
     ] == [LOAD_FAILURE_DELAY_S] * 3
 
 
-def test_the_waits_never_overflow() -> None:
+def test_the_load_backoff_never_overflows() -> None:
     router = RouterHarness()
     for _ in range(3000):
         assert backoff_s(router.receive(REPLICA_1, load_failed())) <= MAX_LOAD_BACKOFF_S
         router.now += MAX_LOAD_BACKOFF_S
 
 
-def test_a_failed_replica_isnt_asked_again() -> None:
+def test_a_failed_replica_is_not_asked_to_send_ready_again() -> None:
     router = RouterHarness()
     router.receive(REPLICA_1, load_failed())
     ((_, pong),) = router.receive(REPLICA_1, Ping(number=0))
@@ -1651,7 +1647,7 @@ def test_a_failed_replica_isnt_asked_again() -> None:
     assert pong.known
 
 
-def test_callers_that_wait_hear_why_the_function_cant_load() -> None:
+def test_queued_calls_fail_with_the_load_error() -> None:
     router = with_queued_call()
     sent = router.receive(REPLICA_1, load_failed())
     assert errors(sent) == [(CALLER, "init_failed", True)]
@@ -1659,7 +1655,7 @@ def test_callers_that_wait_hear_why_the_function_cant_load() -> None:
     assert error(sent).traceback == "Traceback"
 
 
-def test_later_callers_hear_of_the_failure_at_once() -> None:
+def test_new_calls_fail_at_once_after_a_load_failure() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.receive(REPLICA_1, load_failed())
@@ -1702,7 +1698,7 @@ def test_an_idle_replica_that_fails_returns_its_call() -> None:
 # Bounds
 
 
-def test_a_full_queue_says_so() -> None:
+def test_a_full_queue_rejects_calls_with_queue_full() -> None:
     router = RouterHarness(limits=Limits(queue=2))
     for n in range(2):
         router.submit_call(id=f"{n:032x}")
@@ -1734,7 +1730,7 @@ def test_the_open_calls_of_a_caller_are_limited() -> None:
     assert router.submit_call(OTHER_CALLER, id=OTHER_ID) == []
 
 
-def test_a_call_that_goes_back_to_a_full_queue_is_taken() -> None:
+def test_a_call_is_requeued_even_if_the_queue_is_full() -> None:
     router = RouterHarness(limits=Limits(queue=1))
     router.attach_caller()
     router.join_replica()
@@ -1744,7 +1740,7 @@ def test_a_call_that_goes_back_to_a_full_queue_is_taken() -> None:
     assert router.status().queued == 2
 
 
-def test_nothing_is_left_of_calls_that_are_over() -> None:
+def test_ended_calls_leave_no_state_behind() -> None:
     router = RouterHarness()
     router.attach_caller()
     for n in range(3000):
@@ -1866,7 +1862,7 @@ def test_an_unknown_name_is_an_error_with_a_suggestion(name: str, hint: str) -> 
     assert name not in router.core.status(router.now)
 
 
-def test_a_function_that_was_made_a_moment_ago_is_waited_for() -> None:
+def test_a_call_waits_for_a_function_that_was_just_deployed() -> None:
     router = with_functions(sub=[])
     assert router.submit_call(function="add") == []
     assert router.feed(Catalogue({"sub": [], "shop_add": ["add"]})) == []
@@ -1927,7 +1923,7 @@ def test_calls_of_a_removed_function_end_with_an_error() -> None:
     assert "add" not in router.core.status(router.now)
 
 
-def test_long_polls_hear_when_nothing_is_left_of_a_removed_function() -> None:
+def test_long_polls_return_when_a_removed_function_s_status_is_dropped() -> None:
     router = with_functions(add=[])
     router.join_replica()
     router.feed(Catalogue({}, changed=["add"]))
@@ -1962,7 +1958,7 @@ def test_a_canary_gets_its_share_while_it_has_free_slots() -> None:
     assert len(some) == 100
     assert 15 < some.count(REPLICA_2) <= 30
     more = replicas_chosen(100, 200)
-    assert len(more) == 100, "nobody waits for it when it is full"
+    assert len(more) == 100, "calls don't wait for a full canary"
     assert some.count(REPLICA_2) + more.count(REPLICA_2) == 30
 
 
@@ -2017,7 +2013,7 @@ def test_known_names_have_no_such_limit() -> None:
     assert router.submit_call(id=OTHER_ID, function="sub") == []
 
 
-# Functions whose replicas can't come here
+# Unrouted functions, whose replicas lack the router's key
 
 
 UNROUTED = Catalogue({"add": ["a"], "sub": []}, frozenset({"add"}))
@@ -2042,7 +2038,7 @@ def test_new_calls_of_an_unrouted_function_end_at_once(name: str) -> None:
     assert router.submit_call(id=OTHER_ID, function="sub") == []
 
 
-def test_a_call_that_may_have_run_is_not_safe_to_repeat() -> None:
+def test_a_resent_call_of_an_unrouted_function_is_not_retry_safe() -> None:
     router = RouterHarness(is_established=False)
     router.attach_caller()
     router.dispatch_log[ID] = None
@@ -2052,7 +2048,7 @@ def test_a_call_that_may_have_run_is_not_safe_to_repeat() -> None:
     assert errors(sent) == [(CALLER, "router_unavailable", False)]
 
 
-def test_calls_of_a_jobs_process_that_can_t_run_end_at_once_with_the_reason() -> None:
+def test_calls_of_a_job_service_that_can_t_run_end_at_once_with_the_reason() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.submit_call(function="funker.jobs")
@@ -2072,7 +2068,7 @@ def test_calls_of_a_jobs_process_that_can_t_run_end_at_once_with_the_reason() ->
     assert dispatched(router.submit_call(id=third, function="funker.jobs")) == [(REPLICA_1, third)]
 
 
-def test_a_replica_that_comes_all_the_same_is_given_calls() -> None:
+def test_a_replica_of_an_unrouted_function_that_joins_anyway_gets_calls() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.feed(UNROUTED)

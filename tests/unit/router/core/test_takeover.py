@@ -28,14 +28,14 @@ RESPONDING, LISTENING, CLOSED, SILENT = ControlPort
 def seconds_until_takeover(
     standby: Standby, *ports: ControlPort, begin: float = 0.0, ahead: int = 0
 ) -> float:
-    """Return after how many seconds of such looks the standby takes over; infinite: never."""
+    """Probe four times a second with this result. Return when the standby takes over, if ever."""
     for probe in range(1000):
         if standby.should_take_over(ports, begin + probe / 4, ahead=ahead):
             return probe / 4
     return float("inf")
 
 
-def test_where_every_node_refuses_the_connection_the_first_look_is_enough() -> None:
+def test_a_standby_takes_over_at_the_first_probe_if_all_nodes_refuse_the_connection() -> None:
     assert seconds_until_takeover(Standby(), CLOSED) == 0
     assert seconds_until_takeover(Standby()) == 0, "it is alone"
 
@@ -48,7 +48,7 @@ def test_several_standbys_take_over_one_after_the_other() -> None:
     )
 
 
-def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
+def test_a_router_that_responds_or_is_slow_is_never_replaced() -> None:
     assert seconds_until_takeover(Standby(), RESPONDING, CLOSED) == float("inf")
     busy = Standby()
     for second in range(300):
@@ -56,7 +56,7 @@ def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
         assert not busy.should_take_over([port], second)
 
 
-def test_a_router_that_hangs_is_replaced_in_the_end() -> None:
+def test_a_router_that_hangs_is_replaced_after_a_timeout() -> None:
     assert seconds_until_takeover(Standby(), LISTENING) == HUNG_TIMEOUT_S
 
 
@@ -67,7 +67,7 @@ def test_a_node_that_gives_no_reply_is_lost_after_seconds() -> None:
     assert seconds_until_takeover(standby, SILENT, begin=0.25) == UNREACHABLE_TIMEOUT_S - 0.25
 
 
-def test_a_single_silent_look_after_slow_answers_proves_nothing() -> None:
+def test_one_unanswered_probe_of_a_slow_router_causes_no_takeover() -> None:
     standby = Standby()
     assert seconds_until_takeover(standby, LISTENING, begin=0) == HUNG_TIMEOUT_S
     standby = Standby()
@@ -76,17 +76,17 @@ def test_a_single_silent_look_after_slow_answers_proves_nothing() -> None:
     assert not standby.should_take_over([SILENT], 20)
 
 
-def test_time_without_a_processor_proves_nothing() -> None:
+def test_time_in_which_the_standby_was_suspended_does_not_count_as_silence() -> None:
     standby = Standby()
     assert not standby.should_take_over([RESPONDING], 0)
-    assert not standby.should_take_over([SILENT], 100), "this router has slept, not the other"
+    assert not standby.should_take_over([SILENT], 100), "the standby itself was suspended"
     assert MAX_SILENCE_PER_PROBE_S < UNREACHABLE_TIMEOUT_S
 
 
 def probes_under_load(rng: random.Random) -> Iterator[tuple[float, ControlPort]]:
-    """Five minutes in which both routers get little processor time.
+    """Yield five minutes of probes while both routers get little CPU time.
 
-    Looks and answers come late, and now and then packets are lost for a moment.
+    Probes and responses come late, and now and then packets are lost for a moment.
     """
     now = responded_at = lost_until = 0.0
     while now < 300:
@@ -104,7 +104,7 @@ def probes_under_load(rng: random.Random) -> Iterator[tuple[float, ControlPort]]
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=case_count(1000))
-def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int) -> None:
+def test_no_live_router_is_replaced_in_five_minutes_on_busy_machines(seed: int) -> None:
     standby = Standby()
     for now, port in probes_under_load(random.Random(seed)):
         assert not standby.should_take_over([port, CLOSED], now)
@@ -113,12 +113,12 @@ def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int
 @pytest.mark.parametrize(
     "catalogue_ages", [(1.0, 1.0), (0.0, STALE_CATALOGUE_MARGIN_S + 1), (float("inf"), 0.0)]
 )
-def test_exactly_one_of_two_serving_routers_leaves(catalogue_ages: tuple[float, float]) -> None:
+def test_exactly_one_of_two_active_routers_steps_down(catalogue_ages: tuple[float, float]) -> None:
     one, other = ActiveRouter("a", catalogue_ages[0]), ActiveRouter("b", catalogue_ages[1])
     assert should_step_down(one, [other]) is not should_step_down(other, [one])
 
 
-def test_the_router_without_the_reconciler_leaves() -> None:
+def test_the_router_with_a_stale_catalogue_steps_down() -> None:
     assert should_step_down(
         ActiveRouter("a", STALE_CATALOGUE_MARGIN_S + 2), [ActiveRouter("b", 1.0)]
     )

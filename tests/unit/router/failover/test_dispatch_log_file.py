@@ -21,7 +21,7 @@ ID, OTHER_ID = "1d" * 16, "0d" * 16
 REPLICA_1, REPLICA_2 = b"R" + b"aa" * 16, b"R" + b"bb" * 16
 
 
-def test_the_next_router_knows_which_replica_a_call_was_given_to_last(tmp_path: Path) -> None:
+def test_the_next_router_knows_which_replica_a_call_was_last_dispatched_to(tmp_path: Path) -> None:
     first = DispatchLogFile(tmp_path, ROUTER_1)
     first.append(ID, REPLICA_1, 7)
     first.append(ID, REPLICA_2, 7)
@@ -32,7 +32,7 @@ def test_the_next_router_knows_which_replica_a_call_was_given_to_last(tmp_path: 
     assert second.find({ROUTER_1: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
 
 
-def test_a_requeued_call_counts_as_not_handed_out_for_every_router(
+def test_a_requeued_call_counts_as_not_dispatched_for_every_router(
     tmp_path: Path,
 ) -> None:
     first = DispatchLogFile(tmp_path, ROUTER_1)
@@ -51,7 +51,7 @@ def test_a_requeued_call_counts_as_not_handed_out_for_every_router(
     assert dispatch.peer == REPLICA_2
 
 
-def test_notes_written_later_are_found_too(tmp_path: Path) -> None:
+def test_entries_written_later_are_found_too(tmp_path: Path) -> None:
     first, second = DispatchLogFile(tmp_path, ROUTER_1), DispatchLogFile(tmp_path, ROUTER_2)
     assert second.find({ROUTER_1: 1}, ID, 0.0) == NOT_DISPATCHED
     first.append(ID, REPLICA_1, 1)
@@ -60,7 +60,7 @@ def test_notes_written_later_are_found_too(tmp_path: Path) -> None:
     assert second.find({ROUTER_1: 1, ROUTER_2: 1}, OTHER_ID, 0.0) == ABANDONED
 
 
-def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> None:
+def test_the_next_router_knows_which_results_were_forwarded(tmp_path: Path) -> None:
     first = DispatchLogFile(tmp_path, ROUTER_1)
     first.append(ID, REPLICA_1, 1)
     first.append(OTHER_ID, REPLICA_1, 1)
@@ -71,14 +71,14 @@ def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("epoch", [ROUTER_3, "", "../" + ROUTER_1, "one"])
-def test_a_router_without_notes_leaves_the_call_unknown(tmp_path: Path, epoch: str) -> None:
+def test_a_router_without_a_log_leaves_the_call_unknown(tmp_path: Path, epoch: str) -> None:
     DispatchLogFile(tmp_path, ROUTER_1)
     assert (
         DispatchLogFile(tmp_path / "other", ROUTER_2).find({ROUTER_2: 1, epoch: 1}, ID, 0.0) is None
     )
 
 
-def test_notes_that_may_have_been_written_over_are_unknown(
+def test_entries_that_may_have_been_overwritten_are_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
@@ -91,11 +91,11 @@ def test_notes_that_may_have_been_written_over_are_unknown(
     ] * 4
     assert second.find({ROUTER_1: 16}, OTHER_ID, 0.0) is None
     assert second.find({ROUTER_1: 17}, OTHER_ID, 0.0) == NOT_DISPATCHED, (
-        "it came after all that is missing"
+        "the call is newer than all overwritten entries"
     )
 
 
-def test_notes_overwritten_during_the_copy_count_as_unknown(
+def test_entries_overwritten_during_the_copy_count_as_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
@@ -115,7 +115,7 @@ def test_notes_overwritten_during_the_copy_count_as_unknown(
     assert _LogReader(read_log(tmp_path, ROUTER_1)).find(OTHER_ID, 5) is None
 
 
-def test_only_the_last_routers_notes_are_kept(tmp_path: Path) -> None:
+def test_only_the_last_routers_logs_are_kept(tmp_path: Path) -> None:
     for n in range(MAX_ROUTER_LOGS + 3):
         DispatchLogFile(tmp_path, f"{n:032x}")
     assert len(list(tmp_path.iterdir())) == MAX_ROUTER_LOGS

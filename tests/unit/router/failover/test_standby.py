@@ -33,7 +33,7 @@ def port() -> Iterator[int]:
         server.shutdown()
 
 
-def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
+def test_clients_of_a_standby_reach_the_active_router(port: int) -> None:
     with Forwarder(STANDBY_HOST, port) as forwarder:
         forwarder.forward_to(ACTIVE_HOST)
         with socket.create_connection((STANDBY_HOST, port), timeout=WAIT_TIMEOUT_S) as client:
@@ -42,7 +42,9 @@ def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
     assert first_listening([STANDBY_HOST], port) == "", "the port is free for the router itself"
 
 
-def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: int) -> None:
+def test_connections_are_held_without_an_active_router_and_closed_when_one_appears(
+    port: int,
+) -> None:
     with Forwarder(STANDBY_HOST, port) as forwarder:
         forwarder.forward_to("")
         with socket.create_connection((STANDBY_HOST, port), timeout=WAIT_TIMEOUT_S) as client:
@@ -51,7 +53,7 @@ def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: 
             assert client.recv(1) == b""
 
 
-def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(port: int) -> None:
+def test_a_standby_holds_connections_while_the_active_router_is_unreachable(port: int) -> None:
     """A client that is disconnected again and again concludes that the router has another key."""
     with Forwarder(STANDBY_HOST, port) as forwarder:
         forwarder.forward_to("127.0.0.3")
@@ -63,7 +65,7 @@ def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(por
             assert client.recv(1) == b""
 
 
-def test_of_several_addresses_the_first_that_answers_is_taken(port: int) -> None:
+def test_of_several_addresses_the_first_that_listens_is_chosen(port: int) -> None:
     assert first_listening([STANDBY_HOST, ACTIVE_HOST], port) == ACTIVE_HOST
     assert first_listening([STANDBY_HOST], port) == ""
 

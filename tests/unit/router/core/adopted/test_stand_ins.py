@@ -113,7 +113,7 @@ def test_a_starting_task_is_probed_only_while_no_other_serves():
     assert router.tasks_to_probe() == ["t2"]
 
 
-def test_a_leaving_task_drains_and_can_return():
+def test_a_draining_task_has_its_leases_recalled_and_can_return_to_service():
     router = with_granted_lease()
     assert router.report_tasks(TASK_1._replace(is_leaving=True)) == [(GATEWAY, Cancel(id=ID))]
     assert (router.lease(OTHER_ID), router.wiki.draining) == ([], 1)
@@ -123,7 +123,7 @@ def test_a_leaving_task_drains_and_can_return():
     assert (router.wiki.draining, router.wiki.inflight) == (0, 2)
 
 
-def test_a_drained_task_leaves_with_its_last_lease():
+def test_a_drained_task_is_removed_with_its_last_lease():
     router = with_granted_lease()
     router.report_tasks(TASK_1._replace(is_leaving=True))
     router.release()
@@ -184,7 +184,7 @@ def test_a_lease_moves_to_the_next_router():
     assert new.wiki.inflight == 0
 
 
-def test_addresses_need_a_check_while_the_reconciler_is_silent():
+def test_a_lease_s_address_is_marked_stale_while_the_reconciler_is_silent():
     router = AdoptingRouter(TASK_1)
     router.report_probe(TASK_1)
     assert not grants(router.lease())[0]["is_stale"]
@@ -212,7 +212,7 @@ def test_only_the_proxy_port_reaches_an_adopted_service_and_nothing_else(peer, f
     assert message in error.message
 
 
-def test_no_replica_can_join_under_its_name_and_only_gateways_report():
+def test_no_replica_can_join_as_an_adopted_service_and_only_gateways_report_probes():
     router = AdoptingRouter(TASK_1)
     router.receive(CLIENT, Probed(task="t1"))
     router.receive(CLIENT, Provided(proxy="10.0.1.2", loaded=True, body=b"wiki"))

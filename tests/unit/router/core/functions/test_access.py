@@ -41,7 +41,7 @@ def access() -> Access:
         ("gateway", "", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION}),
-        # A job has the rights of its submitter, and may report its end to him.
+        # A job has the rights of its submitter, and may send its callback.
         ("jobs", "", ANONYMOUS_OWNER, {"open", ASYNC, SIGN_IN, CALLBACK}),
         ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION, CALLBACK}),
         ("jobs", "", "gone", {"open", ASYNC, SIGN_IN}),
@@ -85,7 +85,9 @@ def test_no_key_is_refused_before_the_first_catalogue(
     request = (fingerprint(peer), credential, "add", on_behalf_of)
     assert access.check_call(*request) is UNDECIDED
     access.update(KEYS, (), is_cached=True)
-    assert access.check_call(*request) is UNDECIDED, "the key may be newer than what is recalled"
+    assert access.check_call(*request) is UNDECIDED, (
+        "the key may be newer than the cached catalogue"
+    )
     access.has_all_tokens = True
     access.update(KEYS[:1], ())
     refusal = access.check_call(*request)
@@ -93,7 +95,7 @@ def test_no_key_is_refused_before_the_first_catalogue(
     assert (refusal.code, refusal.retry_safe) == ("unauthorized", True)
 
 
-def test_a_token_that_only_its_replica_knows_is_awaited_after_a_restart() -> None:
+def test_a_call_with_a_replica_s_token_waits_after_a_restart_until_the_replica_reports_it() -> None:
     access = Access([CONTROL_KEY])
     access.update(KEYS, (), is_cached=True)
     access.update(KEYS, ())
@@ -155,7 +157,7 @@ def test_a_job_gets_only_the_grants_that_all_keys_of_its_name_have(
     ("peer", "name", "grants"),
     [("jobs", "shop", ("bill",)), ("jobs", "gone", ()), ("web", "shop", ()), ("nobody", "web", ())],
 )
-def test_only_the_jobs_process_learns_the_grants_of_a_key(
+def test_only_the_job_service_learns_the_grants_of_a_key(
     access: Access, peer: str, name: str, grants: tuple[str, ...]
 ) -> None:
     assert access.grants(fingerprint(peer), name) == grants
@@ -199,7 +201,7 @@ def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[
         ("web", "shop's", "shop", "web"),
     ],
 )
-def test_only_a_gateway_and_the_jobs_process_call_under_another_name(
+def test_only_a_gateway_and_the_job_service_call_under_another_name(
     access: Access, peer: str, credential: str, on_behalf_of: str, name: str
 ) -> None:
     assert access.caller(fingerprint(peer), credential, on_behalf_of) == name

@@ -46,7 +46,7 @@ def reported_fields(reports: ReconcilerReports, function: str) -> dict[str, Any]
     return {k: v for k, v in status.to_json().items() if k not in before or k == "scaling"}
 
 
-def test_a_snapshot_has_names_and_reports() -> None:
+def test_a_snapshot_is_parsed_into_a_catalogue_and_the_functions_status_fields() -> None:
     reports = ReconcilerReports()
     policy = CallPolicy(idempotent=True, retries=3, backoff=0.5, max_inflight=7, max_body=99)
     catalogue = reports.update(snapshot_body(shop_add=ADD), 5.0)
@@ -78,7 +78,7 @@ def test_a_snapshot_has_names_and_reports() -> None:
     }
 
 
-def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
+def test_a_function_counts_as_changed_unless_only_its_scaling_report_differs() -> None:
     reports = ReconcilerReports()
 
     def changed(**functions) -> list[str]:

@@ -102,7 +102,7 @@ def test_jobs_and_large_calls_wait_in_the_router(fields: dict[str, Any]) -> None
     assert router.phase(IDS[2]) == "queued"
 
 
-def test_a_replica_leaves_the_others_their_share() -> None:
+def test_a_replica_prefetches_only_its_fair_share_of_the_queue() -> None:
     router = with_busy_replica(calls=7, prefetch=16)
     assert dispatched(router.join_replica(REPLICA_2, prefetch=16)) == [(REPLICA_2, IDS[1])]
     assert finish(router, 0) == IDS[2:5]
@@ -127,7 +127,7 @@ def test_a_draining_replica_gets_no_more_calls() -> None:
 
 
 @pytest.mark.parametrize("trigger", ["the next call", "the sweep", "BYE", "the router's shutdown"])
-def test_the_ack_for_a_busy_replica_waits_for(trigger: str) -> None:
+def test_the_ack_for_a_busy_replica_is_deferred_until_a_trigger(trigger: str) -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(prefetch=4, many_acks=True)

@@ -35,7 +35,7 @@ IDS = [f"{n:032x}" for n in range(40)]
 
 
 def router_with(*replicas: bytes, slots: int = 2, calls: int = 0, **policy) -> RouterHarness:
-    """A function with these rules, its replicas, and its calls."""
+    """Return a router with a function of this policy, its replicas, and its calls."""
     router = RouterHarness()
     catalogue = Catalogue(
         {"add": ()}, desired_replicas={"add": len(replicas)}, policies={"add": CallPolicy(**policy)}
@@ -58,7 +58,7 @@ def calls_at(router: RouterHarness, replica: bytes = REPLICA_1) -> list[str]:
     return [id for id in row.calls if router.phase(id) in ("sent", "running")]
 
 
-# Several places
+# Several slots
 
 
 def test_a_replica_has_a_call_for_each_slot_and_an_outcome_frees_a_slot() -> None:
@@ -69,7 +69,7 @@ def test_a_replica_has_a_call_for_each_slot_and_an_outcome_frees_a_slot() -> Non
     assert router.status().inflight == 1
 
 
-def test_calls_go_to_replicas_in_turn() -> None:
+def test_calls_go_to_replicas_round_robin() -> None:
     router = router_with(REPLICA_1, REPLICA_2, calls=4)
     assert (calls_at(router, REPLICA_1), calls_at(router, REPLICA_2)) == (
         [IDS[0], IDS[2]],
@@ -77,7 +77,7 @@ def test_calls_go_to_replicas_in_turn() -> None:
     )
 
 
-def test_an_outcome_that_is_repeated_frees_no_place_twice() -> None:
+def test_a_duplicate_outcome_does_not_free_a_slot_twice() -> None:
     router = router_with(REPLICA_1, calls=6)
     router.receive(REPLICA_1, Result(id=IDS[0]))
     for _ in range(3):
@@ -99,7 +99,7 @@ def test_a_reconnected_replica_has_the_free_slots_that_it_reports() -> None:
     assert dispatched(router.receive(REPLICA_1, Result(id=IDS[2]))) == [(REPLICA_1, IDS[6])]
 
 
-def test_a_new_router_finds_out_which_places_are_free() -> None:
+def test_a_new_router_finds_out_which_slots_are_free() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.join_replica(slots=2, free=0, held=(ID, OTHER_ID))
@@ -124,7 +124,7 @@ def test_a_cancelled_call_keeps_its_slot_until_the_replica_reports_its_end() -> 
 # Slots taken by direct calls
 
 
-def test_a_busy_replica_gets_the_call_again_after_a_rest_and_not_at_once() -> None:
+def test_a_call_refused_with_busy_is_dispatched_again_after_a_backoff() -> None:
     router = router_with(REPLICA_1, calls=2)
     assert dispatched(router.receive(REPLICA_1, busy(IDS[1]))) == []
     assert router.phase(IDS[1]) == "queued"
@@ -132,7 +132,7 @@ def test_a_busy_replica_gets_the_call_again_after_a_rest_and_not_at_once() -> No
     assert dispatched(router.advance(BUSY_BACKOFF_S)) == [(REPLICA_1, IDS[1])]
 
 
-def test_a_replica_that_stays_busy_is_asked_ever_more_rarely() -> None:
+def test_a_replica_that_stays_busy_is_retried_with_increasing_backoff() -> None:
     router = router_with(REPLICA_1, slots=1, calls=1)
     attempts = 0
     end = router.now + 10
@@ -146,14 +146,14 @@ def test_a_replica_that_stays_busy_is_asked_ever_more_rarely() -> None:
     assert 30 <= attempts <= 10 / BUSY_BACKOFF_MAX_S + 10
 
 
-def test_calls_that_cross_with_a_busy_count_as_a_single_refusal() -> None:
+def test_busy_replies_to_calls_that_were_sent_together_increase_the_backoff_once() -> None:
     router = router_with(REPLICA_1, slots=8, calls=8)
     for id in IDS[:8]:
         router.receive(REPLICA_1, busy(id))
     assert [id for _, id in dispatched(router.advance(1.5 * BUSY_BACKOFF_S))] == [IDS[7]]
 
 
-def test_a_busy_that_comes_after_the_calls_end_frees_its_place_too() -> None:
+def test_a_busy_that_comes_after_the_calls_end_frees_its_slot_too() -> None:
     router = router_with(REPLICA_1, slots=1, calls=1)
     router.receive(CALLER, Cancel(id=IDS[0]))
     router.advance(1)
@@ -163,7 +163,7 @@ def test_a_busy_that_comes_after_the_calls_end_frees_its_place_too() -> None:
     assert dispatched(router.advance(2 * BUSY_BACKOFF_S)) == [(REPLICA_1, IDS[1])]
 
 
-def test_a_call_that_comes_back_past_its_deadline_is_not_handed_out_again() -> None:
+def test_a_call_refused_after_its_deadline_is_not_dispatched_again() -> None:
     router = router_with(REPLICA_1, REPLICA_2, slots=1)
     router.submit_call(id=ID, deadline_ms=100)
     router.advance(0.2)
@@ -172,11 +172,11 @@ def test_a_call_that_comes_back_past_its_deadline_is_not_handed_out_again() -> N
     assert dispatched(sent) == []
 
 
-def test_a_call_isnt_sent_to_a_replica_with_an_open_question_about_the_call() -> None:
-    """The replica's BUSY to the second question would count as a refusal, while the call runs."""
+def test_a_call_is_not_dispatched_to_a_replica_with_a_pending_query_about_it() -> None:
+    """The replica's BUSY to the second query would count as a refusal, while the call runs."""
     router = router_with(REPLICA_1, slots=1, calls=1)
     router.submit_call(id=IDS[0], resend=True)
-    router.join_replica(slots=1)  # the replica doesn't have the call, and was asked twice
+    router.join_replica(slots=1)  # it lacks the call, and was queried twice
     assert dispatched(router.receive(REPLICA_1, busy(IDS[0]))) == []
     assert dispatched(router.advance_with_pings(1, CALLER, replicas=[REPLICA_1])) == []
     assert router.receive(REPLICA_1, busy(IDS[0])) == []
@@ -185,7 +185,7 @@ def test_a_call_isnt_sent_to_a_replica_with_an_open_question_about_the_call() ->
     ]
 
 
-def test_an_old_unanswered_question_no_longer_keeps_a_replica_from_the_call() -> None:
+def test_a_query_that_has_timed_out_no_longer_blocks_dispatching_to_its_replica() -> None:
     router = router_with(REPLICA_1, slots=1, calls=1)
     router.submit_call(id=IDS[0], resend=True)
     router.join_replica(slots=1)
@@ -195,7 +195,7 @@ def test_an_old_unanswered_question_no_longer_keeps_a_replica_from_the_call() ->
     ) == [(REPLICA_1, IDS[0])]
 
 
-def test_a_call_with_an_open_question_goes_to_another_replica() -> None:
+def test_a_call_with_a_pending_query_goes_to_another_replica() -> None:
     router = router_with(REPLICA_1, slots=1, calls=1)
     router.submit_call(id=IDS[0], resend=True)
     router.join_replica(REPLICA_2, slots=1)
@@ -203,13 +203,13 @@ def test_a_call_with_an_open_question_goes_to_another_replica() -> None:
     assert dispatched(router.receive(REPLICA_1, busy(IDS[0]))) == [(REPLICA_2, IDS[0])]
 
 
-def test_an_outcome_ends_the_rest() -> None:
+def test_an_outcome_ends_the_backoff_of_a_busy_replica() -> None:
     router = router_with(REPLICA_1, slots=2, calls=3)
     router.receive(REPLICA_1, busy(IDS[1]))
     assert dispatched(router.receive(REPLICA_1, Result(id=IDS[0]))) == [(REPLICA_1, IDS[1])]
 
 
-def test_places_that_were_taken_are_all_found_again() -> None:
+def test_slots_refused_with_busy_are_all_used_again_after_the_backoff() -> None:
     router = router_with(REPLICA_1, slots=4, calls=4)
     for id in IDS[1:4]:
         router.receive(REPLICA_1, busy(id))
@@ -217,7 +217,7 @@ def test_places_that_were_taken_are_all_found_again() -> None:
     assert len(calls_at(router)) == 4
 
 
-def test_places_that_a_replica_joins_without_are_found() -> None:
+def test_a_replica_that_joins_without_free_slots_gets_a_call_after_a_backoff() -> None:
     router = router_with()
     router.join_replica(slots=2, free=0)
     router.submit_call()
@@ -237,30 +237,30 @@ def test_a_one_shot_replica_that_reconnects_with_its_call_gets_no_other() -> Non
     )
 
 
-def test_a_busy_to_a_question_takes_no_place() -> None:
+def test_a_busy_reply_to_a_query_takes_no_slot() -> None:
     router = router_with(REPLICA_1, calls=1)
     router.join_replica(slots=2, free=2)
     assert dispatched(router.receive(REPLICA_1, busy(IDS[0]))) == [(REPLICA_1, IDS[0])]
 
 
-def test_a_call_that_could_not_be_sent_gives_its_place_back() -> None:
+def test_a_call_that_could_not_be_sent_frees_its_slot() -> None:
     router = router_with(REPLICA_1, slots=1, calls=1)
     router.feed(Unreachable(REPLICA_1, IDS[0]))
     assert router.status().inflight == 0
     assert dispatched(router.join_replica(slots=1, free=1)) == [(REPLICA_1, IDS[0])]
 
 
-# How many at once
+# max_inflight
 
 
-def test_no_more_calls_run_than_may() -> None:
+def test_running_calls_do_not_exceed_max_inflight() -> None:
     router = router_with(REPLICA_1, REPLICA_2, calls=4, max_inflight=3)
     assert router.status().inflight == 3
     assert router.phase(IDS[3]) == "queued"
     assert dispatched(router.receive(REPLICA_2, Result(id=IDS[1]))) == [(REPLICA_2, IDS[3])]
 
 
-def test_orphans_count_as_running_calls() -> None:
+def test_unclaimed_calls_of_an_earlier_router_count_towards_max_inflight() -> None:
     router = router_with(max_inflight=1)
     router.join_replica(slots=2, free=1, held=(ID,))
     assert dispatched(router.submit_call(id=OTHER_ID)) == []
@@ -268,7 +268,7 @@ def test_orphans_count_as_running_calls() -> None:
     assert dispatched(router.receive(REPLICA_1, Result(id=ID))) == [(REPLICA_1, OTHER_ID)]
 
 
-def test_a_higher_limit_lets_calls_go_at_once() -> None:
+def test_raising_max_inflight_dispatches_queued_calls_at_once() -> None:
     router = router_with(REPLICA_1, REPLICA_2, calls=4, max_inflight=1)
     more = Catalogue({"add": ()}, policies={"add": CallPolicy(max_inflight=2)})
     assert len(dispatched(router.feed(more))) == 1
@@ -276,20 +276,20 @@ def test_a_higher_limit_lets_calls_go_at_once() -> None:
 
 
 def _acknowledged(router: RouterHarness) -> list[tuple[bytes, Message]]:
-    return router.receive(CALLER, Ack(id=IDS[0]))  # another router has answered the call
+    return router.receive(CALLER, Ack(id=IDS[0]))  # another router has completed the call
 
 
 @pytest.mark.parametrize(
     "end",
     [
-        pytest.param(lambda router: router.receive(REPLICA_1, Result(id=IDS[0])), id="an answer"),
+        pytest.param(lambda router: router.receive(REPLICA_1, Result(id=IDS[0])), id="a result"),
         pytest.param(
             lambda router: router.receive(
                 REPLICA_1, Error(id=IDS[0], code="function_error", message="no")
             ),
             id="an error",
         ),
-        pytest.param(lambda router: router.receive(REPLICA_1, bye()), id="a farewell"),
+        pytest.param(lambda router: router.receive(REPLICA_1, bye()), id="a BYE"),
         pytest.param(lambda router: router.receive(REPLICA_1, load_failed()), id="a failure"),
         pytest.param(_acknowledged, id="an acknowledgement"),
         pytest.param(
@@ -301,18 +301,18 @@ def _acknowledged(router: RouterHarness) -> list[tuple[bytes, Message]]:
         ),
         pytest.param(
             lambda router: router.join_replica(REPLICA_1, session="ee" * 16),
-            id="another life of the replica",
+            id="a new session of the replica",
         ),
     ],
 )
-def test_however_a_call_ends_the_next_may_run(end) -> None:
+def test_every_way_of_ending_a_call_releases_its_share_of_max_inflight(end) -> None:
     router = router_with(REPLICA_1, REPLICA_2, slots=1, calls=2, max_inflight=1)
     assert calls_at(router) == [IDS[0]]
     assert dispatched(end(router))[:1] in ([(REPLICA_2, IDS[1])], [(REPLICA_2, IDS[0])])
     assert router.status().inflight == 1
 
 
-def test_a_call_without_its_caller_makes_room_for_the_next_call() -> None:
+def test_a_call_whose_caller_is_lost_releases_its_share_of_max_inflight() -> None:
     router = router_with(REPLICA_1, REPLICA_2, slots=1, calls=1, max_inflight=1)
     router.attach_caller(OTHER_CALLER)
     router.submit_call(OTHER_CALLER, id=OTHER_ID)
@@ -321,7 +321,7 @@ def test_a_call_without_its_caller_makes_room_for_the_next_call() -> None:
     ) == [(REPLICA_2, OTHER_ID)]
 
 
-# All of it in any order
+# Random messages
 
 
 @given(
@@ -332,7 +332,7 @@ def test_a_call_without_its_caller_makes_room_for_the_next_call() -> None:
     st.integers(0, 2),
 )
 @settings(max_examples=300, deadline=None)
-def test_places_and_limits_hold_whatever_is_said(
+def test_slot_counts_and_max_inflight_hold_for_random_messages(
     seed: int, slots: int, limit: int | None, idempotent: bool, retries: int
 ) -> None:
     policy = CallPolicy(idempotent=idempotent, retries=retries, backoff=0.05, max_inflight=limit)
@@ -402,7 +402,7 @@ def check_invariants(router: RouterHarness, limit: int | None) -> None:
         assert call.id in registry.require(call.replica).running
 
 
-# When more are asked for
+# Demand for more replicas
 
 
 def functions_in_demand(router: RouterHarness) -> set[str]:
@@ -410,14 +410,14 @@ def functions_in_demand(router: RouterHarness) -> set[str]:
     return set(router.core.take_demand(router.now))
 
 
-def test_a_call_without_a_replica_is_reported_once() -> None:
+def test_a_call_without_a_replica_is_reported_as_demand_once() -> None:
     router = router_with(calls=1)
     (status,) = router.core.take_demand(router.now).values()
     assert (status.queued, status.starting, status.free, status.replicas) == (1, 0, 0, [])
     assert functions_in_demand(router) == set()
 
 
-def test_calls_for_starting_replicas_arent_reported() -> None:
+def test_calls_that_starting_replicas_will_serve_are_not_reported_as_demand() -> None:
     router = RouterHarness()
     router.feed(Catalogue({"add": ()}, desired_replicas={"add": 2}))
     router.attach_caller()
@@ -428,20 +428,20 @@ def test_calls_for_starting_replicas_arent_reported() -> None:
     assert functions_in_demand(router) == {"add"}
 
 
-def test_calls_with_replicas_or_at_their_limit_arent_reported() -> None:
+def test_calls_with_a_free_slot_or_at_max_inflight_are_not_reported_as_demand() -> None:
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=1)) == set()
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=2)) == {"add"}
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=2, max_inflight=1)) == set()
 
 
-def test_calls_of_unknown_functions_arent_reported() -> None:
+def test_calls_of_unknown_functions_are_not_reported_as_demand() -> None:
     router = RouterHarness()
     router.attach_caller()
     router.submit_call()
     assert functions_in_demand(router) == set()
 
 
-def test_a_call_is_reported_even_before_its_caller_is_attached() -> None:
+def test_a_call_is_reported_as_demand_even_before_its_caller_is_attached() -> None:
     router = RouterHarness()
     router.feed(Catalogue({"add": ()}, desired_replicas={"add": 0}))
     router.submit_call()
@@ -451,7 +451,7 @@ def test_a_call_is_reported_even_before_its_caller_is_attached() -> None:
 # What is measured
 
 
-def test_the_status_tells_the_load_of_a_function() -> None:
+def test_the_status_shows_the_load_of_a_function() -> None:
     router = router_with(REPLICA_1, slots=1)
     router.join_replica(REPLICA_2, once=True)
     router.submit_call(id=IDS[0])
@@ -510,7 +510,7 @@ def _ready_of_replacement(name: str) -> Message:
     return Ready(function="add", replica=name, session="dd" * 16, once=True)
 
 
-def test_a_one_shot_replica_counts_as_missing_after_its_answer() -> None:
+def test_a_one_shot_replica_counts_as_starting_after_its_result() -> None:
     router = RouterHarness()
     router.feed(Catalogue({"add": ()}, desired_replicas={"add": 1}))
     router.attach_caller()
@@ -556,14 +556,14 @@ def outcomes_of(calls: int, deadline_s: int, seconds_each: Sequence[float]) -> l
     return ended
 
 
-def test_calls_that_cant_start_in_time_end_early_and_the_others_wait_on() -> None:
+def test_calls_that_cannot_start_before_their_deadline_are_shed_and_the_others_are_served() -> None:
     ended = outcomes_of(200, deadline_s=60, seconds_each=[1.0] * 60)
     assert len(ended) == 200
     assert set(ended) == {"answered", "queue_full"}
     assert ended.count("answered") >= 59
-    assert ended[:29] == ["answered"] * 29, "nobody is sent away before half of its time is over"
+    assert ended[:29] == ["answered"] * 29, "no call is shed before half of its deadline"
 
 
-def test_calls_wait_on_if_new_replicas_may_still_serve_them() -> None:
+def test_calls_are_not_shed_early_because_throughput_may_still_rise() -> None:
     ended = outcomes_of(80, deadline_s=60, seconds_each=[1.0] * 30 + [0.5] * 60)
     assert ended == ["answered"] * 80

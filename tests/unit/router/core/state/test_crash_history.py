@@ -46,7 +46,7 @@ def test_three_crashes_in_a_row_are_a_loop_until_the_next_is_overdue() -> None:
     assert (router.status().crash_loop, router.status().crashes) == (None, 3)
 
 
-def test_a_loop_is_back_with_the_first_crash_after_the_function_has_slept() -> None:
+def test_one_crash_after_a_pause_resumes_a_crash_loop_unless_the_history_has_expired() -> None:
     router = with_crash_loop()
     router.advance(120)
     crash(router)
@@ -56,13 +56,13 @@ def test_a_loop_is_back_with_the_first_crash_after_the_function_has_slept() -> N
     assert router.status().crash_loop is None
 
 
-def test_one_report_may_confirm_a_whole_loop() -> None:
+def test_one_report_of_three_crashes_is_a_crash_loop() -> None:
     router = RouterHarness()
     crash(router, count=3)
     assert router.status().crash_loop is not None
 
 
-def test_replicas_that_crash_side_by_side_count_once() -> None:
+def test_replicas_that_crash_at_the_same_time_count_once() -> None:
     router = RouterHarness()
     for replica in (REPLICA_1, REPLICA_2, REPLICA_3):
         router.advance(1)

@@ -81,14 +81,14 @@ def test_a_burst_soon_enters_and_leaves_the_fast_window() -> None:
     assert rate.over(STABLE_WINDOW_S, 161.5) == 0
 
 
-def test_a_router_that_has_just_started_doesnt_halve_the_load() -> None:
+def test_the_rate_after_a_router_s_start_is_averaged_over_its_uptime() -> None:
     rate = Rate(1000.0)
     for n in range(300):  # 30 a second, for 10 s
         rate.record(1000 + n / 30)
     assert rate.over(STABLE_WINDOW_S, 1010.0) == pytest.approx(30)
 
 
-def test_the_first_call_after_a_start_is_no_storm() -> None:
+def test_the_first_call_after_a_router_s_start_does_not_cause_a_rate_spike() -> None:
     rate = Rate(1000.0)
     rate.record(1000.1)
     assert (
@@ -122,7 +122,7 @@ def test_a_mean_without_samples_is_none_and_old_samples_still_count() -> None:
     assert mean.value == 1.0
 
 
-def test_the_recycle_time_is_that_of_each_place() -> None:
+def test_the_recycle_time_is_measured_per_task_slot() -> None:
     demand = DemandMeter(0.0)
     demand.departed("add.1.aaa", 10.0)
     demand.departed("add.2.bbb", 10.2)
@@ -139,7 +139,7 @@ def test_a_replica_with_a_new_slot_replaces_no_other() -> None:
     assert demand.recycle.value is None
 
 
-def test_of_replicas_without_places_the_first_gone_is_the_first_replaced() -> None:
+def test_replicas_without_task_slots_are_matched_with_replacements_in_fifo_order() -> None:
     demand = DemandMeter(0.0)
     demand.departed("host1", 10.0)
     demand.departed("host2", 11.0)
@@ -173,7 +173,7 @@ def test_departures_are_bounded_in_number_and_time() -> None:
         )
     )
 )
-def test_in_each_slot_the_first_replica_to_leave_is_replaced_first(
+def test_recycle_times_stay_within_those_of_a_fifo_model_of_each_task_slot(
     steps: list[tuple[bool, str, float]],
 ) -> None:
     demand, now = DemandMeter(0.0), 0.0

@@ -39,7 +39,7 @@ def test_returned_items_go_to_the_head() -> None:
     assert drained(queue) == ["C", "A", "B"]
 
 
-def test_items_that_waited_elsewhere_go_before_new_items_in_their_own_order() -> None:
+def test_returned_items_go_before_new_items_and_keep_their_order() -> None:
     queue = a_queue("a", "b")
     queue.push("c", "C", 1, returned=True)
     queue.push("d", "D", 1, returned=True)
@@ -48,7 +48,7 @@ def test_items_that_waited_elsewhere_go_before_new_items_in_their_own_order() ->
     assert drained(queue) == ["C", "D", "B"]
 
 
-def test_patient_items_come_last() -> None:
+def test_background_items_come_last() -> None:
     queue = a_queue()
     queue.push("a", "A", 1, background=True)
     queue.push("b", "B", 1)
@@ -92,7 +92,7 @@ def test_the_bytes_of_all_queues_together_are_bounded() -> None:
     assert (one.size, two.size, budget.used) == (0, 3 * MIB, 3 * MIB)
 
 
-def test_a_single_queue_leaves_room_for_others() -> None:
+def test_a_single_queue_cannot_use_up_the_shared_byte_budget() -> None:
     budget = Budget(8 * MIB)
     hog: Queue[int] = Queue(limit=100, budget=budget)
     for n in range(4):
@@ -100,7 +100,7 @@ def test_a_single_queue_leaves_room_for_others() -> None:
     with pytest.raises(QueueFull, match="would need 5 MiB, but only 4 MiB of 8 MiB"):
         hog.push("e", 5, MIB)
     assert hog.size == 4 * MIB
-    for n in range(10):  # each queue takes half of the rest, so the next queue still finds room
+    for n in range(10):  # each queue takes half of the rest, so the next one still gets bytes
         other: Queue[int] = Queue(limit=100, budget=budget)
         other.push("a", n, (budget.limit - budget.used) // 2)
         assert budget.used < budget.limit

@@ -81,13 +81,13 @@ def test_of_each_function_only_the_last_calls_are_kept() -> None:
     assert log.find("x") is not None
 
 
-def test_the_totals_go_on_counting() -> None:
+def test_the_totals_include_calls_that_the_log_has_evicted() -> None:
     records = [a_record(str(n), outcome="ok" if n % 2 else "function_error") for n in range(5)]
     totals = a_log(*records, calls=1).totals["add"]
     assert (totals.calls, totals.errors) == (5, 3)
 
 
-def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
+def test_a_status_counts_the_recent_calls_of_the_current_version_only() -> None:
     log = a_log(a_record("a"), a_record("b", outcome="replica_lost"))
 
     def recent_calls(image: str = "") -> tuple[int, int, str]:
@@ -102,7 +102,7 @@ def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
     assert recent_calls("add:2") == recent_calls() == (0, 0, "")
 
 
-def test_while_calls_wait_a_status_tells_how_many_cores_each_call_needs() -> None:
+def test_while_calls_wait_a_status_shows_how_many_cores_each_call_needs() -> None:
     log = a_log(a_record("a", run_ms=100, cpu_us=30_000))
     log.add(a_record("b", run_ms=300), at=1.0, header=b'{"id":"b","process":{"cpu_us":90000}}')
     log.add(a_record("c", run_ms=1000), at=1.0)  # its CPU time isn't known
@@ -112,7 +112,7 @@ def test_while_calls_wait_a_status_tells_how_many_cores_each_call_needs() -> Non
     assert (status.recent.cores, without_queue.recent.cores) == (0.3, None)
 
 
-def test_output_that_arrives_behind_the_outcome_is_added() -> None:
+def test_output_that_arrives_after_the_outcome_is_added() -> None:
     log = a_log(a_record("a"))
     log.add_output("a", "hello\n")
     log.add_output("unknown", "hello\n")
@@ -133,7 +133,7 @@ def test_of_a_call_that_ends_twice_the_last_end_counts() -> None:
     assert record.outcome == "ok"
 
 
-def test_the_function_that_was_quiet_longest_is_forgotten() -> None:
+def test_the_least_recently_called_function_is_evicted() -> None:
     log = CallLog(functions=2)
     for at, (id, function) in enumerate([("a", "add"), ("b", "sub"), ("c", "add"), ("d", "mul")]):
         log.add(a_record(id, function), at=float(at))
@@ -142,7 +142,7 @@ def test_the_function_that_was_quiet_longest_is_forgotten() -> None:
     assert log.totals.keys() == {"add", "mul"}
 
 
-def test_the_oldest_calls_go_where_all_together_are_too_large() -> None:
+def test_the_oldest_calls_are_evicted_when_the_log_exceeds_its_size() -> None:
     log = CallLog(size=20_000)
     for n in range(10):
         log.add(a_record(str(n), f"f{n % 3}"), at=float(n))
@@ -155,7 +155,7 @@ def test_the_oldest_calls_go_where_all_together_are_too_large() -> None:
     assert log._size < 4000
 
 
-def test_a_function_has_no_failures_of_a_namesake_that_was_removed() -> None:
+def test_a_recreated_function_does_not_inherit_the_calls_of_the_removed_one() -> None:
     log = a_log(a_record("a", outcome="function_error"), a_record("b"))
 
     def recent(created: float | None = None) -> int:
@@ -170,7 +170,7 @@ def test_a_function_has_no_failures_of_a_namesake_that_was_removed() -> None:
 
 
 def reconciler_report(version: int = 1, created: float = 0.0) -> dict[str, Any]:
-    """What the reconciler tells of a function. Odd versions have the same image."""
+    """The reconciler's report on a function. Odd versions have the same image."""
     image = version % 2
     return {
         "image": f"add:{image}",
@@ -214,7 +214,7 @@ def test_an_earlier_image_is_back_when_a_replica_starts_with_it_outside_of_a_rol
     assert recent_errors(log, 2.0) == expected
 
 
-def test_each_version_answers_for_its_own_calls() -> None:
+def test_calls_are_attributed_to_the_version_that_ran_them() -> None:
     """The second version fails, and its replicas still end calls after the rollback."""
     log, error = CallLog(), {"outcome": "function_error", "image": "sha256:0"}
     for version, calls in ((1, {"ok": 3}), (2, {"bad": 4}), (3, {"ok": 5, "bad": 2})):
@@ -248,7 +248,7 @@ def test_two_functions_of_one_name_count_apart_in_the_same_minute() -> None:
     assert [(rollup.at, rollup.calls) for rollup in batch["rows"]] == [(62, 3), (90, 1)]
 
 
-def test_a_function_is_blamed_for_its_own_errors_and_http_statuses_alone() -> None:
+def test_only_handler_errors_and_5xx_statuses_count_as_the_function_s_faults() -> None:
     log = CallLog()
     for id, outcome in enumerate(["ok", "function_error", "replica_lost", "deadline_exceeded"]):
         log.add(a_record(str(id), outcome=outcome), at=1.0)

@@ -47,7 +47,7 @@ def test_this_minute_and_the_last_ones_are_recent() -> None:
 
 
 @pytest.mark.parametrize("typical_ms", [1, 20, 900, 60_000])
-def test_latencies_are_right_to_an_eighth(typical_ms: int) -> None:
+def test_latency_percentiles_are_accurate_to_an_eighth(typical_ms: int) -> None:
     rng = random.Random(typical_ms)
     times = sorted(round(rng.lognormvariate(0, 1) * typical_ms) for _ in range(999))
     totals = Totals()
@@ -58,7 +58,7 @@ def test_latencies_are_right_to_an_eighth(typical_ms: int) -> None:
     assert recent.p95_s == pytest.approx(times[949] / 1000, rel=0.126, abs=0.0005)
 
 
-def test_a_clock_that_was_set_back_is_no_trouble() -> None:
+def test_recent_calls_are_counted_after_the_clock_is_set_back() -> None:
     totals = Totals()
     for _ in range(10):
         add(totals, 1)

@@ -29,7 +29,7 @@ def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Outbox]:
 
 
 def settle(outbox: Outbox, now: float = 100.0) -> int:
-    """Return the number of answered questions."""
+    """Let the records settle. Return the number of long polls that get a reply."""
     return len(outbox.pop_ready(now)) + len(outbox.pop_ready(now + SETTLE_INTERVAL_S))
 
 
@@ -38,7 +38,7 @@ def batch_ids(outbox: Outbox) -> list[object]:
     return [row[0] for row in batch["calls"]]  # type: ignore[attr-defined]
 
 
-def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
+def test_a_long_poll_returns_settled_records_until_their_storage_is_confirmed() -> None:
     log, outbox = a_log()
     assert outbox.hold(b"jobs", LONG_POLL, 99.0)
     assert settle(outbox) == 0
@@ -50,7 +50,7 @@ def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
     batch, last = outbox.next_batch()
     assert batch_ids(outbox) == ["a"]
     assert "late" in batch["calls"][0]  # type: ignore[index]
-    # Without storing them, the jobs process gets the same calls again.
+    # Until it confirms them, the job service gets the same calls again.
     assert not outbox.hold(b"jobs", LONG_POLL, 102.0)
     assert batch_ids(outbox) == ["a"]
     assert outbox.hold(b"jobs", LONG_POLL.replace(seen=last), 102.0)
@@ -72,7 +72,7 @@ def test_a_call_with_late_output_is_sent_again() -> None:
     assert (batch_ids(outbox), outbox.size) == ([], 0)
 
 
-def test_another_routers_number_lets_go_of_nothing() -> None:
+def test_a_sequence_number_of_another_router_confirms_no_record() -> None:
     _, outbox = a_log("a")
     settle(outbox)
     for seen in (1, FIRST_SEQUENCE + 1, FIRST_SEQUENCE + 77):
@@ -80,14 +80,14 @@ def test_another_routers_number_lets_go_of_nothing() -> None:
         assert batch_ids(outbox) == ["a"]
 
 
-def test_a_question_is_answered_when_its_time_is_over() -> None:
+def test_a_long_poll_returns_at_its_timeout() -> None:
     _, outbox = a_log()
     outbox.hold(b"jobs", LONG_POLL.replace(wait_ms=10**9), 100.0)
     assert outbox.pop_ready(99.9 + MAX_LONG_POLL_S) == []
     assert len(outbox.pop_ready(100.0 + MAX_LONG_POLL_S)) == 1
 
 
-def test_dropped_receipts_are_counted() -> None:
+def test_dropped_records_are_counted() -> None:
     log, outbox = a_log(*map(str, range(10)), size=5000)
     batch, _ = outbox.next_batch()
     assert (batch["dropped"], batch["dropped_at"]) == (5, 1.0)
@@ -99,13 +99,13 @@ def test_dropped_receipts_are_counted() -> None:
     assert outbox.size == 0
 
 
-def test_an_answer_has_a_limited_number_of_calls() -> None:
+def test_a_batch_has_a_limited_number_of_calls() -> None:
     _, outbox = a_log(*map(str, range(MAX_REPLY_ROWS + 1)))
     settle(outbox)
     assert len(batch_ids(outbox)) == MAX_REPLY_ROWS
 
 
-def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
+def test_a_closing_router_sends_all_records_at_once_and_marks_the_batch_complete() -> None:
     _, outbox = a_log()
     outbox.hold(b"jobs", LONG_POLL, 100.0)
     log, outbox = a_log("a")
@@ -127,14 +127,14 @@ def test_a_closing_router_sends_seconds_of_a_busy_functions_records_in_one_reply
     assert outbox.next_batch()[0]["complete"]
 
 
-def test_the_platforms_own_calls_are_none() -> None:
+def test_calls_of_builtin_functions_are_not_put_in_the_outbox() -> None:
     log, outbox = a_log()
     log.add(a_record("a", "funker.jobs"), at=1.0)
     assert outbox.size == 0
     assert log.find("a") is not None
 
 
-def test_the_record_has_the_cpu_time_and_memory_of_the_answer() -> None:
+def test_the_record_has_the_cpu_time_and_memory_of_the_result() -> None:
     log, _ = a_log()
     header = b'{"id":"a","times":{"run":1},"process":{"cpu_us":812,"memory":4096}}'
     log.add(a_record("a"), at=1.0, header=header)
@@ -143,7 +143,7 @@ def test_the_record_has_the_cpu_time_and_memory_of_the_answer() -> None:
     assert (record.cpu_us, record.memory, record.exit) == (812, 4096, None)
 
 
-def test_odd_names_of_figures_are_passed_over() -> None:
+def test_usage_statistics_with_a_malformed_name_are_ignored() -> None:
     log, _ = a_log()
     log.add(a_record("a"), at=1.0, header=b'{"id":"a","process":{"}":1,"cpu_us":2}}')
     record = log.find("a")
@@ -200,7 +200,7 @@ def test_each_version_has_its_own_minute() -> None:
     ]
 
 
-def test_contents_have_room_of_their_own_and_stay_text() -> None:
+def test_payload_samples_have_their_own_outbox_and_are_truncated_to_valid_text() -> None:
     log = CallLog()
     succeeded = RawPayloadSample("", b'{"x":1}', "application/json", "größe".encode() * 900)
     log.add(a_record("a"), at=1.0, sample=succeeded, header=b'{"content_type":"text/plain"}')
