@@ -155,6 +155,8 @@ class FunctionStatus:
     recycle_s: float | None = None
     #: Duration of the last cold start. None until measured.
     start_s: float | None = None
+    #: How long replicas have been desired while none has joined. None if that isn't the case.
+    without_replica_s: float | None = None
     #: Time since the last call. None if the function was never called.
     last_call_s: float | None = None
     #: Why the handler fails to load. None if no load failure is known.

@@ -172,6 +172,21 @@ def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Co
         yield Condition("bad", "start", f"{message}. Deploy it again")
     elif reason := start_failure(state):
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
+    elif _is_start_overdue(state):
+        yield Condition("bad", "start", "No replica is ready, so calls get no response")
+
+
+def _is_start_overdue(state: FunctionStatus) -> bool:
+    """Whether calls have met no replica for longer than a start takes.
+
+    A start fails only after its timeout, which may be minutes, and each new version restarts that.
+    """
+    missing_s = state.without_replica_s
+    if missing_s is None or state.adopted or state.routed is False or state.crash_loop:
+        return False
+    # A client may give up before its call is seen in the queue.
+    has_calls = state.queued or (state.last_call_s is not None and state.last_call_s < missing_s)
+    return bool(has_calls) and missing_s >= max(DOWN_THRESHOLD_S, 2 * (state.start_s or 0.0))
 
 
 def _check_health(state: FunctionStatus) -> Iterator[Condition]:
@@ -259,7 +274,7 @@ def _check_push(node: str | None) -> Iterator[Condition]:
 
 
 def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
-    is_explained = start_failure(state) or state.circle
+    is_explained = start_failure(state) or _is_start_overdue(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
         reasons = _ADOPTED_QUEUE_REASONS if state.adopted else _QUEUE_REASONS

@@ -224,6 +224,8 @@ class FunctionPool:
         self.replicas: dict[bytes, Replica] = {}
         #: When a replica last joined or failed to load. None if none has.
         self.joined_at: float | None = None
+        #: When the pool last had a replica, or needed none.
+        self.served_at = since
         #: When the current cold start began. None if there is none in progress.
         self.cold_start_began_at: float | None = None
         #: The duration of the last cold start.
@@ -273,6 +275,7 @@ class FunctionPool:
         run_times = self._run_times(now)
         overdue_after_s = demand.overdue_after_s
         unhealthy = [replica for replica in self.serving(now) if replica.health.is_unhealthy]
+        is_unserved = self.desired_replicas and not self.replicas
         return FunctionStatus(
             queued=len(self.queue) + prefetched + self.jobs.backlog,
             queued_bytes=self.queue.size,
@@ -296,6 +299,7 @@ class FunctionPool:
             cpu_share=round(demand.cpu_share, 6),
             recycle_s=_rounded(demand.recycle.value),
             start_s=_rounded(self.cold_start_s),
+            without_replica_s=_rounded(now - self.served_at) if is_unserved else None,
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
             failing=failure.message if failure else None,
             unhealthy=len(unhealthy),
@@ -423,6 +427,7 @@ class Replicas:
         was_scaled_to_zero = not pool.desired_replicas
         pool.desired_replicas = self.desired_replicas.get(function, 0)
         if was_scaled_to_zero:
+            pool.served_at = now
             pool.cold_start_began_at = now if pool.desired_replicas and not pool.replicas else None
         if pool.policy != (policy := self.policy(function)):
             pool.policy = policy
@@ -486,6 +491,7 @@ class Replicas:
             pool = replica.pool
             pool.free.pop(peer, None)
             pool.replicas.pop(peer, None)
+            pool.served_at = max(pool.served_at, replica.last_seen)
             if replica.draining:
                 pool.draining -= 1
             for id in list(replica.orphans):
