@@ -3,6 +3,9 @@
 An alert is pending, firing or resolved, as in Prometheus. Only this module changes alerts.
 
 - A channel gets at most one message per `MESSAGE_INTERVAL_S`, with all changes since the last one.
+- Each alert that has fired is reported to each channel once: as begun and later as ended, or, if it
+  is over by then, as both at once. The latter resolves it without `RESOLVE_DELAY_S`, so that a
+  problem that returns is a new alert.
 - An alert resolves only on an observation that would have shown its problem.
 - A change stays due for a channel until it is delivered there. Channels are independent, so a
   failing one causes no repeats on the others.
@@ -12,7 +15,7 @@ Times are Unix times in seconds, because the state outlives the process.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
@@ -47,7 +50,7 @@ class ChangeKind(StrEnum):
     """In the order of a message's lines."""
 
     BEGAN = "began"
-    #: The problem began and ended while the channel was unreachable.
+    #: The problem began and ended before the channel could be told.
     MISSED = "missed"
     ENDED = "ended"
     REMINDER = "reminder"
@@ -56,6 +59,11 @@ class ChangeKind(StrEnum):
 class Change(NamedTuple):
     kind: ChangeKind
     problem: Problem
+    began_at: float
+    #: None while the problem lasts.
+    ended_at: float | None = None
+    #: How often the problem has occurred between these times.
+    occurrences: int = 1
 
 
 class Receipt(NamedTuple):
@@ -75,6 +83,8 @@ class Alert:
     absent_since: float | None = None
     #: By channel ID.
     receipts: Mapping[str, Receipt] = field(default_factory=dict)
+    #: More than 1 if resolved alerts were merged, because a channel was unreachable for long.
+    occurrences: int = 1
 
 
 class Channel(NamedTuple):
@@ -120,30 +130,48 @@ def on_restored(state: State, now: float) -> State:
 
 def on_observation(state: State, observation: Observation, now: float) -> State:
     present = {problem.key: problem for problem in observation.problems}
+    resolved = [alert for alert in state.alerts if alert.phase == Phase.RESOLVED]
     active = {alert.problem.key: alert for alert in state.alerts if alert.phase != Phase.RESOLVED}
-    resolved = {alert.problem.key: alert for alert in state.alerts if alert.phase == Phase.RESOLVED}
+    vanished = [alert for key, alert in active.items() if key not in present]
     for key, problem in present.items():
-        active.setdefault(key, Alert(problem, Phase.PENDING, now))
+        active.setdefault(key, Alert(problem, Phase.PENDING, _began_at(problem, vanished, now)))
 
-    remaining = []
+    remaining: list[Alert] = []
     for key, previous in active.items():
         alert = (
             _on_present(previous, present[key], now)
             if key in present
             else _on_absent(previous, observation, now)
         )
-        if alert is None:
-            continue
-        if alert.phase == Phase.RESOLVED:
-            resolved[key] = alert
-            continue
-        if alert.phase == Phase.FIRING and key in resolved:
-            # For a channel that has missed the resolution, the earlier alert simply continues.
-            receipts = resolved.pop(key).receipts.items()
-            alert = replace(alert, receipts={id: r for id, r in receipts if not r.is_resolved})
-        remaining.append(alert)
-    remaining += (alert for alert in resolved.values() if _is_undelivered(alert, state, now))
-    return replace(state, alerts=remaining)
+        if alert is not None:
+            (resolved if alert.phase == Phase.RESOLVED else remaining).append(alert)
+    undelivered = (alert for alert in resolved if _is_undelivered(alert, state, now))
+    return replace(state, alerts=[*_merged(undelivered, state, now), *remaining])
+
+
+def _began_at(problem: Problem, vanished: Iterable[Alert], now: float) -> float:
+    """Return when a new problem began. An outage whose symptom changes doesn't start over."""
+    earlier = (
+        alert.began_at
+        for alert in vanished
+        if alert.phase == Phase.PENDING
+        and alert.problem.key.function == problem.key.function
+        and alert.problem.is_outage
+        and problem.is_outage
+    )
+    return min(earlier, default=now)
+
+
+def _merged(resolved: Iterable[Alert], state: State, now: float) -> Iterable[Alert]:
+    """Merge the alerts of a problem that the same channels have missed, which bounds the state."""
+    merged: dict[tuple[ProblemKey, tuple[ChangeKind | None, ...]], Alert] = {}
+    for alert in resolved:
+        group = (alert.problem.key, tuple(_change(alert, id, now) for id in state.channels))
+        first = merged.setdefault(group, alert)
+        if first is not alert:
+            occurrences = first.occurrences + alert.occurrences
+            merged[group] = replace(alert, began_at=first.began_at, occurrences=occurrences)
+    return merged.values()
 
 
 def _on_present(alert: Alert, problem: Problem, now: float) -> Alert:
@@ -193,7 +221,13 @@ def _changes(state: State, channel_id: str, now: float) -> list[Change]:
     # One reminder lists all open problems, so that there is only one reminder per day.
     has_reminder = any(kind == ChangeKind.REMINDER for _, kind in kinds)
     return [
-        Change(kind or ChangeKind.REMINDER, alert.problem)
+        Change(
+            kind or ChangeKind.REMINDER,
+            alert.problem,
+            alert.began_at,
+            None if alert.problem.is_event else alert.absent_since,
+            alert.occurrences,
+        )
         for alert, kind in kinds
         if kind or (has_reminder and _is_open(alert))
     ]
@@ -211,7 +245,7 @@ def _change(alert: Alert, channel_id: str, now: float) -> ChangeKind | None:
             return ChangeKind.MISSED
         return None if receipt.is_resolved else ChangeKind.ENDED
     if receipt is None:
-        return ChangeKind.BEGAN
+        return ChangeKind.BEGAN if _is_open(alert) else ChangeKind.MISSED
     if not _is_open(alert):
         return None
     age_s = _elapsed(receipt.at, now)
@@ -226,12 +260,14 @@ def _is_open(alert: Alert) -> bool:
 
 def on_delivered(state: State, channel_id: str, changes: Sequence[Change], now: float) -> State:
     """Record that the channel has received the result of `due_changes`."""
-    keys: set[ProblemKey] = {change.problem.key for change in changes}
+    kinds = {(change.problem.key, change.began_at): change.kind for change in changes}
     alerts = []
     for alert in state.alerts:
-        if alert.problem.key in keys and alert.phase != Phase.PENDING:
-            receipt = Receipt(now, alert.problem.last_failure_at, alert.phase == Phase.RESOLVED)
-            alerts.append(replace(alert, receipts={**alert.receipts, channel_id: receipt}))
+        if kind := kinds.get((alert.problem.key, alert.began_at)):
+            phase = Phase.RESOLVED if kind == ChangeKind.MISSED else alert.phase
+            receipt = Receipt(now, alert.problem.last_failure_at, phase == Phase.RESOLVED)
+            receipts = {**alert.receipts, channel_id: receipt}
+            alerts.append(replace(alert, phase=phase, receipts=receipts))
         else:
             alerts.append(alert)
     return State(alerts, {**state.channels, channel_id: Channel(now)})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
 from typing import Literal, NamedTuple
 
 from funker.notifications.alerts import Change, ChangeKind
@@ -72,8 +73,14 @@ def compose(changes: Sequence[Change], swarm: str = "") -> Message:
         is_effect = bool(change.problem.cause)
         return kinds.index(change.kind), bool(function), is_effect, function not in causes, function
 
-    ordered = sorted(_with_merged_events(changes), key=position)
-    lines = [f"{_LINE_PREFIXES[kind]}: {problem.text}" for kind, problem in ordered[:MAX_LINES]]
+    # The changes of one problem stay in order, so that its last line has its present state.
+    by_time = sorted(_with_merged_events(changes), key=lambda change: change.began_at)
+    latest = {change.problem.key: change for change in by_time}
+    ordered = sorted(by_time, key=lambda change: position(latest[change.problem.key]))
+    lines = [
+        f"{_LINE_PREFIXES[change.kind]}: {change.problem.text} ({_times(change)} UTC)"
+        for change in ordered[:MAX_LINES]
+    ]
     if omitted := ordered[MAX_LINES:]:
         lines.append(f"And {_counts(omitted)}: see `funker ls`")
     is_over = all(change.kind in (ChangeKind.MISSED, ChangeKind.ENDED) for change in changes)
@@ -104,9 +111,21 @@ def _with_merged_events(changes: Sequence[Change]) -> Iterator[Change]:
             events.setdefault(change.problem.key.function, []).append(change)
         else:
             yield change
-    for *earlier, (kind, latest) in events.values():
-        text = f"{latest.text} (+{len(earlier)} earlier)" if earlier else latest.text
-        yield Change(kind, latest._replace(text=text))
+    for of_function in events.values():
+        *earlier, latest = sorted(of_function, key=lambda change: change.began_at)
+        text = latest.problem.text + (f" (+{len(earlier)} earlier)" if earlier else "")
+        yield latest._replace(problem=latest.problem._replace(text=text))
+
+
+def _times(change: Change) -> str:
+    """Return when the problem began and ended, in UTC."""
+    began = datetime.fromtimestamp(change.began_at, UTC)
+    if change.ended_at is None:
+        return f"{'at' if change.problem.is_event else 'since'} {began:%Y-%m-%d %H:%M}"
+    ended = datetime.fromtimestamp(change.ended_at, UTC)
+    day = "" if ended.date() == began.date() else f"{ended:%Y-%m-%d} "
+    count = f"{change.occurrences} times " if change.occurrences > 1 else ""
+    return f"{count}from {began:%Y-%m-%d %H:%M} to {day}{ended:%H:%M}"
 
 
 def _counts(changes: Sequence[Change]) -> str:

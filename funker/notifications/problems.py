@@ -29,7 +29,7 @@ from funker.telemetry.function_conditions import (
 
 #: A component's report is current up to this age. Components report at least every 5 s.
 MAX_REPORT_AGE_S = 15.0
-#: A problem's text is truncated to this length, so that six fit into Discord's 2000 characters.
+#: A problem's text is truncated to this length, so that five fit into Discord's 2000 characters.
 MAX_TEXT_CHARS = 300
 #: The length of a rollback's description in its key. A change would repeat saved alerts.
 _ROLLBACK_SUBJECT_CHARS = 165
@@ -47,6 +47,7 @@ class Source(Enum):
     JOB_STORE = auto()
 
 
+_OUTAGE_KINDS = ("start", "crash", "circle", "errors", "unhealthy")
 #: The sources of a function's conditions, except for those that concern jobs.
 _FUNCTION_SOURCES = frozenset({Source.ENGINE, Source.SETTLED_ROUTER, Source.RECONCILER})
 #: The sources of each kind of problem, by whether it concerns a function. Other kinds need all.
@@ -59,10 +60,7 @@ _SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
     (False, "store"): frozenset({Source.JOB_STORE}),
     (False, "backup"): frozenset({Source.ENGINE, Source.RECONCILER}),
     (False, "node"): _FUNCTION_SOURCES,
-    **{
-        (True, kind): _FUNCTION_SOURCES
-        for kind in ("start", "crash", "circle", "errors", "unhealthy", "rollback")
-    },
+    **{(True, kind): _FUNCTION_SOURCES for kind in (*_OUTAGE_KINDS, "rollback")},
 }
 
 
@@ -90,6 +88,11 @@ class Problem(NamedTuple):
     def is_event(self) -> bool:
         """Whether this is reported once, without a delay and without a resolution."""
         return self.key.kind == "rollback"
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the function's calls fail. One outage may show as several of these in turn."""
+        return bool(self.key.function) and self.key.kind in _OUTAGE_KINDS
 
     @property
     def is_about_nodes(self) -> bool:

@@ -24,6 +24,7 @@ def encode(state: State) -> bytes:
                 "began_at": alert.began_at,
                 "absent_since": alert.absent_since,
                 "receipts": alert.receipts,
+                "occurrences": alert.occurrences,
             }
             for alert in state.alerts
         ],
@@ -79,8 +80,14 @@ def _decode_alert(fields: Any) -> Alert:
         id: Receipt(float(at), float(last_failure_at), bool(is_resolved))
         for id, (at, last_failure_at, is_resolved) in fields["receipts"].items()
     }
-    absent_since = _optional_time(fields["absent_since"])
-    return Alert(problem, Phase(fields["phase"]), float(fields["began_at"]), absent_since, receipts)
+    return Alert(
+        problem,
+        Phase(fields["phase"]),
+        float(fields["began_at"]),
+        _optional_time(fields["absent_since"]),
+        receipts,
+        int(fields.get("occurrences", 1)),  # missing up to release 0.2.0-4
+    )
 
 
 def _optional_time(value: Any) -> float | None:

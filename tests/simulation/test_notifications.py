@@ -75,7 +75,7 @@ class Simulation:
 
     def notified(self, function: str = "pay", channel: str = "chat") -> list[ChangeKind]:
         changes = (change for _, changes in self.sent[channel] for change in changes)
-        return [kind for kind, problem in changes if problem.key.function == function]
+        return [change.kind for change in changes if change.problem.key.function == function]
 
 
 @pytest.fixture
@@ -246,14 +246,15 @@ def test_random_faults_keep_the_guarantees(seed: int) -> None:
             assert any(change.problem.key.function == name for change in later)
     for name, at in visible_outages:  # the working channel knows within one interval
         by_then = [
-            kind
+            change
             for when, changes in simulation.sent["chat"]
-            for kind, problem in changes
-            if problem.key.function == name and when <= at + alerts.MESSAGE_INTERVAL_S
+            for change in changes
+            if change.problem.key.function == name and when <= at + alerts.MESSAGE_INTERVAL_S
         ]
-        assert by_then[-1] == BEGAN
+        assert by_then[-1].ended_at is None or by_then[-1].ended_at > at
     for at, changes in simulation.sent["chat"]:
-        for kind, problem in changes:
+        latest = {change.problem.key: change for change in changes}
+        for kind, problem, *_ in latest.values():
             if kind == ENDED and problem.key.function:  # it isn't in a long outage
                 spans = outages[problem.key.function]
                 assert not any(

@@ -107,7 +107,7 @@ def long_message(kind: ChangeKind = ChangeKind.BEGAN) -> Message:
         Problem(ProblemKey(f"f{n}", "start"), f"f{n}: ".ljust(MAX_TEXT_CHARS, "x"))
         for n in range(12)
     ]
-    return messages.compose([Change(kind, problem) for problem in problems], "production")
+    return messages.compose([Change(kind, problem, 0.0) for problem in problems], "production")
 
 
 @pytest.fixture
@@ -130,10 +130,11 @@ def test_a_message_fits_its_service_and_counts_what_is_left_out(services, url, l
     sender.send_message(url, long_message())
     (request,) = services.received
     text = text_of(request.json)
-    assert limit - MAX_TEXT_CHARS - 50 < len(text) <= limit
+    line_chars = len("Problem:  (since 1970-01-01 00:00 UTC)") + MAX_TEXT_CHARS
+    assert limit - line_chars - 40 < len(text) <= limit
     title, *problems, rest = text.splitlines()
     assert title == "Funker problems on production: 12 new"
-    assert {len(line) for line in problems} == {len("Problem: ") + MAX_TEXT_CHARS}
+    assert {len(line) for line in problems} == {line_chars}
     assert rest == f"And {12 - len(problems)} more: see `funker ls`"
 
 

@@ -15,8 +15,9 @@ RUNNING = FunctionStatus(wanted=1, running=1)
 
 
 def lines(status: Status) -> list[str]:
-    changes = [Change(ChangeKind.BEGAN, problem) for problem in observe(status).problems]
-    return messages.compose(changes).body.splitlines()
+    changes = [Change(ChangeKind.BEGAN, problem, 0.0) for problem in observe(status).problems]
+    body = messages.compose(changes).body
+    return [line.rpartition(" (")[0] or line for line in body.splitlines()]  # without the times
 
 
 def test_the_controller_and_causes_come_first() -> None:
