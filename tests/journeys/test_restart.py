@@ -31,6 +31,7 @@ def test_a_restart_replaces_all_replicas_or_none(platform, app):
         restarted = platform.funker.ok("restart", app.name, app.name)
         assert restarted.stdout == f"{app.name}\n"
         assert "restarted with 2 replicas" in restarted.stderr
+        assert "version" not in restarted.stderr
         assert not app.servers() & old
     assert len(platform.backend.versions(app.name)) == 1
     assert "unchanged" in app.deploy("--public", "--replicas", "2").stderr

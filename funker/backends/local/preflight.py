@@ -35,7 +35,7 @@ def run_preflight(
     id = secrets.token_hex(6)
     started = time.time()
     request_fields = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
-    report_progress(f"{spec.name}: trying the change in a replica that gets no calls")
+    report_progress(f"{spec.name}: starting a preflight replica, which gets no calls")
     try:
         status = agent_api.send_request(
             state, "try", spec=spec.model_dump(mode="json"), **request_fields

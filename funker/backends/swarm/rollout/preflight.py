@@ -49,7 +49,7 @@ def run_preflight(
     """
     name = str(desired_spec["Name"])
     remove_preflights(engine, name)
-    report_progress(f"{name}: trying the new version beside the old one")
+    report_progress(f"{name}: starting a preflight replica, which gets no calls")
     spec = preflight_spec(desired_spec, secrets.token_hex(2))
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))
