@@ -69,3 +69,25 @@ def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(platf
     (app.data / "database-down").unlink()
     platform.funker.ok("rollback", app.name)
     assert app.servers().isdisjoint(old)
+
+
+@pytest.mark.release
+def test_an_automatic_rollback_leaves_the_replicas_alone_while_their_database_is_down(
+    platform, app
+):
+    options = ("--public", "--health-path", "/healthz", "-e", "STOP_S=0")
+    for version in (1, 2):
+        app.deploy(*options, "-e", "FUNKER_LOAD_TIMEOUT=8s", "-e", f"VERSION={version}")
+    with continuous_requests(app):
+        old = until(lambda: len(servers := app.servers()) == 1 and servers)
+        (app.data / "database-down").touch()
+        platform.backend.scale(app.name, 2, wait=False)  # the second replica can't start
+        (record,) = until(
+            lambda: [record for record in platform.backend.rollouts(app.name) if record.outcome],
+            "the end of the rollback",
+            within=180,
+        )
+        assert record.outcome == "failed"
+        assert "it can't be rolled back" in record.reason
+        assert app.servers() == old
+        assert app.echo()["version"] == "2"
