@@ -269,11 +269,6 @@ class FunctionSettings(Value):
         return longest_s if self.drain_timeout is None else self.drain_timeout
 
     @property
-    def planned_stop_duration(self) -> float:
-        """Seconds that the settings expect a replica to need to stop, without the default drain."""
-        return (self.drain_timeout or 0) + self.stop_timeout
-
-    @property
     def has_own_readiness(self) -> bool:
         """Whether the app decides if it is ready, which may depend on a database."""
         return bool(self.health_path)

@@ -25,6 +25,7 @@ from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_services import Services
@@ -80,6 +81,7 @@ class SwarmFleet:
         self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
         self._adopted = AdoptedFleet(engine, lambda: self._events.count)
         self._storage = StorageMonitor(engine)
+        self._abandoned_stops = stop_first.AbandonedStops(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
         self._missing: dict[str, _MissingReplicas] = {}
@@ -104,6 +106,7 @@ class SwarmFleet:
             service["Spec"]["Name"]: service for service in self._services.functions()
         }
         self._clean_up()
+        self._abandoned_stops.resume(services.values(), time.monotonic())
         self._read_networks(list(services.values()))
         if any(policies_of(service).active_scale for service in services.values()):
             self._read_nodes()
@@ -186,7 +189,7 @@ class SwarmFleet:
             if service is None or spec is None or current not in (version, replacing):
                 return None
             withheld = access_of({"Spec": spec}).current.beyond(access_of(service).current)
-            if current == version or self._services.restore_spec(service, spec):
+            if current == version or stop_first.restore_spec(self._engine, service, spec):
                 return withheld
             return None
 
@@ -228,7 +231,7 @@ class SwarmFleet:
             function,
             cores=placement.cores(service["Spec"]["TaskTemplate"], self._nodes),
             routed=is_routed(service["Spec"], funker_networks),
-            updating=is_updating(service),
+            updating=is_updating(service) or stop_first.is_stopped(service),
             problem=missing_reason or function.problem,
             failing=self._missing[name].crash_loop_reason if missing_reason else "",
         )

@@ -91,6 +91,11 @@ def release_spec(desired_spec: ServiceSpec, arguments: list[str]) -> ServiceSpec
     }
 
 
+def has_release(engine: Engine, function: str) -> bool:
+    """Whether a release command of the function runs, or an interrupted deploy has left one."""
+    return bool(_releases_of(engine, function))
+
+
 def remove_releases(engine: Engine, function: str) -> None:
     """Remove the services that interrupted deploys of the function have left behind."""
     for service in _releases_of(engine, function):

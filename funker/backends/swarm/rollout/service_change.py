@@ -3,7 +3,7 @@
     verify (a preflight next to the old replicas) -> write -> wait -> on failure, roll back
 
 Deploys, rollbacks, rebuilds, restarts, secret updates and key rotations differ only in the desired
-spec.
+spec. With `--update-order stop-first`, the write and the rollback each wait until no replica runs.
 """
 
 from __future__ import annotations
@@ -14,9 +14,12 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from funker.backends import restarts
+from funker.backends.base import Permit
+from funker.backends.deployment import stopped_for_release
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
+from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.preflight import has_preflight, run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
@@ -29,18 +32,12 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
     reserves_generic_resources,
     stack_of,
-    stop_settings,
 )
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.progress_log import report_progress, report_warning
-from funker.spec.labels import stops_first
 from funker.util.interrupt_guard import interrupt_guard
-
-#: With `stop-first`, a swarm starts the new task after a minute, even if the old one still runs.
-#: This leaves a margin of 5 s.
-_SWARM_STOP_WAIT_S = 55.0
 
 
 class ServiceChange:
@@ -58,6 +55,8 @@ class ServiceChange:
         self.is_verified = False
         #: Whether to replace the replicas even if the spec is unchanged.
         self.is_forced = False
+        self._is_stopped = False
+        self._is_restored = False
 
     @property
     def name(self) -> str:
@@ -66,10 +65,9 @@ class ServiceChange:
     @property
     def excludes_old_version(self) -> bool:
         """Whether this is an update, and either version has `--update-order stop-first`."""
-        if self.before is None:
-            return False
-        specs = (self.before["Spec"], self.desired_spec)
-        return any(stops_first(spec.get("Labels") or {}) for spec in specs)
+        return self.before is not None and stop_first.applies_to(
+            self.before["Spec"], self.desired_spec
+        )
 
     def verify(self, *, stable_s: float = 0.0) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
@@ -83,11 +81,8 @@ class ServiceChange:
         current = self.before["Spec"]
         is_of_stack = bool(stack_of(self.before))
         if self.excludes_old_version:
-            report_progress(f"{self.name}: the old version stops first, and requests wait")
             if not is_of_stack:
                 desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
-            if desired_replicas(current) == 0:  # the swarm only waits for replicas that it replaces
-                self._services.wait_for_surplus(self.before)
             return
         try:
             pong = run_preflight(
@@ -101,7 +96,7 @@ class ServiceChange:
             if not (is_full and desired_replicas(current)):
                 raise
             report_progress(
-                f"{self.name}: no room for both versions: the old one stops first, calls wait"
+                f"{self.name}: no room for another replica: the old one stops first, calls wait"
             )
             desired_spec["UpdateConfig"] = UPDATE_IN_PLACE
             return
@@ -114,39 +109,59 @@ class ServiceChange:
         ):
             desired_spec["UpdateConfig"] = UPDATE  # the other two apply to a single update only
 
-    def write(self) -> None:
+    def write(self, permit: Permit = contextlib.nullcontext) -> None:
+        """Create or update the service. `permit` is held for each write, but not for a wait."""
         if self.before is None:
-            report_progress(f"creating the service {self.name}")
-            self._services.create(self.desired_spec)
+            with permit():
+                report_progress(f"creating the service {self.name}")
+                self._services.create(self.desired_spec)
         else:
-            with self._slow_replicas_stopped(self.before):
+            with self.old_replicas_stopped(permit), permit():
                 report_progress(f"updating the service {self.name}")
+                if self._is_stopped:
+                    self.desired_spec = stop_first.awake_spec(self.desired_spec)
                 self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
         self.after = self._services.existing(self.name)
 
-    def _needs_scale_to_zero(self, before: Service) -> bool:
-        current = before["Spec"]
-        if not self.excludes_old_version or stack_of(before) or not desired_replicas(current):
-            return False
-        replaces_tasks = self.is_forced or not specs_equal(
-            current["TaskTemplate"], self.desired_spec["TaskTemplate"]
-        )
-        return replaces_tasks and stop_settings(current).planned_stop_duration >= _SWARM_STOP_WAIT_S
-
     @contextlib.contextmanager
-    def _slow_replicas_stopped(self, before: Service) -> Iterator[None]:
-        """With `stop-first`, scale to zero first if the swarm wouldn't wait for the replicas."""
-        if not self._needs_scale_to_zero(before):
+    def old_replicas_stopped(self, permit: Permit, *, for_release: bool = False) -> Iterator[None]:
+        """With `stop-first`, run the block, which includes `write`, while no replica runs.
+
+        The old replicas start again if it fails. Only `for_release` are they stopped for a change
+        that would start no replica in their place.
+        """
+        is_forced = self.is_forced or for_release
+        if self._is_stopped or not self._must_stop(self.desired_spec, is_forced=is_forced):
             yield
             return
-        with interrupt_guard(f"{self.name} is stopping. If you quit now, it may stay stopped."):
+        assert self.before is not None
+        report_progress(f"{self.name}: its replicas stop first, and requests wait")
+        with (
+            stopped_for_release(self.name) if for_release else self._guard(),
+            stop_first.stopped(self._engine, self.before, permit=permit),
+        ):
+            self._is_stopped = True
             try:
-                self._services.scale(before, 0)
-                self._services.wait_for_surplus(self._services.existing(self.name))
                 yield
-            except BaseException:
-                self._services.update(before["ID"], before["Spec"], is_undo=True)
-                raise
+            finally:
+                self._is_stopped = False
+
+    def _must_stop(self, spec: ServiceSpec, *, is_forced: bool) -> bool:
+        """Whether writing the spec could start a replica while another one has to exit first."""
+        if not self.excludes_old_version:
+            return False
+        current = self._services.existing(self.name)["Spec"]
+        replicas = desired_replicas(current)
+        if replicas is None:  # a global service can't be scaled
+            return False
+        is_same = specs_equal(current["TaskTemplate"], spec["TaskTemplate"])
+        # A write wakes a sleeping function, whose last replica may still be exiting.
+        return is_forced or not is_same or replicas == 0
+
+    def _guard(self) -> contextlib.AbstractContextManager[None]:
+        return interrupt_guard(
+            f"{self.name} is stopping. If you quit now, the controller starts it again."
+        )
 
     def wait(self) -> None:
         """Wait until the new replicas serve. Raises the same errors as `wait_for_update`."""
@@ -174,21 +189,35 @@ class ServiceChange:
                 function_keys.remove(self._engine, self.name)
                 return True
             self._restore(self.before)
-            if self._stops_first:  # otherwise the old replicas are still running
+            restored = self._services.existing(self.name)
+            # Unless they have stopped first, the old replicas are still running.
+            if self._stops_first and desired_replicas(restored["Spec"]) != 0:
                 try:
-                    wait_for_update(self._engine, self._services.existing(self.name))
+                    wait_for_update(self._engine, restored)
                 except BackendError as error:
                     report_warning(f"the restored version doesn't start either: {error.message}")
         return True
 
     @property
     def _stops_first(self) -> bool:
-        return bool((self.after["Spec"].get("UpdateConfig") or {}).get("Order") == "stop-first")
+        order = (self.after["Spec"].get("UpdateConfig") or {}).get("Order")
+        return order == "stop-first" or self.excludes_old_version
 
     def _restore(self, before: Service) -> None:
-        is_in_place = self._stops_first and not stack_of(before)
-        overrides: ServiceSpec = {"UpdateConfig": UPDATE_IN_PLACE} if is_in_place else {}
-        self._services.update(before["ID"], before["Spec"] | overrides, is_undo=True)
+        if self._is_restored:  # by an interrupted `wait`
+            return
+        spec = before["Spec"]
+        if self._stops_first and not stack_of(before):
+            spec = spec | {"UpdateConfig": UPDATE_IN_PLACE}
+        if not self._must_stop(spec, is_forced=self.is_forced):
+            self._services.update(before["ID"], spec, is_undo=True)
+            self._is_restored = True
+            return
+        # One write stops the new version and restores the old one, so only that can be resumed.
+        with self._guard():
+            self._services.update(before["ID"], stop_first.stopped_spec(spec), is_undo=True)
+            self._is_restored = True
+            stop_first.resume(self._engine, stop_first.wait_until_stopped(self._engine, self.name))
 
 
 class ServiceEdit(ServiceChange):
@@ -209,7 +238,7 @@ class ServiceEdit(ServiceChange):
             with self._engine.errors():
                 super().verify(stable_s=stable_s)
 
-    def write(self) -> None:
+    def write(self, permit: Permit = contextlib.nullcontext) -> None:
         """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
         if is_function(self.before):
             require_undrained(self._engine)  # `wait` couldn't reach the new replicas
@@ -220,7 +249,7 @@ class ServiceEdit(ServiceChange):
             )
         self.desired_spec["Mode"] = current["Spec"]["Mode"]
         with self._engine.errors():
-            super().write()
+            super().write(permit)
 
     def wait(self) -> None:
         if not is_function(self.before) or desired_replicas(self.after["Spec"]) == 0:

@@ -13,7 +13,6 @@ from funker.backends.base import Permit
 from funker.backends.deployment import (
     RunningVersion,
     WriteResult,
-    stopped_for_release,
     with_old_version_hint,
     with_replicas,
 )
@@ -97,9 +96,7 @@ class ServiceRollout:
             return None, self._spec
         _require_deployable(self._spec.name, before)
         spec = with_replicas(self._spec, desired_replicas(before["Spec"]))
-        desired_spec, _ = retry_without_removed_networks(
-            lambda removed_networks: self._desired_spec(spec, info, removed_networks)
-        )
+        desired_spec = self._planned_spec(spec, info)
         names = network_names(self._engine)
         return spec_of(before, names), spec_of({"Spec": desired_spec}, names)
 
@@ -107,9 +104,7 @@ class ServiceRollout:
         """Run Python once with the settings that `write` would give the function's replicas."""
         info = self._engine.require_manager()
         self._before = self._services.existing(self._spec.name)
-        desired_spec, _ = retry_without_removed_networks(
-            lambda removed_networks: self._desired_spec(self._spec, info, removed_networks)
-        )
+        desired_spec = self._planned_spec(self._spec, info)
         return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
 
     def write(self) -> WriteResult:
@@ -173,8 +168,8 @@ class ServiceRollout:
         change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
             warnings += self._distribute_image(desired_spec)
-            with self._released(change), self._permit():
-                change.write()
+            with self._released(change):
+                change.write(self._permit)
             return "created", True, warnings
         current = self._before["Spec"]
         if specs_equal(
@@ -195,8 +190,7 @@ class ServiceRollout:
         with self._released(change):
             if restarted:
                 self._verify(change)
-            with self._permit():
-                change.write()
+            change.write(self._permit)
         return "updated", restarted, warnings
 
     @contextlib.contextmanager
@@ -208,26 +202,10 @@ class ServiceRollout:
         if not self._needs_release:
             yield
             return
-        before = change.before
-        if before is None or not change.excludes_old_version:
-            self._release(change)
+        with change.old_replicas_stopped(self._permit, for_release=True):
+            run_release(self._engine, change.desired_spec, self._spec.release_arguments)
+            self._needs_release = False
             yield
-            return
-        report_progress(f"{change.name}: stopping the old version for the release command")
-        with stopped_for_release(change.name):
-            try:
-                with self._permit():
-                    self._services.scale(before, 0)
-                self._services.wait_for_surplus(self._services.existing(change.name))
-                self._release(change)
-                yield
-            except BaseException:
-                self._services.update(before["ID"], before["Spec"], is_undo=True)
-                raise
-
-    def _release(self, change: ServiceChange) -> None:
-        run_release(self._engine, change.desired_spec, self._spec.release_arguments)
-        self._needs_release = False
 
     def _distribute_image(
         self, desired_spec: ServiceSpec, *, only_missing: bool = False
@@ -239,6 +217,13 @@ class ServiceRollout:
         for warning in warnings:
             report_progress(f"{desired_spec['Name']}: {warning}")
         return warnings
+
+    def _planned_spec(self, spec: FunctionSpec, info: EngineInfo) -> ServiceSpec:
+        """Return the service spec that `write` would write."""
+        desired_spec, _ = retry_without_removed_networks(
+            lambda removed_networks: self._desired_spec(spec, info, removed_networks)
+        )
+        return desired_spec
 
     def _desired_spec(
         self, spec: FunctionSpec, info: EngineInfo, removed_networks: Collection[str]

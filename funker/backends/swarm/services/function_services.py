@@ -243,10 +243,24 @@ class Services:
 
         self._edit(service, apply)
 
-    def restore_spec(self, service: Service, spec: ServiceSpec) -> bool:
+    def change_spec(self, service: Service, change: Callable[[ServiceSpec], ServiceSpec]) -> None:
+        """Replace the service's latest spec with what `change` returns for it."""
+
+        def apply(latest: Service) -> None:
+            latest["Spec"] = change(latest["Spec"])
+
+        self._edit(service, apply)
+
+    def restore_spec(
+        self,
+        service: Service,
+        spec: ServiceSpec,
+        adjust: Callable[[ServiceSpec], ServiceSpec] = lambda spec: spec,
+    ) -> bool:
         """Restore an earlier spec, but keep the replica count, and widen no access.
 
-        Returns False if the function was redeployed since `service` was read.
+        `adjust` may change the result before it is written. Returns False if the function was
+        redeployed since `service` was read.
         """
 
         def restore(latest: Service) -> None:
@@ -257,6 +271,7 @@ class Services:
             latest["Spec"] = {**copy.deepcopy(spec), "Mode": latest["Spec"]["Mode"]}
             latest["Spec"]["Labels"] = AccessState(access, access).to_labels(labels_of(latest))
             latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
+            latest["Spec"] = adjust(latest["Spec"])
 
         return self._edit(service, restore)
 

@@ -1,0 +1,167 @@
+"""A `stop-first` service gets no replica while an old one runs, and doesn't stay stopped."""
+
+import contextlib
+import copy
+
+import pytest
+
+from funker.backends.errors import BackendError, Overtaken
+from funker.backends.swarm.rollout import service_change, stop_first
+from funker.backends.swarm.rollout.release import release_spec
+from funker.backends.swarm.rollout.service_change import ServiceChange, ServiceEdit
+from funker.backends.swarm.rollout.stop_first import ABANDONED_AFTER_S, AbandonedStops
+from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
+from funker.backends.swarm.services.service_settings import SwarmContext
+from funker.backends.swarm.services.service_spec import service_spec
+from funker.spec import FunctionSpec
+from funker.spec.labels import PINNED_LABEL, STOPPED_LABEL
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+
+
+def app(version, *, replicas=1, **fields):
+    fields = {"update_order": "stop-first", "env": {"VERSION": str(version)}} | fields
+    spec = FunctionSpec(name="app", image="sha256:" + "a" * 64, replicas=replicas, **fields)
+    return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
+
+
+AUTOSCALED = {"scale": {"min": 0, "max": 1}}
+
+
+class SlowSwarm(FakeSwarm):
+    """A task that has to stop is still listed for `polls_to_exit` requests."""
+
+    def __init__(self):
+        super().__init__()
+        self.polls_to_exit = 2
+        self.polls_left = 0
+        #: The version and the replica count of each write.
+        self.writes = []
+        self.has_overlapped = False
+
+    @property
+    def service(self):
+        return copy.deepcopy(self._find("app"))
+
+    def handle_request(self, method, path, filters, body):
+        if path.endswith("/update"):
+            service = self._find("app")
+            old = service["Spec"]
+            is_replaced = variables_of(old) != variables_of(body)
+            if desired_replicas(old) and (is_replaced or not desired_replicas(body)):
+                self.polls_left = self.polls_to_exit
+            self.has_overlapped |= bool(self.polls_left and desired_replicas(body))
+            self.writes.append((variables_of(body)["VERSION"], desired_replicas(body)))
+            service["Spec"] = body
+            service["Version"]["Index"] += 1
+            return {}
+        result = super().handle_request(method, path, filters, body)
+        if path == "/tasks" and self.polls_left:
+            self.polls_left -= 1
+            stopping = {"ID": "old", "DesiredState": "remove", "Status": {"State": "running"}}
+            return [*result, {**stopping, "NodeID": "node-1", "Slot": 1}]
+        return result
+
+
+@pytest.fixture
+def swarm(monkeypatch):
+    monkeypatch.setattr(service_change, "wait_for_update", lambda *_: None)
+    with contextlib.closing(SlowSwarm()) as swarm:
+        yield swarm
+        assert not swarm.has_overlapped
+
+
+def assert_runs(swarm, spec):
+    running = swarm.service["Spec"]
+    assert (running["Labels"], running["Mode"]) == (spec["Labels"], spec["Mode"])
+    assert variables_of(running) == variables_of(spec)
+
+
+def pinned(spec):
+    return spec | {"Labels": spec["Labels"] | {PINNED_LABEL: "true"}}
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (app(1), app(2)),
+        (app(1, **AUTOSCALED), app(2, **AUTOSCALED)),
+        (pinned(app(1, **AUTOSCALED)), app(2, **AUTOSCALED)),
+        (app(1, update_order="start-first"), app(2)),
+        (app(1), app(2, update_order="start-first")),
+    ],
+)
+def test_an_update_and_its_rollback_wait_for_the_replica_that_they_replace(swarm, old, new):
+    swarm.add(copy.deepcopy(old))
+    change = ServiceChange(swarm.engine, swarm.service, copy.deepcopy(new))
+    change.write()
+    assert_runs(swarm, new)
+    assert change.revert()
+    assert_runs(swarm, old)
+    assert swarm.writes == [("1", 0), ("2", 1), ("1", 0), ("1", 1)]
+
+
+def test_a_change_that_replaces_no_replica_stops_none(swarm):
+    swarm.add(app(1))
+    change = ServiceChange(swarm.engine, swarm.service, app(1, labels={"team": "a"}))
+    change.write()
+    assert change.revert()
+    assert swarm.writes == [("1", 1), ("1", 1)]
+
+
+def test_an_edit_wakes_a_sleeping_app_only_after_its_last_replica_has_exited(swarm):
+    swarm.add(app(1, **AUTOSCALED) | {"Mode": {"Replicated": {"Replicas": 0}}})
+    swarm.polls_left = 2
+    ServiceEdit(swarm.engine, swarm.service).write()
+    assert_runs(swarm, app(1, **AUTOSCALED))
+
+
+def test_the_old_version_starts_again_if_the_write_fails(swarm):
+    swarm.add(app(1, **AUTOSCALED))
+    with pytest.raises(BackendError), stop_first.stopped(swarm.engine, swarm.service):
+        raise BackendError("refused")
+    assert_runs(swarm, app(1, **AUTOSCALED))
+
+
+def test_a_command_writes_nothing_after_another_one_has_started_the_app(swarm):
+    swarm.add(app(2))
+    with pytest.raises(Overtaken):
+        stop_first.wait_until_stopped(swarm.engine, "app")
+
+
+@pytest.mark.parametrize("spec", [app(1, replicas=2), app(1, **AUTOSCALED)])
+def test_the_reconciler_resumes_what_a_killed_command_has_stopped(swarm, spec):
+    swarm.add(stop_first.stopped_spec(stop_first.stopped_spec(spec)))  # by two commands
+    swarm.polls_left = 2
+    stops = AbandonedStops(swarm.engine)
+    for now in (0, 1000, 2000, 2000 + ABANDONED_AFTER_S - 1):
+        stops.resume([swarm.service], now)
+    assert swarm.writes == []
+    stops.resume([swarm.service], 2000 + ABANDONED_AFTER_S)
+    assert_runs(swarm, spec)
+
+
+def test_an_app_stays_stopped_after_an_interrupted_release_command(swarm):
+    swarm.add(app(1))
+    swarm.add(release_spec(app(2), ["migrate"]))
+    with pytest.raises(KeyboardInterrupt), stop_first.stopped(swarm.engine, swarm.service):
+        raise KeyboardInterrupt
+    stops = AbandonedStops(swarm.engine)
+    for now in (0, 1000):
+        stops.resume([swarm.service], now)
+    assert swarm.writes == [("1", 0)]
+
+
+def test_the_reconciler_keeps_the_count_that_a_user_has_set_meanwhile(swarm):
+    swarm.add(stop_first.stopped_spec(app(1)) | {"Mode": {"Replicated": {"Replicas": 2}}})
+    AbandonedStops(swarm.engine).resume([swarm.service], 0)
+    assert STOPPED_LABEL not in swarm.service["Spec"]["Labels"]
+    assert swarm.writes == [("1", 2)]
+
+
+def test_the_rollback_of_a_stack_starts_its_replica_as_soon_as_the_old_one_has_exited(swarm):
+    swarm.add(app(2, **AUTOSCALED))
+    assert stop_first.restore_spec(swarm.engine, swarm.service, app(1, **AUTOSCALED))
+    stops = AbandonedStops(swarm.engine)
+    for _ in range(swarm.polls_to_exit + 1):
+        stops.resume([swarm.service], 0)
+    assert_runs(swarm, app(1, **AUTOSCALED))
