@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import sys
 
 import pytest
@@ -271,6 +270,5 @@ def test_a_result_over_the_limit_is_payload_too_large(start_replica):
     replica = start_replica("def handle(n): return b'0' * n", FUNKER_MAX_BODY="1000")
     with pytest.raises(funker.PayloadTooLarge, match="result has 1001 bytes, the limit is 1000"):
         replica(n=1001)
-    with contextlib.suppress(funker.CallError):
-        assert replica(n=1000) == b"0" * 1000
+    assert replica(n=1000) == b"0" * 1000
     assert [replica.next_exit().status for _ in range(2)] == [0, 0]

@@ -106,8 +106,6 @@ def test_a_batch_has_a_limited_number_of_calls() -> None:
 
 
 def test_a_closing_router_sends_all_records_at_once_and_marks_the_batch_complete() -> None:
-    _, outbox = a_log()
-    outbox.hold(b"jobs", LONG_POLL, 100.0)
     log, outbox = a_log("a")
     outbox.hold(b"jobs", LONG_POLL, 100.0)
     outbox.is_closing = True
