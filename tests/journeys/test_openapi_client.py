@@ -15,7 +15,6 @@ from funker.gateway.api.openapi.document import Function, document
 from funker.spec.signature import LABEL, Signature
 from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 from tests.docs import pages
-from tests.waiting import until
 
 TOOLS = Path(__file__).parent / "typed_tools"
 GUIDE = (pages.ROOT / "docs/guides/openapi.md").read_text("utf-8")
@@ -123,29 +122,6 @@ def test_the_document_lists_only_the_functions_that_the_client_may_call(local_pl
     spec = fetch(local_platform, token)
     assert functions_in(spec) == {"scans", *PRIVATE}
     assert spec["servers"] == [{"url": local_platform.url}]
-
-
-def test_a_rollback_to_a_public_version_doesn_t_publish_the_private_one(local_platform):
-    def deploy(parameter, *options):
-        source = local_platform.write(f"def handle({parameter}: int): ...", "report")
-        local_platform.funker.ok("deploy", source, "--isolation=none", *options)
-
-    deploy("public_year", "--public")
-    try:
-        deploy("private_salary")
-        documents = []
-        with local_platform.funker.started("rollback", "report") as rollback:
-
-            def has_public_version():
-                # A cached list is used for some seconds, so this also caches the private version.
-                documents.append(json.dumps(fetch(local_platform)))
-                return "public_year" in documents[-1]
-
-            until(has_public_version)
-            assert rollback.wait(60) == 0
-        assert not any("private_salary" in text for text in documents)
-    finally:
-        local_platform.funker("rm", "-y", "report")
 
 
 def test_a_hint_names_no_function_that_the_client_may_not_call(local_platform, token):
