@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from funker.notifications.alerts import Change, ChangeKind
+from funker.notifications.messages import compose
+from funker.notifications.problems import Problem, ProblemKey
 from tests.faults import kinds
 from tests.faults.judge import notifications
 from tests.faults.ledger import Fault, Ledger, Listing, Notification
@@ -60,3 +63,19 @@ def test_a_missing_repeated_or_unfounded_notification_is_a_violation(
 ) -> None:
     found = violations(messages, **options)
     assert [expected in message for message in found] == ([True] if expected else [])
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {1075: (ChangeKind.BEGAN, None), 1510: (ChangeKind.ENDED, 1200.0)},
+        {1300: (ChangeKind.MISSED, 1200.0)},
+    ],
+)
+def test_the_judge_understands_the_messages_that_the_controller_composes(changes):
+    problem = Problem(ProblemKey("pay", "errors"), "pay: Every call fails: KeyError")
+    messages = {
+        at: compose([Change(kind, problem, 1000.0, ended_at)]).body
+        for at, (kind, ended_at) in changes.items()
+    }
+    assert violations(messages) == []
