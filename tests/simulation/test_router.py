@@ -55,7 +55,7 @@ from tests.simulation.world import (
 #: Seconds that callers wait for a router. If they wait forever, each call reaches a router.
 ROUTER_WAITS = st.sampled_from([0.0, 0.5, 3.0, float("inf")])
 #: Seconds after which routers that live for 4 s each have reported every lost call.
-SHORT_LIVED_S = 30.0
+LOSS_REPORTED_BY_S = 30.0
 #: The policy of each function.
 CALL_POLICIES = st.fixed_dictionaries(
     {
@@ -635,7 +635,7 @@ def test_a_lost_call_ends_soon_even_after_many_routers(
     )
     check_invariants(world)
     for caller in world.callers:
-        assert all(at <= SHORT_LIVED_S for at in caller.ended_at.values()), caller.ended_at
+        assert all(at <= LOSS_REPORTED_BY_S for at in caller.ended_at.values()), caller.ended_at
     check_nothing_is_left(world)
 
 

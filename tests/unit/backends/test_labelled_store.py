@@ -116,7 +116,9 @@ DIGEST = (
 )
 
 
-def test_contents_that_other_releases_have_stored_are_found(state: StateDirectory) -> None:
+def test_a_secret_in_the_released_file_layout_is_reused_only_with_its_digest(
+    state: StateDirectory,
+) -> None:
     directory = state.contents("secret")
     directory.mkdir()
     (directory / "shop_token.7").write_bytes(b"one")
