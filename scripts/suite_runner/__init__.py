@@ -11,5 +11,5 @@ other_user       `scripts/test --user`
 reruns           `scripts/test --rerun`
 flakes           decides which tests are rerun, and which are flaky (pure)
 reports          what a pytest session did
-pytest_plugin    writes that report, inside pytest
+pytest_plugin    writes that report and lists the slowest files, inside pytest
 """

@@ -1,14 +1,22 @@
-"""The pytest plugin that writes a session's report. Only pytest imports this module."""
+"""The pytest plugin that writes a session's report, and lists the slowest files.
+
+Only pytest imports this module.
+"""
 
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 
 from suite_runner.reports import REPORT_VARIABLE, Report, append_report
+
+SLOWEST_FILE_COUNT = 15
+#: Faster files aren't worth listing.
+MIN_LISTED_S = 10.0
 
 
 @pytest.hookimpl(wrapper=True)
@@ -22,6 +30,20 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, int, int]:
     if file:
         append_report(Path(file), recorder.report())
     return code
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """List the files that took longest, with their fixtures. One process runs a whole file."""
+    seconds: defaultdict[str, float] = defaultdict(float)
+    for reports in terminalreporter.stats.values():
+        for report in reports:
+            if isinstance(report, pytest.TestReport):
+                seconds[report.nodeid.partition("::")[0]] += report.duration
+    slowest = sorted(seconds, key=seconds.__getitem__, reverse=True)[:SLOWEST_FILE_COUNT]
+    if listed := [file for file in slowest if seconds[file] >= MIN_LISTED_S]:
+        terminalreporter.section("slowest files")
+        for file in listed:
+            terminalreporter.line(f"{seconds[file]:.0f}s {file}")
 
 
 class Recorder:
