@@ -1,28 +1,28 @@
 """The status says for how long a function has lacked the replicas that it should have."""
 
 from funker.router.core.functions.catalogue import Catalogue
-from tests.unit.router.core.desk import ONE, Desk, bye
+from tests.unit.router.core.harness import REPLICA_1, RouterHarness, bye
 
 
-def test_the_time_counts_from_the_scale_up_or_from_the_last_replica():
-    desk = Desk()
-    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 0}))
-    desk.called()
-    desk.waits(1)
-    assert desk.state().without_replica_s is None
+def test_the_time_counts_from_the_first_scale_up():
+    router = RouterHarness()
+    router.feed(Catalogue({"add": ()}, desired_replicas={"add": 0}))
+    router.submit_call()
+    router.advance(1)
+    assert router.status().without_replica_s is None
     for desired in (1, 2):
-        desk.sees(Catalogue({"add": ()}, desired_replicas={"add": desired}))
-        desk.waits(0.5)
-    assert desk.state().without_replica_s == 1
-    desk.joins(ONE)
-    assert desk.state().without_replica_s is None
+        router.feed(Catalogue({"add": ()}, desired_replicas={"add": desired}))
+        router.advance(0.5)
+    assert router.status().without_replica_s == 1
+    router.join_replica(REPLICA_1)
+    assert router.status().without_replica_s is None
 
 
 def test_the_time_starts_over_when_the_last_replica_leaves():
-    desk = Desk()
-    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 1}))
-    desk.waits(40)
-    desk.joins(ONE)
-    desk.hears(ONE, bye(ONE))
-    desk.waits(20)
-    assert desk.state().without_replica_s == 20
+    router = RouterHarness()
+    router.feed(Catalogue({"add": ()}, desired_replicas={"add": 1}))
+    router.advance(40)
+    router.join_replica(REPLICA_1)
+    router.receive(REPLICA_1, bye(REPLICA_1))
+    router.advance(20)
+    assert router.status().without_replica_s == 20
