@@ -239,6 +239,11 @@ class FunctionStatus:
         return str((self.scaling or {}).get("saturated") or "")
 
     @property
+    def awaits_replacement(self) -> bool:
+        """Whether a desired replica is draining, and no other has taken its place yet."""
+        return bool(self.draining) and self.serving < (self.wanted or 0)
+
+    @property
     def serving(self) -> int:
         """The number of responsive replicas that aren't draining."""
         return max(self.unhealthy, self.free + self.busy + self.leaving - self.draining)

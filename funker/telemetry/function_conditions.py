@@ -37,6 +37,7 @@ OUTAGE_KINDS = ("start", "crash", "circle", "schedule", "due")
 #: Why calls are queued, by the autoscaler's `limit`.
 _QUEUE_REASONS = {
     "max": "because --max is {max}",
+    "draining": "because a replica is stopping, and its replacement isn't up yet",
     "engine": "because replicas can't start faster",
     "machine": "because the machine is at capacity",
 }
@@ -278,7 +279,10 @@ def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
         reasons = _ADOPTED_QUEUE_REASONS if state.adopted else _QUEUE_REASONS
-        reason = reasons.get(scaling.get("limit", ""), "").format_map(scaling)
+        limit = scaling.get("limit", "")
+        if state.awaits_replacement and not state.serving:  # also without an autoscaler
+            limit = "draining"
+        reason = reasons.get(limit, "").format_map(scaling)
         if is_stopped(state):
             reason = f"because the {'service' if state.adopted else 'function'} is stopped"
         waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"

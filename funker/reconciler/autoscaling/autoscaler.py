@@ -338,6 +338,7 @@ class _ScaleState:
             and bool(function.failing)
             and not (status.failing or function.adopted),
             updating=function.updating or self.status_at < self.first_replica_deadline,
+            awaits_replacement=status.awaits_replacement,
             cores=max(1, function.cores),
             cores_per_call=status.recent.cores or 0.0,
             start_problem=self._start_problem(),

@@ -70,8 +70,8 @@ Cause = Literal[
     "calls", "load", "floor", "min", "max", "held", "idle", "failing", "cores", "unmeasured"
 ]
 #: What keeps calls queued: the rate at which the engine starts replicas; the machine's resources;
-#: or the policy's maximum.
-Limit = Literal["", "engine", "machine", "max"]
+#: the policy's maximum; or a draining replica that counts towards it.
+Limit = Literal["", "engine", "machine", "max", "draining"]
 
 
 class Floor(NamedTuple):
@@ -134,6 +134,8 @@ class Stats:
     exiting: bool = False
     #: Whether a rollout is replacing the replicas, or is waiting for the first one.
     updating: bool = False
+    #: Whether a desired replica is draining, and no other has taken its place yet.
+    awaits_replacement: bool = False
     #: CPU cores available to the function's replicas.
     cores: int = 1
     #: Average number of cores that an in-flight call uses.
@@ -508,6 +510,8 @@ def _limit(
             limit = "engine"
         elif stats.is_cpu_saturated or (is_cpu_bound and desired < policy.max):
             limit = "machine"
+        elif desired >= policy.max and stats.awaits_replacement:
+            limit = "draining"
         elif desired >= policy.max and stats.ready:  # otherwise calls wait for a cold start
             limit = "max"
     if limit:
@@ -536,6 +540,11 @@ def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
             return (
                 f"calls wait, and {replicas} its maximum: raise the maximum with "
                 "`funker deploy --max`, or the label funker.scale.max"
+            )
+        case "draining":
+            return (
+                "calls wait for the replacement of a replica that is stopping, as on a drained "
+                "node: with more replicas, the others would serve meanwhile"
             )
         case "engine":
             speed = f" ({stats.starting / stats.recycle_s:.2g}/s)" if stats.recycle_s else ""
