@@ -355,6 +355,9 @@ class Endpoints(Protocol):
     def gateway(self) -> str:
         """Return the `HOST:PORT` in function URLs, or an empty string."""
 
+    def gateways(self) -> list[str]:
+        """Return the `HOST:PORT` of each gateway, beginning with that of `gateway`."""
+
     def has_gateway(self) -> bool:
         """Return whether the controller should have a gateway, even one without a public port."""
 

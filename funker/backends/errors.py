@@ -235,6 +235,17 @@ class ControllerFailed(BackendError):
         self.output_tail = output_tail
 
 
+class NodesNotReady(BackendError):
+    """Raised when the controller is up, but some nodes can't start their part of it.
+
+    `changes` are the lines that `up` would have returned.
+    """
+
+    def __init__(self, message: str, *, hint: str = "", changes: Sequence[str] = ()) -> None:
+        super().__init__(message, hint=hint)
+        self.changes = list(changes)
+
+
 class ReleaseFailed(DeployFailed):
     """Raised when a release command fails or times out. The function is unchanged."""
 

@@ -407,6 +407,9 @@ class Local(StoreBackend, RolloutStore):
         http = self._status().get("http") or {"problem": "not listening"}
         return "" if http["problem"] else str(http["address"])
 
+    def gateways(self) -> list[str]:
+        return [address] if (address := self.gateway()) else []
+
     def has_gateway(self) -> bool:
         return bool(self.gateway())
 

@@ -370,6 +370,9 @@ class Swarm(StoreBackend, RolloutStore):
     def gateway(self) -> str:
         return components.address(self._engine, "gateway")
 
+    def gateways(self) -> list[str]:
+        return components.addresses(self._engine, "gateway")
+
     def has_gateway(self) -> bool:
         return True
 
@@ -389,6 +392,7 @@ class Swarm(StoreBackend, RolloutStore):
         require_active(self._engine)
         with records.restore_finished(self._engine):
             changes = command.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
+        command.require_all_nodes(self._engine, changes)
         image_distribution.distribute_missing(self._engine)  # a restore ends here, too
         return changes
 

@@ -201,10 +201,13 @@ def pullable_reference(engine: Engine, reference: str, image: ImageDetails) -> s
     return name
 
 
-def reference_for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
+def reference_for_nodes(
+    engine: Engine, image: str, services: Iterable[Service], *, prefer_pullable: bool = False
+) -> str:
     """Return the image's `name@digest` if nodes can pull it, or else its ID.
 
     If one of the `services` already runs this image, returns the reference that the service uses.
+    With `prefer_pullable`, it doesn't if that is an ID, and nodes can pull the image by now.
     """
     if "@" in image:
         return image
@@ -216,6 +219,8 @@ def reference_for_nodes(engine: Engine, image: str, services: Iterable[Service])
     names = [str(details["Id"]), *(details.get("RepoDigests") or [])]
     running = (str(container_of(service)["Image"]) for service in services)
     in_use = next((name for name in running if name in names), "")
+    if prefer_pullable and "@" not in in_use:
+        in_use = ""
     return in_use or pullable_reference(engine, image, details) or names[0]
 
 

@@ -263,9 +263,14 @@ def _require_backend(archived: str, selected: str) -> None:
 
 
 def _start(backend: Backend, overrides: Mapping[str, str]) -> list[str]:
+    from funker.backends.errors import NodesNotReady
+
     try:
         with output.progress():
             return backend.up(overrides)
+    except NodesNotReady as error:  # the restored controller serves from the other nodes
+        output.warn(f"{error.message}. {error.hint}")
+        return error.changes
     except FunkerError:
         output.warn(
             "the backup is restored, but the controller didn't start. Fix the error below, and "

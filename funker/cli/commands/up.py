@@ -131,21 +131,28 @@ def up(
         has_changes = any(map(is_change, steps))
         raise typer.Exit(exit_codes.CHANGES_PENDING if has_changes else exit_codes.OK)
 
-    from funker.backends.errors import JobsOnSeveralNodes
+    from funker.backends.errors import JobsOnSeveralNodes, NodesNotReady
+
+    def start(overrides: Mapping[str, str]) -> list[str]:
+        try:
+            with output.progress():
+                return backend.up(overrides, reset=reset)
+        except NodesNotReady as error:
+            if error.changes:
+                print_changes(error.changes, output_format, if_unchanged="")
+            raise
 
     try:
-        with output.progress():
-            changes = backend.up(variables, reset=reset)
+        changes = start(variables)
     except JobsOnSeveralNodes as error:
         node = output.prompt_choice("Continue with the jobs of which node", error.nodes)
         if not node:
             raise
-        with output.progress():
-            changes = backend.up({**variables, "FUNKER_JOBS_ON": node}, reset=reset)
+        changes = start({**variables, "FUNKER_JOBS_ON": node})
     print_changes(
         changes, output_format, if_unchanged="The controller is up already; nothing was changed."
     )
-    if not changes and (address := backend.gateway()):
+    for address in () if changes else backend.gateways():
         output.note(f"Functions have URLs: http://{address}/function/NAME")
     if networks := set(variables.get("FUNKER_PROXY_NETWORK", "").split()) - {"off"}:
         from funker.backends import proxy_setup

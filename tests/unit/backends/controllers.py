@@ -180,7 +180,7 @@ class SwarmController(Controller):
         yield controller_image, "find", _built_image
         yield registry, "push", lambda image, target, **_: _pushed(target, image.id)
         yield registry, "find_pushed", lambda _name, target, version, **_: _pushed(target, version)
-        yield stack_images, "reference_for_nodes", lambda _engine, image, *_: image
+        yield stack_images, "reference_for_nodes", lambda _engine, image, *_, **__: image
         yield stack_images, "inspect_image", lambda *_: True
         yield log_rotation, "is_needed", lambda *_: True
         yield plan, "_pinning", lambda *_: placement.Placement()
@@ -196,7 +196,7 @@ class SwarmController(Controller):
         yield readiness, "wait", _noop
         yield readiness, "job_service_responds", lambda *_: True
         yield readiness, "wait_for_gateways", _noop
-        yield components, "address", lambda *_: ""
+        yield components, "addresses", lambda *_: []
 
     def _write_services(self, _: object, desired: plan.Plan, *__: object) -> list[str]:
         empty_ids = compose.ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))

@@ -233,6 +233,9 @@ class FakeBackend(StoreBackend, RolloutStore):
             raise NoController("no controller is up", hint="`funker up` brings one up.")
         return contextlib.nullcontext(self.router)
 
+    def gateways(self) -> list[str]:
+        return [address] if (address := self.gateway()) else []
+
     def gateway(self) -> str:
         return self.address
 

@@ -47,9 +47,11 @@ def desired_stack(engine: Engine, images: ImageProvider) -> compose.File:
         None,
     )
     text = packaged.text("compose.registry.yaml")
+    base = config.settings.get("FUNKER_BASE") or DEFAULT_BASE
     variables = {
         _IMAGE: images.reference(_image(config, current) or compose.default_of(text, _IMAGE)),
-        "FUNKER_BASE": images.reference(config.settings.get("FUNKER_BASE") or DEFAULT_BASE),
+        # Every node runs the proxy, and one that has lost an image can't pull it by its ID.
+        "FUNKER_BASE": images.reference(base, prefer_pullable=True),
         _PLACEMENT: _placement(config, current)
         or f"node.id=={engine.api.info()['Swarm']['NodeID']}",
     }

@@ -16,6 +16,7 @@ from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, TaskWatch, error_of, state_of
 from funker.client.jobs import build_jobs_call
@@ -126,23 +127,25 @@ def wait_for_gateways(engine: Engine) -> None:
     for service in components.services(engine):
         if components.component_of(service) not in ("gateway", "router"):
             continue
-        desired = desired_replicas(service["Spec"]) or 0
+        name, desired = service["Spec"]["Name"], desired_replicas(service["Spec"]) or 0
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while True:
             tasks = Services(engine).tasks(service)
             tasks = [task for task in tasks if task.get("DesiredState") == "running"]
             running = sum(state_of(task) == "running" for task in tasks)
             if running >= desired:
+                if desired > 1:  # `wait` may have seen only the first replica
+                    report_progress(f"{name}: {desired} of {desired} replicas up")
                 break
             problem = next(filter(None, map(error_of, tasks)), "")
             if problem or time.monotonic() > deadline:
                 raise ControllerFailed(
-                    f"{running} of {desired} replicas of {service['Spec']['Name']} run: "
+                    f"{running} of {desired} replicas of {name} run: "
                     f"{problem or 'the others are still starting'}",
                     hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
                     f"{max(1, running)}`.",
                 )
-            report_progress(f"{service['Spec']['Name']}: {running} of {desired} replicas up")
+            report_progress(f"{name}: {running} of {desired} replicas up")
             time.sleep(POLL_INTERVAL_S)
 
 
@@ -185,8 +188,11 @@ def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> 
 def wait_until_started(engine: Engine, service: Service) -> TaskWatch:
     """Wait until a replica of the service is up."""
     watch = TaskWatch(service["Spec"]["Name"], service["Spec"]["TaskTemplate"], desired=1)
+    total = desired_replicas(service["Spec"])
+    if total is None:
+        total = len(eligible_nodes(service["Spec"]["TaskTemplate"], engine.api.nodes()))
     try:
-        wait_for_tasks(watch, functools.partial(Services(engine).tasks, service))
+        wait_for_tasks(watch, functools.partial(Services(engine).tasks, service), total=total)
     except DeployFailed as error:
         raise component_error(engine, service, "doesn't come up", error.message) from error
     except NoNodeFits as error:

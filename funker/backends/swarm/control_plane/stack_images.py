@@ -56,8 +56,10 @@ class ImageProvider:
             rotates_logs=self.rotates_logs(controller),
         )
 
-    def reference(self, image: str) -> str:
-        return reference_for_nodes(self._engine, image, self.services)
+    def reference(self, image: str, *, prefer_pullable: bool = False) -> str:
+        return reference_for_nodes(
+            self._engine, image, self.services, prefer_pullable=prefer_pullable
+        )
 
     def rotates_logs(self, image: str) -> bool:
         return log_rotation.is_needed(self._engine, self.config.settings, image)
@@ -87,11 +89,11 @@ class ImageLookup(ImageProvider):
         super().__init__(engine, config, services)
         self.steps: list[str] = []
 
-    def reference(self, image: str) -> str:
+    def reference(self, image: str, *, prefer_pullable: bool = False) -> str:
         if "@" in image or image == _UNKNOWN_DIGEST:
             return image
         if inspect_image(self._engine.client, image):
-            return super().reference(image)
+            return super().reference(image, prefer_pullable=prefer_pullable)
         self.steps.append(f"pull {image}")
         return f"{image}@{_UNKNOWN_DIGEST}"
 

@@ -155,13 +155,15 @@ def has_loaded(engine: Engine, service: Service) -> bool:
     return False
 
 
-def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
-    """Poll the tasks until every slot has been up, and report the progress."""
+def wait_for_tasks(
+    watch: TaskWatch, fetch: Callable[[], list[Task]], *, total: int | None = None
+) -> None:
+    """Poll the tasks until every slot has been up, and report the progress out of `total`."""
     last_summary = ""
     while True:
         tasks = fetch()
         done = watch.observe(tasks, time.monotonic())
-        if (summary := watch.summary(tasks)) != last_summary:
+        if (summary := watch.summary(tasks, total)) != last_summary:
             last_summary = summary
             report_progress(summary)
         if done:

@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import EndpointSpec, Service
+from funker.backends.swarm.engine.objects import EndpointSpec, Node, Service
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.service_reader import (
     container_of,
@@ -15,7 +15,7 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import serving_node
+from funker.backends.swarm.services.tasks import serving_nodes
 from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
@@ -90,18 +90,26 @@ def address(engine: Engine, name: str) -> str:
 
     A component that is restarting or moving to another node has an address, too.
     """
+    return next(iter(addresses(engine, name)), "")
+
+
+def addresses(engine: Engine, name: str) -> list[str]:
+    """Return `address`, followed by those of the component's other running replicas."""
     service = services_by_component(engine).get(name)
     if service is None or not (port := published_port(service)):
-        return ""
+        return []
     with engine.errors():
         nodes = {node["ID"]: node for node in engine.api.nodes()}
-        node_id = serving_node(engine.api.tasks(filters={"service": service["ID"]}), nodes)
-        if not node_id:
-            return ""
-        host = str(nodes[node_id]["Status"].get("Addr") or "")
-        if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node reports no usable address
-            host = str(engine.api.info()["Swarm"]["NodeAddr"])
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        node_ids = serving_nodes(engine.api.tasks(filters={"service": service["ID"]}), nodes)
+        hosts = [_host(engine, nodes[node_id]) for node_id in node_ids]
+    return [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host in hosts]
+
+
+def _host(engine: Engine, node: Node) -> str:
+    host = str(node["Status"].get("Addr") or "")
+    if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node reports no usable address
+        return str(engine.api.info()["Swarm"]["NodeAddr"])
+    return host
 
 
 def anchors(engine: Engine) -> list[dict[str, Any]]:

@@ -78,6 +78,14 @@ def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
     return str(newest["NodeID"])
 
 
+def serving_nodes(tasks: Sequence[Task], nodes: Container[str]) -> list[str]:
+    """Return `serving_node`, if any, followed by the other nodes on which the service runs."""
+    running = [
+        task.get("NodeID", "") for task in tasks if is_wanted(task) and state_of(task) == "running"
+    ]
+    return [node for node in dict.fromkeys([serving_node(tasks, nodes), *running]) if node in nodes]
+
+
 def dead_slots(spec: ServiceSpec, tasks: Sequence[Task]) -> int:
     """Return the number of desired replicas that aren't running and won't be started."""
     return max(0, (desired_replicas(spec) or 0) - len(live_slots(tasks)))
@@ -239,7 +247,7 @@ class TaskWatch:
     #: The time of the first poll, or when the latest slot came up.
     last_progress_at: float = 0.0
     #: The slots that have been up.
-    up_slots: set[int] = field(default_factory=set)
+    up_slots: set[int | str] = field(default_factory=set)
     #: The IDs of all tasks of this version.
     tasks: set[str] = field(default_factory=set)
     #: The error of each failed task, by task ID.
@@ -275,7 +283,7 @@ class TaskWatch:
         for task in new:
             self.has_served |= state_of(task) == "complete"
             if state_of(task) in _UP_STATES:
-                self.up_slots.add(int(task.get("Slot") or 0))
+                self.up_slots.add(task.get("Slot") or task.get("NodeID", ""))
             elif state_of(task) in _FAILED_STATES and not has_no_image(task):
                 self.failures[task["ID"]] = error_of(task)
         if self._pull_error and not self.desired and not self.up_slots:
@@ -289,7 +297,9 @@ class TaskWatch:
         self._raise_if_failed(new, now, has_stopping_tasks=bool(stopping_tasks(tasks)))
         return False
 
-    def summary(self, tasks: Sequence[Task]) -> str:
+    def summary(self, tasks: Sequence[Task], total: int | None = None) -> str:
+        """`total` is the service's number of replicas, if the watch only waits for some of them."""
+        total = self.desired if total is None else total
         new = [
             task
             for task in tasks
@@ -299,10 +309,7 @@ class TaskWatch:
             {state_of(task) for task in new if state_of(task) not in _UP_STATES}
         )
         suffix = f" ({', '.join(pending_states)})" if pending_states else ""
-        return (
-            f"{self.name}: {min(len(self.up_slots), self.desired)} "
-            f"of {self.desired} replicas up{suffix}"
-        )
+        return f"{self.name}: {min(len(self.up_slots), total)} of {total} replicas up{suffix}"
 
     def _raise_if_no_image(self, new: Sequence[Task], now: float) -> None:
         if not (rejected := [task for task in new if has_no_image(task)]):

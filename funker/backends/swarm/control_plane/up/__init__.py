@@ -1,7 +1,8 @@
 """`funker up` on a swarm.
 
-command  reads the swarm, makes the plan, and applies or describes it
-plan     decides what the controller becomes. Pure
-apply    carries out a plan
-checks   tests ports, notification URLs and the backups' destination before a service changes
+command      reads the swarm, makes the plan, and applies or describes it
+plan         decides what the controller becomes. Pure
+apply        carries out a plan
+checks       tests ports, notification URLs and the backups' destination before a service changes
+node_agents  checks that each available node runs the anchor and the registry's proxy
 """

@@ -6,12 +6,14 @@ users can alternate between the two commands.
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from funker.backends.controller_config import parse_config
 from funker.backends.controller_plan import OptionsPlan
+from funker.backends.errors import BackendError, NodesNotReady
 from funker.backends.swarm.control_plane import (
     builtin_registry,
     node_hold,
@@ -22,7 +24,7 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.job_store import worker as job_store_worker
 from funker.backends.swarm.control_plane.service_writer import check_owners
 from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
-from funker.backends.swarm.control_plane.up import apply, plan
+from funker.backends.swarm.control_plane.up import apply, node_agents, plan
 from funker.backends.swarm.control_plane.up.plan import SwarmState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo
@@ -42,6 +44,7 @@ def up(
     """
     with engine.errors():
         state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
+    with _failing_nodes_named(engine), engine.errors():
         node_hold.release(engine)
         job_store_worker.remove_leftover(engine)
         images = ImageProvider(engine, options.config, state.services)
@@ -51,12 +54,25 @@ def up(
             lines = builtin_registry.up(engine, images)
         desired = plan.plan_stack(options, state, images.for_stack())
         lines += apply.apply(engine, desired)
-    if lines and (address := components.address(engine, "gateway")):
+    for address in components.addresses(engine, "gateway") if lines else ():
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):
         host = address.rpartition(":")[0]
         lines.append(f"functions with a host name have HTTPS, if the name leads to {host}")
     return [*lines, desired.warning] if lines and desired.warning else lines
+
+
+def require_all_nodes(engine: Engine, changes: Sequence[str]) -> None:
+    """Wait for the components that run on each node. Raises `NodesNotReady` with `changes`."""
+    with engine.errors():
+        failing = node_agents.wait(engine)
+    if failing:
+        raise NodesNotReady(
+            node_agents.problems(failing),
+            hint=f"{node_agents.remedies(failing)} Or drain the node. The controller is up on the "
+            "other nodes.",
+            changes=changes,
+        )
 
 
 def dry_run(
@@ -71,10 +87,23 @@ def dry_run(
             registry = builtin_registry.desired_stack(engine, lookup)
         desired = plan.plan_stack(options, state, lookup.for_stack())
         rolling_update.check_schedulable(engine, desired.specs, state.services)
+        failing = node_agents.warn_of_failures(engine)
     steps = [*lookup.steps, *desired.describe(registry)]
+    steps += [f"wait for {agent.name} on {agent.node}, which is failing" for agent in failing]
     if steps and desired.warning:
         report_warning(f"after this command: {desired.warning}")
     return steps
+
+
+@contextlib.contextmanager
+def _failing_nodes_named(engine: Engine) -> Iterator[None]:
+    """If the block fails, warn of the nodes without a proxy or an anchor, a likely root cause."""
+    try:
+        yield
+    except BackendError:
+        with contextlib.suppress(BackendError), engine.errors():
+            node_agents.warn_of_failures(engine)
+        raise
 
 
 def _prepare(

@@ -1,0 +1,152 @@
+"""Checks that each available node runs the components that every node needs.
+
+The other readiness checks are satisfied with one replica. The swarm keeps restarting a failed task,
+so a node recovers by itself once `up` has started the registry or made the image pullable.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, Task
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    error_of,
+    has_no_image,
+    is_port_in_use,
+    is_wanted,
+    state_of,
+)
+from funker.progress_log import report_progress, report_warning
+
+#: How long nodes may take to recover. Only tasks that fail in its second half count as failures.
+_RECOVERY_TIMEOUT_S = 30.0
+_PROXY = "registry-door"
+
+
+class MissingAgent(NamedTuple):
+    """A global component without a running task on an available node."""
+
+    service: Service
+    node: str
+    #: Its newest task with an error since it last ran on the node, if any.
+    failure: Task | None
+
+    @property
+    def name(self) -> str:
+        return self.service["Spec"]["Name"]
+
+    @property
+    def problem(self) -> str:
+        assert self.failure is not None
+        return f"{self.node} can't start {self.name}: {error_of(self.failure)}"
+
+    @property
+    def remedy(self) -> str:
+        assert self.failure is not None
+        image, node = container_of(self.service)["Image"], self.node
+        is_proxy = components.component_of(self.service) == _PROXY
+        if has_no_image(self.failure) and image.startswith("sha256:"):
+            option = "--base" if is_proxy else "--image"
+            return (
+                f"No registry has the image of {self.name}. Copy it (`docker save {image} | ssh "
+                f"{node} docker load`), or give `funker up {option}` one that all nodes can pull."
+            )
+        if has_no_image(self.failure):
+            return f"Check that {node} reaches and trusts the registry of {image}."
+        if is_port_in_use(self.failure) and (port := components.published_port(self.service)):
+            return f"Stop the program that uses the port {port} on {node}."
+        return f"See `docker service ps --no-trunc {self.name}`."
+
+
+def missing_agents(
+    service: Service, tasks: Sequence[Task], nodes: Sequence[Node]
+) -> list[MissingAgent]:
+    """Pure. Skips the nodes that are down, drained or paused."""
+    missing = []
+    for node in sorted(eligible_nodes(service["Spec"]["TaskTemplate"], nodes), key=hostname):
+        own = [task for task in tasks if task.get("NodeID") == node["ID"]]
+        if any(is_wanted(task) and state_of(task) == "running" for task in own):
+            continue
+        failure = None
+        for task in sorted(own, key=lambda task: task["CreatedAt"]):
+            if state_of(task) in ("failed", "rejected", "pending") and error_of(task):
+                failure = task
+            elif state_of(task) in ("shutdown", "complete"):
+                failure = None
+        missing.append(MissingAgent(service, hostname(node), failure))
+    return missing
+
+
+def find_missing(engine: Engine, services: Iterable[Service]) -> list[MissingAgent]:
+    """Return the missing agents of the controller's `services`, the registry's proxy first."""
+    nodes = engine.api.nodes()
+    if len(nodes) < 2:  # the other checks cover this node
+        return []
+    by_component = {components.component_of(service): service for service in services}
+    return [
+        agent
+        for component in (_PROXY, "anchor")
+        if (service := by_component.get(component))
+        for agent in missing_agents(service, Services(engine).tasks(service), nodes)
+    ]
+
+
+def wait(engine: Engine) -> list[MissingAgent]:
+    """Wait for all agents, and return those that keep failing. Warns of those that are slow."""
+    services = components.services(engine)
+    started_at = time.monotonic()
+    early_failures: set[str] = set()
+    last_summary = ""
+    while missing := find_missing(engine, services):
+        elapsed_s = time.monotonic() - started_at
+        if elapsed_s >= _RECOVERY_TIMEOUT_S:
+            break
+        if elapsed_s < _RECOVERY_TIMEOUT_S / 2:
+            early_failures |= {
+                agent.failure["ID"]
+                for agent in missing
+                if agent.failure and state_of(agent.failure) != "pending"
+            }
+        summary = ", ".join(f"{agent.name} on {agent.node}" for agent in missing)
+        if summary != last_summary:
+            report_progress(f"waiting for {summary}")
+            last_summary = summary
+        time.sleep(POLL_INTERVAL_S)
+    failing = []
+    for agent in missing:
+        if agent.failure and agent.failure["ID"] not in early_failures:
+            failing.append(agent)
+        else:
+            cause = f" (last error: {error_of(agent.failure)})" if agent.failure else ""
+            report_warning(
+                f"{agent.name} is still starting on {agent.node}{cause}: see `funker nodes`"
+            )
+    return failing
+
+
+def warn_of_failures(engine: Engine) -> list[MissingAgent]:
+    """Report and return the agents whose last attempt to start has failed, without waiting."""
+    missing = find_missing(engine, components.services(engine))
+    if failing := [agent for agent in missing if agent.failure]:
+        report_warning(f"{problems(failing)}. {remedies(failing)}")
+    return failing
+
+
+def problems(failing: Iterable[MissingAgent]) -> str:
+    return "; ".join(agent.problem for agent in failing)
+
+
+def remedies(failing: Iterable[MissingAgent]) -> str:
+    """Return the remedy for each node's first failure. Without its proxy, a node pulls nothing."""
+    first: dict[str, MissingAgent] = {}
+    for agent in failing:
+        first.setdefault(agent.node, agent)
+    return " ".join(dict.fromkeys(agent.remedy for agent in first.values()))
