@@ -1,4 +1,4 @@
-"""Exponential backoff between restarts, with the times of Kubernetes. Pure."""
+"""Exponential backoff between restarts or retries, with the times of Kubernetes. Pure."""
 
 from __future__ import annotations
 

@@ -12,6 +12,7 @@ relay               tunnels calls from the CLI into the overlay network
 backup              backups and restores
 images              builds, finds and pushes images
 image_distribution  pulls images on nodes in advance
+node_exclusion      keeps functions off the nodes that can't get their images
 pruning_job         removes unused images on all nodes
 storage             keeps images on all nodes, and checks and cleans up the registry
 function_secrets    creates, replaces and removes the secrets of `funker secret`

@@ -24,7 +24,8 @@ from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.engine.objects import Node, Service, Task
+from funker.backends.swarm.node_exclusion import Rejections
 from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys, placement
@@ -47,6 +48,7 @@ from funker.backends.swarm.services.tasks import (
     stopping_tasks,
 )
 from funker.backends.swarm.stack_versions import StackVersions, template_of, version_of
+from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
@@ -84,6 +86,8 @@ class SwarmFleet:
         self._abandoned_stops = stop_first.AbandonedStops(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
+        self._rejections = Rejections(engine)
+        self._errors = ErrorLog(engine)
         self._missing: dict[str, _MissingReplicas] = {}
         #: The observed services, by name.
         self._observed_services: dict[str, Service] = {}
@@ -113,6 +117,7 @@ class SwarmFleet:
         self._missing = {
             name: missing for name, missing in self._missing.items() if name in services
         }
+        self._rejections.keep_only(services)
         self._versions = {name: each for name, each in self._versions.items() if name in services}
         # Reuse unchanged observations: among a thousand functions, few change between two polls.
         cluster_state = (self._nodes, self._networks)
@@ -241,7 +246,9 @@ class SwarmFleet:
         missing = self._missing.setdefault(name, _MissingReplicas(now + _MISSING_GRACE_S))
         if now >= missing.next_poll_at:
             with self._engine.errors():
-                tasks = self._services.tasks(service)
+                tasks: Sequence[Task] = self._services.tasks(service)
+            with self._errors.attempt("keep functions off the nodes without their images"):
+                tasks = self._rejections.handle(service, tasks)
             missing.next_poll_at = now + _TASK_POLL_INTERVAL_S
             missing.reason = missing_replicas_reason(service["Spec"], tasks)
             missing.crash_loop_reason = crash_loop_reason(tasks)

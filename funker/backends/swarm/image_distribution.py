@@ -13,9 +13,11 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from funker.backends.errors import BackendError, ImageMissing, Removed
+from funker.backends.swarm import node_exclusion
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, Task
 from funker.backends.swarm.services import node_images
+from funker.backends.swarm.services.exclusion_label import label_of
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.tasks import error_of, state_of
@@ -59,7 +61,8 @@ def distribute(
 ) -> tuple[str, ...]:
     """Pull a function's image on all nodes that may run it, and warn of those that don't get it.
 
-    With `only_missing`, skips the nodes that are known to have the image.
+    With `only_missing`, skips the nodes that are known to have the image. If some nodes can't pull
+    it, adds the constraint that excludes them to `function`, which the caller may then write.
     """
     nodes = engine.api.nodes()
     select = node_images.nodes_without_image if only_missing else node_images.nodes_needing_image
@@ -69,6 +72,7 @@ def distribute(
     result = pull_for_function(engine, function, targets, timeout_s=timeout_s)
     warnings = []
     if failed := [node for node in targets if node["ID"] in result.failed]:
+        node_exclusion.exclude_from_new_version(engine, function, result.failed.keys())
         reason = result.failed[failed[0]["ID"]]
         warnings.append(
             f"no replica can run on {_names(failed)}, which can't pull the image: {reason}"
@@ -119,6 +123,7 @@ def pull_for_function(
         return PullResult()
     for node_id in result.pulled:
         node_images.add(engine, node_id, image)
+        node_exclusion.lift(engine, node_id, [label_of(function)])
     for node_id in result.failed:
         node_images.discard(engine, node_id, [image])
     return result

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Sequence
 
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
-from funker.backends.swarm.services.service_reader import access_of
+from funker.backends.swarm.services.service_reader import access_of, constraints_of
 from funker.backends.swarm.services.tasks import old_replicas
 from funker.spec.access import Access
 
@@ -21,8 +21,10 @@ def version_of(spec: ServiceSpec) -> str:
 
 
 def template_of(spec: ServiceSpec) -> str:
-    """Return a hash of a service's task template."""
-    return _hash(spec["TaskTemplate"])
+    """Return a hash of a service's task template, without what the reconciler adds to it."""
+    template = spec["TaskTemplate"]
+    placement = {**(template.get("Placement") or {}), "Constraints": constraints_of(spec)}
+    return _hash({**template, "Placement": placement})
 
 
 def _hash(value: object) -> str:

@@ -12,7 +12,7 @@ from funker import packaged
 from funker.backends.controller_settings import (
     without_defaults,
 )
-from funker.backends.swarm import pruning_job
+from funker.backends.swarm import node_exclusion, pruning_job
 from funker.backends.swarm.adopted.hand_back import handed_back
 from funker.backends.swarm.control_plane import (
     backup_service,
@@ -93,6 +93,7 @@ def down(engine: Engine) -> list[str]:
         backup_service.stop(engine)
         job_store_worker.remove_leftover(engine)
         node_hold.release(engine)
+        node_exclusion.lift_all(engine)  # without a reconciler, they would never end
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
             lines.append(f"the registry stays: {_abbreviate(registry_users)} may need its images")

@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import copy
 from collections.abc import Callable, Iterator
-from typing import Final
 
 from funker.backends import restarts
 from funker.backends.base import Permit
@@ -36,6 +35,7 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
+from funker.backends.swarm.stack_versions import template_of
 from funker.progress_log import report_progress, report_warning
 from funker.util.interrupt_guard import interrupt_guard
 
@@ -243,7 +243,7 @@ class ServiceEdit(ServiceChange):
         if is_function(self.before):
             require_undrained(self._engine)  # `wait` couldn't reach the new replicas
         current = self._services.existing(self.name)
-        if any(current["Spec"][key] != self.before["Spec"][key] for key in _NON_SCALING_FIELDS):
+        if _without_scaling(current["Spec"]) != _without_scaling(self.before["Spec"]):
             raise Overtaken(
                 f"{self.name} was changed by another client in the meantime", hint="Try again."
             )
@@ -275,5 +275,6 @@ def restart(engine: Engine, service: Service, only_if: Callable[[], bool] | None
     return replicas
 
 
-#: The fields of a service spec that the autoscaler never changes.
-_NON_SCALING_FIELDS: Final = ("Labels", "TaskTemplate")
+def _without_scaling(spec: ServiceSpec) -> tuple[object, ...]:
+    """Return the parts of a service spec that the reconciler never changes by itself."""
+    return spec["Labels"], template_of(spec)

@@ -7,6 +7,7 @@ service_status     the status of functions
 node_status        the status of nodes
 node_loss          predicts what the loss of a node would take down
 node_images        records which images each node has
+exclusion_label    names the label that keeps a function off a node without its image
 availability       detects that a command's own node is drained
 function_services  lists, creates, updates, scales and removes services
 references         resolves the image, networks, secrets and configs that a spec refers to

@@ -17,7 +17,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
-from funker.backends.swarm.services.placement import is_down
+from funker.backends.swarm.services.placement import add_constraint, is_down
 from funker.backends.swarm.services.service_reader import (
     access_of,
     container_of,
@@ -240,6 +240,15 @@ class Services:
         def apply(latest: Service) -> None:
             labels = {key: text for key, text in labels_of(latest).items() if key != name}
             latest["Spec"]["Labels"] = labels if value is None else {**labels, name: value}
+
+        self._edit(service, apply)
+
+    def add_constraint(self, service: Service, constraint: str) -> None:
+        """Add a placement constraint, unless the function was redeployed since it was read."""
+
+        def apply(latest: Service) -> None:
+            if container_of(latest) == container_of(service):
+                add_constraint(latest["Spec"], constraint)
 
         self._edit(service, apply)
 

@@ -1,11 +1,13 @@
 """Records in a node label which images of functions the node has pulled.
 
 A manager's API doesn't show the images of other nodes. Whoever pulls an image adds it to the label.
-The reconciler verifies the label periodically, and drops the images that are gone or unused.
+The reconciler verifies the label periodically and when a node returns, and drops the images that
+are gone, unused or unverifiable. It also drops an image for which the node rejects a task.
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from funker.backends.swarm.engine.client import Engine
@@ -13,7 +15,7 @@ from funker.backends.swarm.engine.objects import Node, TaskTemplate
 from funker.backends.swarm.services import node_labels
 from funker.backends.swarm.services.placement import eligible_nodes
 
-#: The value is a comma-separated list of short digests, oldest first. `v1` is the format's version.
+#: The value is a comma-separated list of `entry_of`, oldest first. `v1` is the format's version.
 LABEL = "funker.images.v1"
 _DIGEST_CHARS = 12
 #: Limits the label's size in a swarm without a reconciler.
@@ -22,7 +24,7 @@ _MAX_IMAGES = 4000
 
 def has_image(node: Node, image: str) -> bool:
     """Whether the node is known to have an image that is given by its digest."""
-    return "@" in image and _short(image) in _digests(node["Spec"].get("Labels") or {})
+    return "@" in image and entry_of(image) in _digests(node["Spec"].get("Labels") or {})
 
 
 def nodes_needing_image(template: TaskTemplate, nodes: Sequence[Node]) -> list[Node]:
@@ -42,18 +44,18 @@ def nodes_without_image(template: TaskTemplate, nodes: Sequence[Node]) -> list[N
 
 
 def add(engine: Engine, node_id: str, image: str) -> None:
-    digest = _short(image)
+    digest = entry_of(image)
     _update(engine, node_id, lambda digests: [*dict.fromkeys([*digests, digest])][-_MAX_IMAGES:])
 
 
 def discard(engine: Engine, node_id: str, images: Iterable[str]) -> None:
-    _discard(engine, node_id, set(map(_short, images)))
+    _discard(engine, node_id, set(map(entry_of, images)))
 
 
 def keep_only(engine: Engine, node: Node, images: Iterable[str]) -> None:
     """Drop all other images, except those that were added since `node` was read."""
     recorded = _digests(node["Spec"].get("Labels") or {})
-    _discard(engine, node["ID"], set(recorded) - set(map(_short, images)))
+    _discard(engine, node["ID"], set(recorded) - set(map(entry_of, images)))
 
 
 def _discard(engine: Engine, node_id: str, unwanted: set[str]) -> None:
@@ -74,5 +76,6 @@ def _digests(labels: Mapping[str, str]) -> list[str]:
     return labels.get(LABEL, "").replace(",", " ").split()
 
 
-def _short(image: str) -> str:
-    return image.rpartition(":")[2][:_DIGEST_CHARS]
+def entry_of(image: str) -> str:
+    """Hash the whole reference: a node can't run a digest under a name that it hasn't pulled."""
+    return hashlib.sha256(image.encode()).hexdigest()[:_DIGEST_CHARS]

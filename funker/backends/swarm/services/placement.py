@@ -11,7 +11,15 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from funker.backends.errors import ImageMissing, NoNodeFits
-from funker.backends.swarm.engine.objects import EngineInfo, Node, Platform, Task, TaskTemplate
+from funker.backends.swarm.engine.objects import (
+    EngineInfo,
+    Node,
+    Platform,
+    ServiceSpec,
+    Task,
+    TaskTemplate,
+)
+from funker.backends.swarm.services.exclusion_label import is_exclusion
 from funker.spec import FunctionSpec, Mount
 from funker.spec.attachments import is_shared_volume
 from funker.spec.labels import UNPUSHED_LABEL
@@ -158,6 +166,13 @@ def matching_nodes(template: TaskTemplate, nodes: Iterable[Node]) -> list[Node]:
     ]
 
 
+def add_constraint(spec: ServiceSpec, constraint: str) -> None:
+    """Add a placement constraint to the spec, unless it has that one."""
+    placement = spec["TaskTemplate"].get("Placement") or {}
+    constraints = [*dict.fromkeys([*(placement.get("Constraints") or []), constraint])]
+    spec["TaskTemplate"]["Placement"] = {**placement, "Constraints": constraints}
+
+
 def cores(template: TaskTemplate, nodes: Sequence[Node]) -> int:
     """Return the total CPU cores of the nodes that can run this task template, at least 1."""
     descriptions = (node.get("Description") or {} for node in eligible_nodes(template, nodes))
@@ -191,6 +206,8 @@ def _matches_platform(platform: Platform, node: Node) -> bool:
 
 
 def _satisfies(constraint: str, node: Node) -> bool:
+    if is_exclusion(constraint):
+        return True  # an excluded node should still get the image
     match = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(.+?)\s*", constraint)
     if match is None:
         return True  # the swarm's scheduler reports the invalid constraint

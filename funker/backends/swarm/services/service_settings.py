@@ -18,6 +18,7 @@ from funker.backends.swarm.engine.objects import (
     PlacementSpec,
     ResourceRequirements,
 )
+from funker.backends.swarm.services.exclusion_label import is_exclusion
 from funker.spec import Config, FunctionSpec, Mount, Secret
 from funker.spec.function import FunctionSettings
 from funker.spec.parse.values import check_constraint
@@ -198,12 +199,13 @@ def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> PlacementSpec:
 
 
 def read_constraints(placement: PlacementSpec, *, is_local: bool) -> list[str]:
-    """Return the constraints, except the node constraint that a deploy adds for a local image."""
+    """Return the constraints, except those that Funker adds for a local or a missing image."""
     constraints = placement.get("Constraints") or []
     return [
         constraint
         for constraint in constraints
         if not (is_local and constraint.startswith(_NODE_CONSTRAINT_PREFIX))
+        and not is_exclusion(constraint)
     ]
 
 

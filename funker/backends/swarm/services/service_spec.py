@@ -30,6 +30,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     TaskTemplate,
 )
+from funker.backends.swarm.services.exclusion_label import is_exclusion
 from funker.backends.swarm.services.service_settings import (
     SwarmContext,
     write_container,
@@ -118,7 +119,7 @@ def _normalize(value: Any) -> Any:
         }
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
-        return [_normalize(item) for item in value]
+        return [_normalize(item) for item in value if not is_exclusion(item)]
     return value
 
 

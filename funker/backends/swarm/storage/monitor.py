@@ -4,6 +4,7 @@ Invariant: only a response changes a finding. While a node or the registry is un
 findings remain, and it gets no new ones.
 
 An image that a node has lost is removed from the node's label, and the prefetcher pulls it again.
+The label is no finding: it is emptied if it can't be verified, and the prefetcher refills it.
 
 Images in other registries aren't checked: that needs a login, and counts towards their rate limits.
 """
@@ -11,6 +12,7 @@ Images in other registries aren't checked: that needs a login, and counts toward
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Set
@@ -38,6 +40,8 @@ log = logging.getLogger(__name__)
 CHECK_INTERVAL_S = 300.0
 #: The shorter interval while there is a problem, and the delay until the first check.
 RECHECK_INTERVAL_S = 60.0
+#: How long a node's list of images is trusted if the node stays available, but can't be checked.
+MAX_UNVERIFIED_S = 900.0
 #: Interval between cleanups of the registry.
 COLLECT_INTERVAL_S = 3600.0
 #: Delay from startup until the first cleanup.
@@ -80,6 +84,10 @@ class StorageMonitor:
         self._prefetcher = ImagePrefetcher(engine, self._registry_health.is_unreachable)
         self._local_node_id = ""
         self._nodes: Mapping[str, Node] = {}
+        #: The IDs of the nodes that were unavailable, and haven't been checked since.
+        self._absent: set[str] = set()
+        #: When each other node's list of images was last verified or emptied, by node ID.
+        self._verified_at: dict[str, float] = {}
 
     def observe(self, services: Mapping[str, Service]) -> None:
         self._services = services
@@ -134,6 +142,7 @@ class StorageMonitor:
                 with self._errors.attempt("check the images of this node"):
                     self.check_this_node()
                     is_stale = False
+            self.check_returned_nodes()
             if time.monotonic() >= collect_at:
                 self.collect()
                 collect_at = time.monotonic() + COLLECT_INTERVAL_S
@@ -168,8 +177,20 @@ class StorageMonitor:
                 self._check_registry(controller, uses)
             for node_id, node in self._nodes.items():
                 if node_id != self._local_node_id and node_state(node) == "ready":
-                    with self._errors.attempt(f"check the images of {hostname(node)}"):
-                        self._check_node(controller["reconciler"], node, uses)
+                    self._check_node(controller["reconciler"], node, uses)
+
+    def check_returned_nodes(self) -> None:
+        """Check the nodes that are available again. Maintenance often includes pruning."""
+        with self._errors.attempt("check the nodes that have returned"):
+            nodes: list[Node] = self._engine.api.nodes()
+            absent = {node["ID"] for node in nodes if node_state(node) != "ready"}
+            returned = [node for node in nodes if node["ID"] in self._absent - absent]
+            if returned and (reconciler := self._controller().get("reconciler")):
+                uses = self._read_uses()
+                for node in returned:
+                    self._verified_at.pop(node["ID"], None)
+                    self._check_node(reconciler, node, uses)
+            self._absent = absent
 
     def collect(self) -> None:
         """Remove the registry's unused images."""
@@ -200,6 +221,16 @@ class StorageMonitor:
         self._replace_findings(disk_space.REGISTRY, without_copy, missing)
 
     def _check_node(self, reconciler: Service, node: Node, uses: Mapping[str, _Use]) -> None:
+        now = time.monotonic()
+        with self._errors.attempt(f"check the images of {hostname(node)}"):
+            self._verify_images(reconciler, node, uses)
+            self._verified_at[node["ID"]] = now
+        # The check needs the controller's image, which a pruned node has lost with all others.
+        if now > self._verified_at.get(node["ID"], -math.inf) + MAX_UNVERIFIED_S:
+            node_images.keep_only(self._engine, node, [])
+            self._verified_at[node["ID"]] = now
+
+    def _verify_images(self, reconciler: Service, node: Node, uses: Mapping[str, _Use]) -> None:
         local_uses = _local_uses(uses, node)
         images = sorted({use.image for use in local_uses.values()} | _pulled_images(uses, node))
         missing = set()

@@ -2,6 +2,9 @@
 
 These are nodes that have joined or returned since the deploy, were too slow for it, or have lost an
 image. The functions of stack files get their images this way, too.
+
+The same thread excludes the nodes whose pulls fail, and lifts the exclusions that no longer help.
+Waiting for a rejected replica isn't enough, because a node may take 30 s to reject one.
 """
 
 from __future__ import annotations
@@ -10,9 +13,9 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass, field
 
-from funker.backends.swarm import image_distribution
+from funker.backends.swarm import image_distribution, node_exclusion
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import node_images
@@ -21,25 +24,25 @@ from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.storage.registry import is_in_registry
 from funker.protocol.status import HealthReport
+from funker.util.backoff import Backoff
 
 log = logging.getLogger(__name__)
 
 _INTERVAL_S = 10.0
-#: The delay after a failed pull doubles between these limits.
-FIRST_RETRY_DELAY_S = 15.0
-MAX_RETRY_DELAY_S = 300.0
 #: A node is reported after this many failed pulls of an image. The first pulls on a new node fail
 #: until its proxy to the built-in registry has started.
 REPORTED_FAILURES = 3
 
 
-class _Failures(NamedTuple):
+@dataclass(slots=True)
+class _Failures:
     """The consecutive failed pulls of one image on one node."""
 
-    hostname: str = ""
+    hostname: str
     attempts: int = 0
-    retry_at: float = 0.0
+    backoff: Backoff = field(default_factory=Backoff)
 
 
 class ImagePrefetcher:
@@ -50,6 +53,7 @@ class ImagePrefetcher:
         self._engine = engine
         self._is_unreachable = is_unreachable
         self._errors = ErrorLog(engine)
+        self._exclusions = node_exclusion.Expiry(engine)
         self._services: Mapping[str, Service] = {}
         #: By node ID and image. Replaced as a whole, because other threads read it.
         self._failures: Mapping[tuple[str, str], _Failures] = {}
@@ -74,6 +78,7 @@ class ImagePrefetcher:
     def prefetch(self, now: float) -> None:
         """Pull each missing image, unless a retry isn't due yet. Raises Docker's errors."""
         nodes: list[Node] = self._engine.api.nodes()
+        self._exclusions.check(self._services.values(), nodes, now)
         missing = [
             (service, node_images.nodes_without_image(service["Spec"]["TaskTemplate"], nodes))
             for service in self._services.values()
@@ -81,9 +86,28 @@ class ImagePrefetcher:
         keys = {_key(node, service) for service, targets in missing for node in targets}
         self._failures = {key: value for key, value in self._failures.items() if key in keys}
         for service, targets in missing:
-            due = [node for node in targets if self._failures_of(node, service).retry_at <= now]
-            if due and not self._is_unreachable(container_of(service)["Image"]):
+            if due := [node for node in targets if self._is_due(node, service, now)]:
                 self._pull(service, due, now)
+            self._exclude(service, targets, nodes)
+
+    def _exclude(self, service: Service, targets: Sequence[Node], nodes: Sequence[Node]) -> None:
+        if not is_in_registry(container_of(service)["Image"]):  # other registries may need a login
+            return
+        spec = service["Spec"]
+        failed = [
+            node["ID"]
+            for node in targets
+            if _key(node, service) in self._failures and not node_exclusion.is_excluded(spec, node)
+        ]
+        if failed and node_exclusion.has_other_node(spec, nodes, failed):
+            node_exclusion.exclude_from_service(self._engine, service, failed)
+
+    def _is_due(self, node: Node, service: Service, now: float) -> bool:
+        failures = self._failures_of(node, service)
+        # Even without the registry, a first pull shows whether the node has the image.
+        if failures.attempts and self._is_unreachable(container_of(service)["Image"]):
+            return False
+        return failures.backoff.allows(now)
 
     def _pull(self, service: Service, nodes: Sequence[Node], now: float) -> None:
         result = image_distribution.pull_for_function(
@@ -98,20 +122,18 @@ class ImagePrefetcher:
         for node in nodes:
             if node["ID"] in result.pulled:
                 log.info("%s has the image of %s", hostname(node), name)
+                done = _key(node, service)
+                self._failures = {key: each for key, each in self._failures.items() if key != done}
             elif error := errors.get(node["ID"]):
-                attempts = self._failures_of(node, service).attempts + 1
-                if attempts == REPORTED_FAILURES:
+                failures = self._failures_of(node, service)
+                failures.attempts += 1
+                failures.backoff.record(now)
+                if failures.attempts == REPORTED_FAILURES:
                     log.warning("%s can't pull the image of %s: %s", hostname(node), name, error)
-                failures = _Failures(hostname(node), attempts, now + retry_delay_s(attempts))
                 self._failures = {**self._failures, _key(node, service): failures}
 
     def _failures_of(self, node: Node, service: Service) -> _Failures:
-        return self._failures.get(_key(node, service), _Failures())
-
-
-def retry_delay_s(attempts: int) -> float:
-    doublings = min(attempts - 1, 16)  # a larger power could overflow a float
-    return min(FIRST_RETRY_DELAY_S * 2.0**doublings, MAX_RETRY_DELAY_S)
+        return self._failures.get(_key(node, service), _Failures(hostname(node)))
 
 
 def _key(node: Node, service: Service) -> tuple[str, str]:

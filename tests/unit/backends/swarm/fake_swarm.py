@@ -99,6 +99,9 @@ class FakeSwarm:
                 self.changes.append(body)
                 self.add(body)
                 return {"ID": next(reversed(self.services))}
+            case "POST", ["services", name, "update"] if (service := self._find(name)) is not None:
+                service["Spec"] = body
+                return {}
             case "DELETE", ["services", name] if (service := self._find(name)) is not None:
                 self.changes.append(f"removed {service['Spec']['Name']}")
                 del self.services[service["ID"]]

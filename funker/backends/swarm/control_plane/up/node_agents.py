@@ -26,7 +26,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.progress_log import report_progress, report_warning
 
-#: How long nodes may take to recover. Only tasks that fail in its second half count as failures.
+#: How long nodes may take to recover. A pull that only failed in its first half may yet succeed.
 _RECOVERY_TIMEOUT_S = 30.0
 _PROXY = "registry-door"
 
@@ -42,6 +42,12 @@ class MissingAgent(NamedTuple):
     @property
     def name(self) -> str:
         return self.service["Spec"]["Name"]
+
+    @property
+    def may_be_pulling(self) -> bool:
+        """Whether a slow pull can explain that the node has neither started nor failed again."""
+        is_pullable = "@" in container_of(self.service)["Image"]
+        return self.failure is None or (has_no_image(self.failure) and is_pullable)
 
     @property
     def problem(self) -> str:
@@ -73,7 +79,8 @@ def missing_agents(
     missing = []
     for node in sorted(eligible_nodes(service["Spec"]["TaskTemplate"], nodes), key=hostname):
         own = [task for task in tasks if task.get("NodeID") == node["ID"]]
-        if any(is_wanted(task) and state_of(task) == "running" for task in own):
+        wanted = [state_of(task) for task in own if is_wanted(task)]
+        if not own or "running" in wanted:  # a node that the swarm rules out gets no task
             continue
         failure = None
         for task in sorted(own, key=lambda task: task["CreatedAt"]):
@@ -110,11 +117,7 @@ def wait(engine: Engine) -> list[MissingAgent]:
         if elapsed_s >= _RECOVERY_TIMEOUT_S:
             break
         if elapsed_s < _RECOVERY_TIMEOUT_S / 2:
-            early_failures |= {
-                agent.failure["ID"]
-                for agent in missing
-                if agent.failure and state_of(agent.failure) != "pending"
-            }
+            early_failures |= {agent.failure["ID"] for agent in missing if agent.failure}
         summary = ", ".join(f"{agent.name} on {agent.node}" for agent in missing)
         if summary != last_summary:
             report_progress(f"waiting for {summary}")
@@ -122,7 +125,8 @@ def wait(engine: Engine) -> list[MissingAgent]:
         time.sleep(POLL_INTERVAL_S)
     failing = []
     for agent in missing:
-        if agent.failure and agent.failure["ID"] not in early_failures:
+        has_failed_again = agent.failure and agent.failure["ID"] not in early_failures
+        if has_failed_again or not agent.may_be_pulling:
             failing.append(agent)
         else:
             cause = f" (last error: {error_of(agent.failure)})" if agent.failure else ""

@@ -4,11 +4,11 @@ import contextlib
 import copy
 
 import pytest
+from tests.unit.backends.swarm.pretend_swarm import NODES, PretendSwarm
 
 from funker.backends.errors import NodesNotReady
 from funker.backends.swarm.control_plane.up import command, node_agents
 from funker.progress_log import progress_handler
-from tests.unit.backends.swarm.pretend_swarm import NODES, PretendSwarm
 
 LOCAL = "sha256:" + "a" * 64
 PUSHED = "registry.example/base@sha256:" + "b" * 64
@@ -44,7 +44,7 @@ def missing(spec, *states, error="No such image: base", nodes=NODES[1:]):
     [
         (["running"], []),
         (["rejected", "running"], []),
-        ([], [False]),
+        ([], []),
         (["preparing"], [False]),
         (["rejected", "shutdown", "preparing"], [False]),
         (["shutdown", "rejected", "preparing"], [True]),
@@ -84,6 +84,15 @@ def test_a_failure_has_a_node_a_cause_and_a_remedy(spec, error, remedy):
     (failing,) = missing(spec, "rejected", error=error)
     assert failing.problem == f"two can't start {spec['Name']}: {error}"
     assert remedy in failing.remedy
+
+
+@pytest.mark.parametrize(
+    ("image", "error", "may_be_pulling"),
+    [(PUSHED, "No such image", True), (LOCAL, "No such image", False), (PUSHED, "no space", False)],
+)
+def test_only_a_pull_can_explain_a_slow_recovery(image, error, may_be_pulling):
+    (failing,) = missing(agent("anchor", image), "rejected", "preparing", error=error)
+    assert failing.may_be_pulling == may_be_pulling
 
 
 @pytest.fixture

@@ -8,13 +8,14 @@ from funker.backends.swarm.services.node_status import node_reports
 LOCAL = "sha256:" + "a" * 64
 EXTERNAL = "registry.example/add@sha256:" + "b" * 64
 BUILTIN = "127.0.0.1:5000/add@sha256:" + "b" * 64
+INVENTORY = ",".join(map(node_images.entry_of, (EXTERNAL, BUILTIN)))
 PORT = {"Ports": [{"PublishedPort": 8080}]}
 VOLUME = {"Type": "volume", "Source": "data", "Target": "/data"}
 NFS = {"DriverConfig": {"Name": "local", "Options": {"device": ":/exports"}}}
 
 
 def node(number, *, has_image=True, manager="reachable", state="ready", availability="active"):
-    labels = {node_images.LABEL: "b" * 12} if has_image else {}
+    labels = {node_images.LABEL: INVENTORY} if has_image else {}
     role = "manager" if manager else "worker"
     return {
         "ID": f"id{number}",

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from funker.backends.swarm.services import node_images
-from funker.backends.swarm.storage.prefetcher import ImagePrefetcher, retry_delay_s
+from funker.backends.swarm.storage.prefetcher import ImagePrefetcher
 from funker.protocol.status import HealthReport
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
@@ -49,10 +49,10 @@ def test_an_image_is_pulled_again_on_a_node_that_has_lost_it(swarm):
 def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swarm):
     swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     prefetcher = prefetcher_of(swarm)
-    for now in (0, 14, 15, 44):
+    for now in (0, 9, 10, 29):
         prefetcher.prefetch(now)
     assert (pulls(swarm), prefetcher.health_reports()) == (2, [])
-    prefetcher.prefetch(45)
+    prefetcher.prefetch(30)
     assert prefetcher.health_reports() == [HealthReport("pull", why="two")]
 
     swarm.task_overrides = {}
@@ -61,10 +61,10 @@ def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swar
     assert prefetcher.health_reports() == []
 
 
-def test_nothing_is_pulled_from_a_registry_that_is_down(swarm):
-    prefetcher_of(swarm, is_registry_down=True).prefetch(0)
-    assert swarm.changes == []
-
-
-def test_the_backoff_has_a_limit():
-    assert [retry_delay_s(attempts) for attempts in (1, 2, 6, 100_000)] == [15, 30, 300, 300]
+def test_while_the_registry_is_down_one_pull_shows_which_nodes_have_the_image(swarm):
+    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    prefetcher = prefetcher_of(swarm, is_registry_down=True)
+    for now in (0, 1000, 2000):
+        prefetcher.prefetch(now)
+    assert [node_images.has_image(node, IMAGE) for node in swarm.nodes] == [True, False]
+    assert (pulls(swarm), prefetcher.health_reports()) == (1, [])
