@@ -80,7 +80,7 @@ def test_functions_avoid_a_pruned_node_and_up_reports_and_repairs_it(
     # The inventory is corrected before any replica is scheduled on the node.
     until(lambda: {"the image of asleep", "the image of awake"} <= set(lacks()), "the inventory")
     until(lambda: exclusions(manager) == {"asleep", "awake"}, "the exclusions")
-    assert ok("call", "asleep", "--deadline", WAKE_TIMEOUT).json == "node1"
+    assert ok("call", "asleep", "--deadline", WAKE_TIMEOUT).stdout.strip() == "node1"
     ok("scale", "awake", "2")
     assert running < replicas(manager, "awake")
 
@@ -99,7 +99,7 @@ def test_functions_avoid_a_pruned_node_and_up_reports_and_repairs_it(
     # The release command has a single attempt, so it must not be scheduled on the node.
     deploy = ("deploy", tmp_path, "new", "--isolation", "process", "--release-command", "true")
     assert "no replica can run on node2, which can't pull the image" in ok(*deploy).stderr
-    assert ok("call", "new").json == "node1"
+    assert ok("call", "new").stdout.strip() == "node1"
     assert "unchanged" in ok(*deploy).stderr
 
     running = replicas(manager, "awake")

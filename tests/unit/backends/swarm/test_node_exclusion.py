@@ -4,7 +4,6 @@ import contextlib
 import copy
 
 import pytest
-from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
 
 from funker.backends.swarm import image_distribution, node_exclusion
 from funker.backends.swarm.services import exclusion_label, node_images
@@ -15,6 +14,7 @@ from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.stack_versions import template_of
 from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.backends.swarm.storage.prefetcher import ImagePrefetcher
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 IMAGE = "registry.example/add@sha256:" + "a" * 64
 LABEL = "funker.no-image.v1.add.aaaaaaaaaaaa"
@@ -49,7 +49,7 @@ def tasks_of(*states, image=IMAGE):
 @pytest.fixture
 def swarm():
     """Both nodes are recorded to have the image of the function `add`."""
-    with contextlib.closing(PretendSwarm()) as swarm:
+    with contextlib.closing(FakeSwarm()) as swarm:
         swarm.add(function())
         for node in swarm.nodes:
             node_images.add(swarm.engine, node["ID"], IMAGE)
@@ -105,12 +105,12 @@ def test_without_another_node_a_rejection_is_a_failure(swarm):
 
 
 def test_a_deploy_excludes_the_nodes_that_cannot_pull_until_they_can(swarm):
-    swarm.troubles = {"node-2": NO_IMAGE}
+    swarm.task_overrides = {"node-2": NO_IMAGE}
     spec = function()
     image_distribution.distribute(swarm.engine, spec)
     assert excluded(swarm) == ["node-2"]
     assert spec["TaskTemplate"]["Placement"] == {"Constraints": [f"node.labels.{LABEL}!=true"]}
-    swarm.troubles = {}
+    swarm.task_overrides = {}
     image_distribution.distribute(swarm.engine, spec, only_missing=True)
     assert (with_image(swarm), excluded(swarm)) == (["node-1", "node-2"], [])
 
@@ -133,7 +133,7 @@ def test_the_same_digest_under_another_name_is_another_image(swarm):
 
 
 def test_a_deploy_excludes_no_node_if_none_can_pull(swarm):
-    swarm.troubles = {"node-1": NO_IMAGE, "node-2": NO_IMAGE}
+    swarm.task_overrides = {"node-1": NO_IMAGE, "node-2": NO_IMAGE}
     spec = function()
     image_distribution.distribute(swarm.engine, spec)
     assert (spec, excluded(swarm)) == (function(), [])

@@ -4,11 +4,11 @@ import contextlib
 import copy
 
 import pytest
-from tests.unit.backends.swarm.pretend_swarm import NODES, PretendSwarm
 
 from funker.backends.errors import NodesNotReady
 from funker.backends.swarm.control_plane.up import command, node_agents
 from funker.progress_log import progress_handler
+from tests.unit.backends.swarm.fake_swarm import NODES, FakeSwarm
 
 LOCAL = "sha256:" + "a" * 64
 PUSHED = "registry.example/base@sha256:" + "b" * 64
@@ -98,14 +98,14 @@ def test_only_a_pull_can_explain_a_slow_recovery(image, error, may_be_pulling):
 @pytest.fixture
 def swarm(monkeypatch):
     monkeypatch.setattr(node_agents, "_RECOVERY_TIMEOUT_S", 0.0)
-    with contextlib.closing(PretendSwarm()) as swarm:
+    with contextlib.closing(FakeSwarm()) as swarm:
         swarm.add(agent("anchor"))
         swarm.add(agent("registry-door", LOCAL))
         yield swarm
 
 
 def test_up_fails_with_its_changes_and_the_remedy_for_the_proxy(swarm):
-    swarm.troubles = {"node-2": ("rejected", "No such image")}
+    swarm.task_overrides = {"node-2": ("rejected", "No such image")}
     with pytest.raises(NodesNotReady, match=r"^two can't start funker_registry-door") as caught:
         command.require_all_nodes(swarm.engine, ["updated"])
     assert "two can't start funker_anchor" in caught.value.message
@@ -115,7 +115,7 @@ def test_up_fails_with_its_changes_and_the_remedy_for_the_proxy(swarm):
 
 
 def test_a_node_that_is_still_pulling_only_gets_a_warning(swarm):
-    swarm.troubles = {"node-2": ("preparing", "")}
+    swarm.task_overrides = {"node-2": ("preparing", "")}
     warnings = []
     with progress_handler(lambda _: None, warn=warnings.append):
         command.require_all_nodes(swarm.engine, [])

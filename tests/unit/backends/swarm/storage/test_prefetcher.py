@@ -62,7 +62,7 @@ def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swar
 
 
 def test_while_the_registry_is_down_one_pull_shows_which_nodes_have_the_image(swarm):
-    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     prefetcher = prefetcher_of(swarm, is_registry_down=True)
     for now in (0, 1000, 2000):
         prefetcher.prefetch(now)
