@@ -91,8 +91,9 @@ def test_an_upgrade_goes_in_order_and_router_and_gateway_stay_on_their_nodes(
 ) -> None:
     before, image = state(manager), other_image(manager, nodes.registry)
     done = run.ok("up", "--image", image)
+    # Only an image that `up` has built is constrained to the builder's architecture.
     assert done.stdout.splitlines()[:5] == [
-        f"updated the service funker_{component} (image)" for component in COMPONENTS
+        f"updated the service funker_{component} (image, placement)" for component in COMPONENTS
     ]
     started = [
         max(task["CreatedAt"] for task in tasks_of(manager, component)) for component in COMPONENTS
