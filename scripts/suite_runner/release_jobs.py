@@ -68,7 +68,7 @@ PARTITION = (
         "swarm-nodes",
         (
             "swarm/test_rolling_update.py", "swarm/test_nodes.py", "swarm/test_*_node.py",
-            "swarm/test_reconciling.py", "swarm/test_lab.py",
+            "swarm/test_missing_images.py", "swarm/test_reconciling.py", "swarm/test_lab.py",
         ),
         engines=2,
     ),
@@ -87,7 +87,8 @@ PARTITION = (
         "swarm-web-apps",
         (
             "journeys/test_web*", "journeys/test_access*", "journeys/test_stopping.py",
-            "journeys/test_health_checks.py", "journeys/test_restart.py",
+            "journeys/test_stop_first.py", "journeys/test_health_checks.py",
+            "journeys/test_restart.py",
         ),
         engines=plan.ENGINES,
     ),
