@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import gzip
 import io
 import json
@@ -16,8 +17,8 @@ import pytest
 from pyrage.x25519 import Identity
 
 from funker import __version__
-from funker.backup import writer
-from funker.backup.archive_file import replacing
+from funker.backup import stored_key, writer
+from funker.backup.archive_file import open_file, replacing
 from funker.backup.archive_format import Summary
 from funker.backup.encryption import create_key_file, parse_public_key, read_key_file
 from funker.backup.errors import (
@@ -273,3 +274,60 @@ def test_a_restore_continues_only_with_its_own_archive():
             decide(marker)
     with pytest.raises(RestoreIncomplete):
         require_complete(later)
+
+
+@pytest.fixture
+def full_disk(monkeypatch):
+    """A disk that reports at `fsync` that it is full, as network file systems do."""
+
+    def fsync(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+
+
+@pytest.mark.usefixtures("full_disk")
+def test_an_archive_that_does_not_reach_the_disk_keeps_the_earlier_one(tmp_path):
+    path = tmp_path / "shop.age"
+    path.write_bytes(earlier := archive_bytes())
+    with pytest.raises(BackupError, match="No space left"), replacing(path) as file:
+        file.write(b"new")
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == {path: earlier}
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [("backups", "exists, and isn't a backup"), ("missing/shop.age", "No such file")],
+)
+def test_a_directory_is_neither_replaced_by_an_archive_nor_created(tmp_path, name, message):
+    (tmp_path / "backups").mkdir()
+    with pytest.raises(BackupError, match=message), replacing(tmp_path / name):
+        pass
+    assert [*tmp_path.rglob("*")] == [tmp_path / "backups"]
+
+
+def test_a_pipe_is_refused_as_an_archive_instead_of_blocking(tmp_path):
+    os.mkfifo(pipe := tmp_path / "shop.age")
+    with pytest.raises(BadArchive, match="isn't a regular file"):
+        open_file(pipe)
+
+
+@pytest.mark.parametrize("fields", [{"funker": "latest"}, {"format": "1"}, {"created": "today"}])
+def test_an_invalid_manifest_is_refused(fields):
+    with pytest.raises(BadArchive, match=r"its manifest\.json is invalid"):
+        open_archive(handmade_archive(**fields))
+
+
+@pytest.mark.parametrize("stored", [b"", b'{"format": 2, "public_key": "age1"}'])
+def test_a_stored_key_that_is_damaged_or_from_a_later_release_is_refused(stored):
+    with pytest.raises(BadKey, match="invalid, or from a later release"):
+        stored_key.decode(stored)
+
+
+@pytest.mark.parametrize("files", [{}, {"jobs.db": b"not a database" * 100}])
+def test_a_missing_or_damaged_job_store_has_no_snapshot_and_stays_as_it_is(tmp_path, files):
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    with pytest.raises(sqlite3.Error), job_snapshot(tmp_path / "jobs.db"):
+        pass
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == files

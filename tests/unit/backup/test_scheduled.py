@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import itertools
 import logging
@@ -12,6 +13,7 @@ from typing import IO
 import pyrage
 import pytest
 
+from funker.backends.errors import EngineUnavailable
 from funker.backup.archive_format import ArchiveInfo, Summary
 from funker.backup.errors import BackupError, BadDestination
 from funker.backup.scheduled import names, operations, settings
@@ -20,7 +22,7 @@ from funker.backup.scheduled.names import ArchiveName
 from funker.backup.scheduled.scheduler import MAX_SLEEP_S, Scheduler
 from funker.backup.scheduled.settings import BucketUrl, Login
 from funker.backup.scheduled.state import MAX_RETRY_DELAY_S, OVERDUE_AFTER_S, RETRY_DELAY_S
-from funker.backup.scheduled.task import Backup, Request
+from funker.backup.scheduled.task import Backup, Request, parse_output
 from funker.backup.writer import write_archive
 from funker.protocol.status import RouterStatus
 from funker.spec import SpecError
@@ -265,3 +267,69 @@ def test_an_invalid_login_is_refused_without_being_quoted(text: str) -> None:
 def test_an_invalid_schedule_names_its_option() -> None:
     with pytest.raises(SpecError, match="backup-schedule"):
         settings.parse({"FUNKER_BACKUP_SCHEDULE": "nightly"})
+
+
+def engine_is_down(*_):
+    raise EngineUnavailable("no engine")
+
+
+@pytest.mark.parametrize(
+    ("method", "problem"),
+    [
+        ("backup_state", "backups can't be scheduled: no engine"),
+        ("save_backup_state", "the scheduled backup has failed: no engine"),
+    ],
+)
+def test_a_state_that_cannot_be_read_or_saved_is_a_problem_until_backups_continue(
+    controller, monkeypatch, method, problem
+):
+    controller.run(DAY)
+    controller.restart()
+    with monkeypatch.context() as patch:
+        patch.setattr(controller, method, engine_is_down)
+        controller.run(DAY)
+        assert (controller.archive_hours(), controller.problems()) == ([0, 15], [problem])
+    controller.run(HOUR)
+    assert (len(controller.archive_hours()), controller.problems()) == (3, [])
+    archives = names.archives(Directory(controller.directory).file_names())
+    assert len({name.owner for name in archives}) == 1, "retention would miss the earlier ones"
+
+
+def test_an_archive_that_cannot_be_removed_is_a_problem_and_keeps_no_other(controller, monkeypatch):
+    def unlink(path, *, unlink=Path.unlink, **options):
+        if path == locked:
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        unlink(path, **options)
+
+    controller.run(1)
+    (locked,) = controller.directory.iterdir()
+    monkeypatch.setattr(Path, "unlink", unlink)
+    controller.run(4 * DAY)
+    assert controller.archive_hours() == [0, 39, 63, 87]
+    assert controller.problems() == [
+        f"old backups aren't removed: can't remove files from {controller.directory}: "
+        "Operation not permitted"
+    ]
+
+
+def test_a_directory_that_has_disappeared_is_a_problem_and_is_not_created(tmp_path):
+    (disk := tmp_path / "disk").mkdir()
+    controller = Controller(disk)
+    disk.rmdir()
+    controller.run(1)
+    assert controller.problems() == [
+        f"the scheduled backup has failed: can't list {disk}: No such file or directory"
+    ]
+    assert not disk.exists()
+
+
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        (['{"backup": null, "error": "no room"}', "a warning at exit"], "no room"),
+        (['{"backup": {"created": 1'], "the backup process has no result: killed"),
+    ],
+)
+def test_a_worker_that_fails_or_is_killed_has_made_no_backup(lines, message):
+    with pytest.raises(BackupError, match=message):
+        parse_output(lines, "killed")

@@ -1,16 +1,20 @@
-"""Which functions a project's deploy leaves unchanged."""
+"""Which functions a deploy leaves unchanged, and what it does with their canaries."""
 
 from __future__ import annotations
 
 import pytest
 
+from funker.backends.errors import DeployFailed
 from funker.deploy.deployer import Deployer
-from funker.spec import FunctionSpec
+from funker.names.canaries import canary_of
+from funker.spec import FunctionConfig, FunctionSpec
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
 LOCAL = FunctionSpec(name="add", image=f"sha256:{'a' * 64}", image_name=BUILT)
 PUSHED = LOCAL.changed(image=f"reg/add@sha256:{'b' * 64}")
+NEW = FunctionSpec(name="add", image=f"sha256:{'c' * 64}")
+WITH_CHECKS = FunctionConfig(name="add", image=NEW.image, checks=("x=1 => 1",))
 
 
 @pytest.mark.parametrize(
@@ -29,3 +33,16 @@ def test_the_same_source_is_redeployed_only_to_replace_a_local_image_with_a_push
     deployer = Deployer(backend)
     monkeypatch.setattr(deployer, "_list_serving", lambda: {"add": backend.find("add")})
     assert deployer.deploy_spec(wanted).outcome == outcome
+
+
+@pytest.mark.parametrize("error", [DeployFailed("the check has failed"), KeyboardInterrupt()])
+def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canary(error):
+    def check(*_):
+        assert canary_of("add") in backend.deployed()
+        raise error
+
+    backend = FakeBackend()
+    backend.deploy(LOCAL)
+    with pytest.raises(type(error)):
+        Deployer(backend, check=check).deploy_spec(NEW, WITH_CHECKS)
+    assert backend.deployed() == {"add": LOCAL}

@@ -2,10 +2,11 @@
 
 import contextlib
 import copy
+from http import HTTPStatus
 
 import pytest
 
-from funker.backends.errors import BackendError, Overtaken
+from funker.backends.errors import BackendError, DeployFailed, Overtaken
 from funker.backends.swarm.rollout import service_change, stop_first
 from funker.backends.swarm.rollout.release import release_spec
 from funker.backends.swarm.rollout.service_change import ServiceChange, ServiceEdit
@@ -13,6 +14,7 @@ from funker.backends.swarm.rollout.stop_first import ABANDONED_AFTER_S, Abandone
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
+from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec
 from funker.spec.labels import PINNED_LABEL, STOPPED_LABEL
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
@@ -37,6 +39,7 @@ class SlowSwarm(FakeSwarm):
         #: The version and the replica count of each write.
         self.writes = []
         self.has_overlapped = False
+        self.refuses_writes = False
 
     @property
     def service(self):
@@ -44,6 +47,8 @@ class SlowSwarm(FakeSwarm):
 
     def handle_request(self, method, path, filters, body):
         if path.endswith("/update"):
+            if self.refuses_writes:
+                return HTTPStatus.SERVICE_UNAVAILABLE
             service = self._find("app")
             old = service["Spec"]
             is_replaced = variables_of(old) != variables_of(body)
@@ -165,3 +170,78 @@ def test_the_rollback_of_a_stack_starts_its_replica_as_soon_as_the_old_one_has_e
     for _ in range(swarm.polls_to_exit + 1):
         stops.resume([swarm.service], 0)
     assert_runs(swarm, app(1, **AUTOSCALED))
+
+
+def test_the_rollback_of_a_stack_does_not_interfere_with_a_command_s_stop(swarm):
+    swarm.add(stop_first.stopped_spec(app(2)))
+    with pytest.raises(BackendError, match="another update is stopping its replicas"):
+        stop_first.restore_spec(swarm.engine, swarm.service, app(1))
+    assert swarm.writes == []
+
+
+def test_the_reconciler_resumes_an_app_whose_command_has_lost_the_engine(swarm, caplog):
+    def fail():
+        with stop_first.stopped(swarm.engine, swarm.service):
+            swarm.refuses_writes = True
+            raise DeployFailed("the original error")
+
+    swarm.add(app(1))
+    with pytest.raises(DeployFailed, match="the original error"):
+        fail()
+    stops = AbandonedStops(swarm.engine)
+    for now in (0, ABANDONED_AFTER_S):
+        stops.resume([swarm.service], now)
+    assert "can't start app again" in caplog.text
+    swarm.refuses_writes = False
+    stops.resume([swarm.service], ABANDONED_AFTER_S + 1)
+    assert_runs(swarm, app(1))
+
+
+@pytest.mark.parametrize("label", ["yes", '{"format": 2, "replicas": 1, "has_command": false}'])
+def test_the_reconciler_leaves_an_app_alone_whose_stop_label_it_cannot_read(swarm, label):
+    spec = stop_first.stopped_spec(app(1))
+    spec["Labels"][STOPPED_LABEL] = label
+    swarm.add(spec)
+    stops = AbandonedStops(swarm.engine)
+    for now in (0, 1000):
+        stops.resume([swarm.service], now)
+    assert swarm.writes == []
+
+
+def test_a_rollback_warns_if_the_old_version_does_not_start_either(swarm, monkeypatch):
+    def fail(*_):
+        raise DeployFailed("its database is down")
+
+    monkeypatch.setattr(service_change, "wait_for_update", fail)
+    swarm.add(app(1))
+    change = ServiceChange(swarm.engine, swarm.service, app(2))
+    change.write()
+    warnings = []
+    with progress_handler(lambda _: None, warn=warnings.append):
+        assert change.revert()
+    assert warnings == ["the restored version doesn't start either: its database is down"]
+    assert_runs(swarm, app(1))
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_a_rollback_does_not_overwrite_another_deploy(swarm, is_recreated):
+    swarm.add(app(1))
+    change = ServiceChange(swarm.engine, swarm.service, app(2))
+    change.write()
+    other = app(2) if is_recreated else app(3)
+    if is_recreated:
+        swarm.services.clear()
+        swarm.add(other)
+    else:
+        ServiceChange(swarm.engine, swarm.service, copy.deepcopy(other)).write()
+    assert not change.revert()
+    assert_runs(swarm, other)
+
+
+def test_a_restart_does_not_overwrite_a_deploy_that_ran_during_its_preflight(swarm):
+    swarm.add(app(1))
+    edit = ServiceEdit(swarm.engine, swarm.service)
+    ServiceChange(swarm.engine, swarm.service, app(2)).write()
+    with pytest.raises(Overtaken, match="changed by another client"):
+        edit.write()
+    assert_runs(swarm, app(2))

@@ -1,0 +1,89 @@
+"""A release command that fails says why, and leaves no service that blocks the next deploy."""
+
+import contextlib
+import math
+
+import pytest
+
+from funker.backends.errors import ReleaseFailed
+from funker.backends.swarm.rollout import release
+from funker.backends.swarm.rollout.release import has_release, release_spec, run_release
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+from tests.unit.backends.swarm.rollout.test_stop_first import app
+
+
+class ScriptedSwarm(FakeSwarm):
+    """Each poll of the tasks gets the next of `statuses`, or removes the service if it is None."""
+
+    def __init__(self):
+        super().__init__()
+        self.statuses = []
+
+    def handle_request(self, method, path, filters, body):
+        result = super().handle_request(method, path, filters, body)
+        if path == "/tasks" and self.statuses:
+            if (status := self.statuses.pop(0)) is None:
+                self.services.clear()
+                return None
+            self.task_overrides["node-1"] = (status["State"], "")
+            for task in result:
+                task["Status"] |= status
+        return result
+
+
+@pytest.fixture
+def swarm(monkeypatch):
+    monkeypatch.setattr(release, "RELEASE_TIMEOUT_S", math.inf)  # the fake's services are old
+    monkeypatch.setattr(release, "_POLL_INTERVAL_S", 0.0)
+    with contextlib.closing(ScriptedSwarm()) as swarm:
+        yield swarm
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [
+        ({"State": "failed", "ContainerStatus": {"ExitCode": 3}}, "exited with status 3"),
+        ({"State": "rejected", "Err": "invalid mount"}, "failed: invalid mount"),
+        ({"State": "shutdown"}, "failed: shutdown"),
+    ],
+)
+def test_a_failed_release_command_reports_its_reason_and_its_output(swarm, status, reason):
+    swarm.statuses = [status]
+    swarm.output = "no such column"
+    with pytest.raises(ReleaseFailed) as raised:
+        run_release(swarm.engine, app(2), ["migrate"])
+    assert raised.value.message == f"the release command of app {reason}"
+    assert raised.value.output_tail == "no such column"
+    assert not swarm.services
+
+
+def test_a_release_command_that_never_ends_is_removed_after_its_timeout(swarm, monkeypatch):
+    monkeypatch.setattr(release, "RELEASE_TIMEOUT_S", 0.0)
+    swarm.statuses = [{"State": "running"}]
+    with pytest.raises(ReleaseFailed, match="didn't finish within"):
+        run_release(swarm.engine, app(2), ["migrate"])
+    assert not swarm.services
+
+
+def test_a_release_command_that_another_command_removes_has_failed(swarm):
+    swarm.statuses = [{"State": "running"}, None]
+    with pytest.raises(ReleaseFailed, match="was removed by another command"):
+        run_release(swarm.engine, app(2), ["migrate"])
+
+
+def test_a_release_command_starts_only_after_that_of_an_interrupted_deploy_has_ended(
+    swarm, monkeypatch
+):
+    def add(spec, add=swarm.add):
+        assert not swarm.statuses, "the earlier command is still running"
+        swarm.task_overrides["node-1"] = ("complete", "")
+        add(spec)
+
+    swarm.add(release_spec(app(1), ["earlier"]))
+    swarm.statuses = [{"State": "running"}] * 5 + [{"State": "failed"}]
+    monkeypatch.setattr(swarm, "add", add)
+    run_release(swarm.engine, app(2), ["migrate"])
+    first, created, last = swarm.changes
+    assert first == last == "removed app-release"
+    assert created["TaskTemplate"]["ContainerSpec"]["Command"] == ["migrate"]
+    assert not has_release(swarm.engine, "app")
