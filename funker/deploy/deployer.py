@@ -273,12 +273,15 @@ class Deployer:
             )
         except BaseException:
             if uses_canary:
-                with contextlib.suppress(FunctionNotFound):
-                    self.backend.remove(canary_name, wait=False)
+                self._remove_canary(canary_name)
             raise
         if checks or self._is_canary(canary_name):  # the canary has been promoted
-            self.backend.remove(canary_name, wait=False)
+            self._remove_canary(canary_name)
         return deployment
+
+    def _remove_canary(self, name: str) -> None:
+        with contextlib.suppress(FunctionNotFound):  # the reconciler may have removed it
+            self.backend.remove(name, wait=False)
 
     def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""

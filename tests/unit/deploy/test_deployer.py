@@ -8,6 +8,7 @@ from funker.backends.errors import DeployFailed
 from funker.deploy.deployer import Deployer
 from funker.names.canaries import canary_of
 from funker.spec import FunctionConfig, FunctionSpec
+from funker.spec.canary import as_canary
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
@@ -46,3 +47,13 @@ def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canar
     with pytest.raises(type(error)):
         Deployer(backend, check=check).deploy_spec(NEW, WITH_CHECKS)
     assert backend.deployed() == {"add": LOCAL}
+
+
+def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhile():
+    backend = FakeBackend()
+    backend.deploy(LOCAL)
+    backend.deploy(as_canary(PUSHED, 0.1))
+    deployer = Deployer(backend)
+    backend.remove(canary_of("add"))  # while the image is built
+    assert deployer.deploy_spec(NEW).outcome == "updated"
+    assert backend.deployed() == {"add": NEW}
