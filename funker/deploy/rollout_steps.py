@@ -206,11 +206,26 @@ def _roll_back(backend: Backend, record: RolloutRecord, now: float) -> RolloutRe
     except (FunctionNotFound, KeyError):
         ended = None
     except FunkerError as error:
+        if isinstance(error, Overtaken) and _is_replaced(backend, record):
+            return _withdrawn(record)
         # Each attempt that gets as far as a deploy stops the current replicas, so it is the last.
         if not isinstance(error, _PERMANENT_ERRORS) and now < record.deadline:
             raise
         return record.end("failed", f"{record.reason}; it can't be rolled back: {error.message}")
-    return ended or record.end("withdrawn", "another version was deployed in the meantime")
+    return ended or _withdrawn(record)
+
+
+def _is_replaced(backend: Backend, record: RolloutRecord) -> bool:
+    """Whether the function has neither the record's version nor its rollback."""
+    try:
+        labels = backend.find(record.function).labels
+    except FunctionNotFound:
+        return True
+    return version_id(labels) != record.id and not rolled_back(record, labels)
+
+
+def _withdrawn(record: RolloutRecord) -> RolloutRecord:
+    return record.end("withdrawn", "another version was deployed in the meantime")
 
 
 def _restore_previous(backend: Backend, record: RolloutRecord, now: float) -> None:

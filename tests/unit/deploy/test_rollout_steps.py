@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from funker.backends.errors import DeployFailed, EngineUnavailable, Unverified
+from funker.backends.errors import DeployFailed, EngineUnavailable, Overtaken, Unverified
 from funker.deploy.rollout_steps import restore_stack, run_step
 from funker.names.canaries import canary_of
 from funker.spec import FunctionSpec
@@ -107,12 +107,15 @@ def test_a_rollback_is_retried_until_its_deadline(backend, monkeypatch):
     assert ended.reason == "crash loop; it can't be rolled back: no engine"
 
 
-def test_a_rollback_to_a_version_that_does_not_start_is_not_retried(backend, monkeypatch):
+@pytest.mark.parametrize("error", [DeployFailed("no database"), Overtaken("a deploy has started")])
+def test_a_rollback_that_does_not_start_or_meets_a_deploy_is_not_retried(
+    backend, monkeypatch, error
+):
     record = decide_rollback(backend)
-    monkeypatch.setattr(backend, "roll_back", raising(DeployFailed("no database")))
+    monkeypatch.setattr(backend, "roll_back", raising(error))
     ended = run_step(backend, record, NOW)
     assert ended.outcome == "failed"
-    assert ended.reason == "crash loop; it can't be rolled back: no database"
+    assert ended.reason == f"crash loop; it can't be rolled back: {error.message}"
 
 
 #: What a user does, and the images that run afterwards.
@@ -149,3 +152,16 @@ def test_a_stack_whose_previous_version_is_unknown_needs_attention():
     assert restore_stack(fleet, STACK_ROLLBACK, NOW).summary == (
         "The new version needs attention: crash loop; the previous version is no longer known"
     )
+
+
+@pytest.mark.parametrize(("change", "expected"), USER_CHANGES)
+def test_a_user_s_change_during_a_rollback_withdraws_it(backend, monkeypatch, change, expected):
+    def overtaken(*arguments, roll_back=backend.roll_back, **options):
+        roll_back(*arguments, **options)
+        change(backend)
+        raise Overtaken("add was changed before its new replicas were up")
+
+    record = decide_rollback(backend)
+    monkeypatch.setattr(backend, "roll_back", overtaken)
+    assert run_step(backend, record, NOW).outcome == "withdrawn"
+    assert images(backend) == expected
