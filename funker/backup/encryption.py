@@ -30,16 +30,26 @@ def create_key_file(path: Path) -> str:
     identity = Identity.generate()
     public_key = str(identity.to_public())
     try:
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-            file.write(f"# public key: {public_key}\n{identity}\n")
-            file.flush()
-            os.fsync(file.fileno())
+        _write_new_file(path, f"# public key: {public_key}\n{identity}\n")
     except FileExistsError:
         hint = "Choose another name: earlier backups may need that key."
         raise BadKey(f"{path} already exists", hint=hint) from None
     except OSError as error:
         raise BadKey(f"can't write {path}: {error.strerror}", hint="Choose another path.") from None
     return public_key
+
+
+def _write_new_file(path: Path, text: str) -> None:
+    """Write a file that only its owner may read, completely or not at all. Raises `OSError`."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with open(descriptor, "w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(descriptor)
+    except OSError:
+        path.unlink(missing_ok=True)
+        raise
 
 
 def read_key_file(path: Path) -> list[Identity]:

@@ -331,3 +331,10 @@ def test_a_missing_or_damaged_job_store_has_no_snapshot_and_stays_as_it_is(tmp_p
     with pytest.raises(sqlite3.Error), job_snapshot(tmp_path / "jobs.db"):
         pass
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == files
+
+
+@pytest.mark.usefixtures("full_disk")
+def test_a_key_file_that_does_not_reach_the_disk_is_removed(tmp_path):
+    with pytest.raises(BadKey, match="No space left"):
+        create_key_file(tmp_path / "backup.key")
+    assert not [*tmp_path.iterdir()]
