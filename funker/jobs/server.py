@@ -72,6 +72,8 @@ from funker.protocol.key_permissions import (
 )
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 from funker.service.ticket_server import TicketServer
+from funker.spec.parse.store_file import read_store_location
+from funker.spec.parse.text_files import TextError
 from funker.util import open_files, process_log
 
 log = logging.getLogger(__name__)
@@ -181,9 +183,9 @@ def _store_location(environ: Mapping[str, str]) -> str:
     if not (file := environ.get("FUNKER_STORE_FILE")):
         return environ.get("FUNKER_STORE") or str(FILE)
     try:
-        return Path(file).read_text().strip()
-    except OSError as error:
-        raise FunkerError(f"FUNKER_STORE_FILE: {file}: {error.strerror}") from None
+        return read_store_location(Path(file))
+    except TextError as error:
+        raise FunkerError(f"FUNKER_STORE_FILE: {error.message}", hint=error.hint) from None
 
 
 async def _open_store(location: str, stopping: asyncio.Event, errors: StoreErrors) -> Store | None:

@@ -22,10 +22,22 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database, name_of
 from funker.jobs.move import transfer
 from funker.protocol.errors import FunkerError, QueueFull
+from funker.spec.parse.store_file import read_store_location
+from funker.spec.parse.text_files import TextError
 
 
 def main(action: str, environ: Mapping[str, str]) -> None:
-    print(json.dumps(run(action, _location(environ, "OLD"), _location(environ, "NEW"))), flush=True)
+    print(json.dumps(_report(action, environ)), flush=True)
+
+
+def _report(action: str, environ: Mapping[str, str]) -> dict[str, Any]:
+    locations = []
+    for which in ("OLD", "NEW"):
+        try:
+            locations.append(_location(environ, which))
+        except TextError as error:
+            return {"failed": which.lower(), "error": error.message, "hint": error.hint}
+    return run(action, *locations)
 
 
 def run(action: str, old: str, new: str) -> dict[str, Any]:
@@ -84,4 +96,4 @@ def _is_same_name(old: str, new: str) -> bool:
 
 def _location(environ: Mapping[str, str], which: str) -> str:
     file = environ.get(f"{which}_STORE_FILE")
-    return Path(file).read_text().strip() if file else environ[f"{which}_STORE"]
+    return read_store_location(Path(file)) if file else environ[f"{which}_STORE"]

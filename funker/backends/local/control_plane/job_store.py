@@ -20,6 +20,8 @@ from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.progress_log import report_progress
+from funker.spec.parse.store_file import read_store_location
+from funker.spec.parse.text_files import TextError
 
 _VARIABLES = ("FUNKER_STORE", "FUNKER_STORE_FILE")
 
@@ -127,12 +129,12 @@ class LocalJobStores:
         return history if store is None else history.switched_to(store)
 
     def _store_of(self, options: UpOptions) -> str | None:
-        """Return None if FUNKER_STORE_FILE can't be read. The job service reports that."""
+        """Return None if FUNKER_STORE_FILE is unreadable or empty. The job service says so."""
         location = options.settings.get("FUNKER_STORE", DEFAULT)
         if file := options.settings.get("FUNKER_STORE_FILE"):
             try:
-                location = (self._state.root / file).read_text().strip()
-            except (OSError, ValueError):
+                location = read_store_location(self._state.root / file)
+            except TextError:
                 return None
         return DEFAULT if location == str(self._state.jobs) else location
 
