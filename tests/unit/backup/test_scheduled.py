@@ -306,10 +306,8 @@ def test_an_archive_that_cannot_be_removed_is_a_problem_and_keeps_no_other(contr
     monkeypatch.setattr(Path, "unlink", unlink)
     controller.run(4 * DAY)
     assert controller.archive_hours() == [0, 39, 63, 87]
-    assert controller.problems() == [
-        f"old backups aren't removed: can't remove files from {controller.directory}: "
-        "Operation not permitted"
-    ]
+    reason = f"can't remove files from {controller.directory}: Operation not permitted"
+    assert controller.problems() == [f"old backups aren't removed: {reason}"]
 
 
 def test_a_directory_that_has_disappeared_is_a_problem_and_is_not_created(tmp_path):

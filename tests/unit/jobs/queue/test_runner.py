@@ -11,10 +11,11 @@ from collections.abc import Awaitable, Callable, Iterable
 import pytest
 
 from funker.jobs.queue import runner as runner_module
+from funker.jobs.queue import store_thread as store_thread_module
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
-from funker.protocol.errors import NEVER_DISPATCHED
+from funker.protocol.errors import NEVER_DISPATCHED, QueueFull
 from funker.protocol.messages import Call, Error, Result
 from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from tests.waiting import WAIT_TIMEOUT_S
@@ -184,3 +185,45 @@ async def test_an_inherited_job_that_has_expired_is_only_queried(
     (job,) = await run_to_completion(store, FakeRouter(respond), ids)
     assert job.state == state
     assert [(call.resend, call.body) for call in calls] == [(True, None)]
+
+
+async def test_an_outcome_is_acknowledged_only_once_a_failing_store_has_it(store, monkeypatch):
+    async def respond(call):
+        events.append("called")
+        return Result(id=call.id)
+
+    def end(*arguments, end=store.end):
+        is_stored = end(*arguments)
+        if events.count("failed") < 3:
+            events.append("failed")
+            raise QueueFull("the disk is full")
+        return is_stored
+
+    events = []
+    router = FakeRouter(respond)
+    monkeypatch.setattr(router, "settle", lambda _: events.append("acknowledged"))
+    monkeypatch.setattr(store, "end", end)
+    monkeypatch.setattr(store_thread_module, "STORE_RETRY_DELAY_S", 0.0)
+    (job,) = await run_to_completion(store, router, store.add([NewJob("add")], 1.0))
+    assert (job.state, job.attempt) == (State.DONE, 1)
+    assert events == ["called", "failed", "failed", "failed", "acknowledged"]
+
+
+async def test_a_job_whose_call_a_shutdown_interrupts_is_left_to_the_next_process(
+    store, monkeypatch
+):
+    async def shut_down(_):
+        first.is_closed = True
+        return Error(code="replica_lost", message="the connection was closed")
+
+    async def respond(call):
+        resends.append(call.resend)
+        return Result(id=call.id)
+
+    monkeypatch.setattr(runner_module, "FAILOVER_DELAY_S", 0.0)
+    monkeypatch.setattr(runner_module, "POLL_INTERVAL_S", 0.05)
+    first, resends = FakeRouter(shut_down), []
+    ids = store.add([NewJob("add")], 1.0)
+    await asyncio.wait_for(Runner(StoreThread(store), first).run(), WAIT_TIMEOUT_S)
+    (job,) = await run_to_completion(store, FakeRouter(respond), ids)
+    assert (job.state, job.attempt, resends) == (State.DONE, 1, [True])
