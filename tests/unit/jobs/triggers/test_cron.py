@@ -13,7 +13,7 @@ CHECK_TIMES = st.lists(st.integers(1, 7200), max_size=30).map(
 )
 
 
-@given(looks=CHECK_TIMES)
+@given(check_times=CHECK_TIMES)
 def test_every_tick_has_one_run_whenever_the_schedule_is_checked(check_times: list[int]) -> None:
     triggers = Triggers(schedule="@every 1m", missed="all", overlap=True)
     last, runs = check_times[0], []
@@ -24,7 +24,7 @@ def test_every_tick_has_one_run_whenever_the_schedule_is_checked(check_times: li
     assert runs == [at for at in range(check_times[0] + 1, check_times[-1] + 1) if at % 60 == 0]
 
 
-@given(looks=CHECK_TIMES)
+@given(check_times=CHECK_TIMES)
 def test_one_run_replaces_all_missed_runs(check_times: list[int]) -> None:
     triggers = Triggers(schedule="@every 1m")
     last = check_times[0]
