@@ -40,6 +40,8 @@ _MAX_LOAD_TIME_S = 150.0
 _MAX_RESTART_GAP_S = 3.0
 #: Number of failed tasks at which a new version has failed, provided that no replica has been up.
 _MAX_FAILED_TASKS = 3
+#: A restarted engine rejects tasks with this error for a moment. The function isn't at fault.
+_ENGINE_STARTING_ERROR = "swarm is not active"
 #: Terminal task states. As a desired state, each means that the task is being shut down.
 TERMINAL_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 #: States of tasks whose container is running or has exited successfully.
@@ -204,6 +206,8 @@ def _consecutive_failures(slot: Sequence[Task]) -> list[Task]:
     failures: list[Task] = []
     next_created_at = -math.inf
     for task in slot:
+        if _ENGINE_STARTING_ERROR in error_of(task):
+            break
         created_at = unix_time(str(task["CreatedAt"]))
         if state_of(task) in TERMINAL_STATES:
             ended_at = unix_time(str(task["Status"]["Timestamp"]))

@@ -6,6 +6,7 @@ import contextlib
 import logging
 from collections.abc import Iterator
 
+from funker.backends.errors import EngineUnavailable
 from funker.backends.swarm.engine.client import Engine
 from funker.protocol.errors import FunkerError
 
@@ -23,6 +24,8 @@ class ErrorLog:
         try:
             with self._engine.errors():
                 yield
+        except EngineUnavailable:
+            pass  # the reconciler logs that once for all checks
         except FunkerError as error:
             if self._last_errors.get(action) != error.message:
                 log.warning(FunkerError(f"can't {action}: {error.message}", hint=error.hint))

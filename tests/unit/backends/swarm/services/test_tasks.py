@@ -183,6 +183,13 @@ def test_failures_in_quick_succession_are_a_crash_loop(
     assert bool(crash_loop_reason(tasks)) == is_ending
 
 
+def test_a_restart_of_the_engine_is_no_crash_loop():
+    error = "cannot create a swarm scoped network when swarm is not active"
+    killed = task(1, "failed", "shutdown", "task: non-zero exit (255)")
+    rejected = [task(1, "rejected", "shutdown", error) for _ in range(3)]
+    assert crash_loop_reason([killed, *rejected, task(1, "preparing")]) == ""
+
+
 # --- a new version ------------------------------------------------------------------------------
 
 TEMPLATE = {"ContainerSpec": {"Image": "sha256:1"}, "RestartPolicy": {"Condition": "any"}}
