@@ -102,7 +102,9 @@ def test_an_empty_body_is_an_argument_only_for_a_required_parameter(kind: str) -
 @pytest.mark.parametrize(
     ("body", "reason"), [(b"x=%ff&y=1", "%FF .* isn't UTF-8"), (b'{"x": 1,}', "valid JSON")]
 )
-def test_the_error_for_an_invalid_form_or_json_body_explains_the_problem(body: bytes, reason: str) -> None:
+def test_the_error_for_an_invalid_form_or_json_body_explains_the_problem(
+    body: bytes, reason: str
+) -> None:
     with pytest.raises(ValueError, match=reason):
         result_of(two, body)
 
