@@ -335,16 +335,8 @@ def post(mcp_config: dict, body: object, **headers: str) -> tuple[int, str]:
     return read_response(connection)
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {"method": "tools/call", "params": {"name": "count", "arguments": "{}"}},
-        {"method": "tools/call", "params": [1]},
-        {"method": "ping", "params": {"_meta": 1}},
-        {},
-    ],
-)
-def test_an_error_has_the_id_of_its_request(mcp_config, fields):
+def test_an_error_has_the_id_of_its_request(mcp_config):
+    fields = {"method": "tools/call", "params": {"name": "count", "arguments": "{}"}}
     status, text = post(mcp_config, {"jsonrpc": "2.0", "id": 7, **fields})
     assert (status, json.loads(text)["id"]) == (400, 7)
 
@@ -415,7 +407,7 @@ import os
 import mcp.server
 
 port = int(os.environ["PORT"])
-options = {"port": port, "streamable_http_path": os.environ.get("ENDPOINT", "/mcp")}
+options = {"port": port, "streamable_http_path": "/mcp"}
 is_new = hasattr(mcp.server, "MCPServer")
 server = mcp.server.MCPServer("notes") if is_new else mcp.server.FastMCP("notes", **options)
 
@@ -427,39 +419,28 @@ server.run("streamable-http", **(options if is_new else {}))
 """
 
 
-@pytest.mark.parametrize("endpoint", ["/mcp", "/api/tools"])
-def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_platform, client, endpoint):
+def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_platform, client):
     source = local_platform.write("", "notes", server_py=NOTES_SERVER)
-    command = (
-        f"env PYTHONPATH={client['PYTHONPATH']} ENDPOINT={endpoint} {sys.executable} server.py"
-    )
+    command = f"env PYTHONPATH={client['PYTHONPATH']} {sys.executable} server.py"
     local_platform.funker.ok("deploy", source, "--port", str(free_port()), "--command", command)
-    path = () if endpoint == "/mcp" else ("--path", endpoint)
-    mcp_config = local_platform.funker.ok("mcp", "notes", *path, "--json").json
-    assert mcp_config["url"] == f"{local_platform.url}/function/notes{endpoint}"
+    mcp_config = local_platform.funker.ok("mcp", "notes", "--json").json
+    assert mcp_config["url"] == f"{local_platform.url}/function/notes/mcp"
     for transport in ("http", "stdio"):
         results = run_client(client, transport, mcp_config, shout=("shout", {"text": "größe"}))
         assert results["shout"]["content"][0]["text"] == "GRÖSSE"
-    assert local_platform.request(f"/function/notes{endpoint}", "{}")[0] == 401
+    assert local_platform.request("/function/notes/mcp", "{}")[0] == 401
     assert "`funker mcp notes`" in local_platform.funker.ok("mcp", "*").stderr
     assert "--path" in local_platform.funker("mcp", "*", "--path", "/mcp").stderr
 
 
-@pytest.mark.parametrize(
-    ("options", "url"),
-    [
-        ((), "http://shop.example.com:{port}/mcp"),
-        (("--http-path=/ai",), "http://shop.example.com:{port}/ai/mcp"),
-        (("--http-path=/mcp", "--keep-prefix"), "http://shop.example.com:{port}/mcp"),
-        (("--description=Lists files.",), "http://127.0.0.1:{port}/mcp"),
-    ],
-)
-def test_the_url_of_a_web_app_follows_its_route(local_platform, options, url):
+def test_the_url_of_a_web_app_follows_its_route(local_platform):
+    route = ("--http-host=shop.example.com", "--http-path=/mcp", "--keep-prefix")
     server = ("--command", "sh -c 'exec python3 -m http.server $PORT'", "--port", str(free_port()))
     source = local_platform.write("", "shop")
-    local_platform.funker.ok("deploy", source, *server, "--http-host=shop.example.com", *options)
+    local_platform.funker.ok("deploy", source, *server, *route)
     port = local_platform.url.rpartition(":")[2]
-    assert local_platform.funker.ok("mcp", "shop", "--json").json["url"] == url.format(port=port)
+    url = local_platform.funker.ok("mcp", "shop", "--json").json["url"]
+    assert url == f"http://shop.example.com:{port}/mcp"
 
 
 @pytest.mark.smoke

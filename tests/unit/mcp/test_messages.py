@@ -14,6 +14,23 @@ def test_a_request_with_an_invalid_id_is_refused(id):
     assert (refused.value.status, refused.value.error["code"]) == (400, messages.INVALID_REQUEST)
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"method": "tools/call", "params": {"name": "count", "arguments": "{}"}},
+        {"method": "tools/call", "params": [1]},
+        {"method": "ping", "params": {"_meta": 1}},
+        {},
+    ],
+)
+def test_a_malformed_request_is_refused_and_the_error_has_its_id(fields):
+    request = {"jsonrpc": "2.0", "id": 7, **fields}
+    with pytest.raises(messages.Refused) as refused:
+        messages.read(request)
+    response = messages.envelope(request).response(error=refused.value.error)
+    assert (refused.value.status, response["id"]) == (400, 7)
+
+
 @pytest.mark.parametrize("fields", [{"method": "notifications/initialized"}, {"error": {}}])
 def test_a_notification_or_a_response_may_have_the_id_null(fields):
     assert not messages.read({"jsonrpc": "2.0", "id": None, **fields}).is_request
