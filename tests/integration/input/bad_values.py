@@ -45,3 +45,13 @@ CONTENTS = {
     "recursive alias": b"functions: &a {f: *a}",
     "doubling variables": _doubling_variables(),
 }
+#: The `CONTENTS` that an env file reads as the name of a variable to take from the environment.
+NAMES_WITHOUT_A_VALUE = (
+    "huge",
+    "huge number",
+    "large number",
+    "deep",
+    "self-expanding",
+    "deep object",
+    "barely parsable",
+)

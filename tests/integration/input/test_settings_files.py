@@ -11,7 +11,7 @@ import pytest
 
 from funker.project.file_schema import schema
 from funker.spec import openfaas
-from tests.integration.input.bad_values import CONTENTS, NUL, TEXTS
+from tests.integration.input.bad_values import CONTENTS, NAMES_WITHOUT_A_VALUE, NUL, TEXTS
 from tests.integration.input.conftest import CommandLine, assert_none
 
 Field = tuple[str | int, ...]
@@ -34,6 +34,12 @@ REQUIRED = {
     "configs": {"source": "a"},
     "mounts": {"target": "/a"},
     "networks": {"name": "a"},
+}
+#: For two files, most `CONTENTS` lead to the same kind of deploy, so only these go to a controller.
+#: `tests/unit/cli/test_project_files.py` has the others.
+CASES_BY_FILE = {
+    "token": ["empty", "not UTF-8", "NUL", "huge variable"],
+    "variables.env": [case for case in CONTENTS if case not in NAMES_WITHOUT_A_VALUE] + ["huge"],
 }
 
 
@@ -149,8 +155,8 @@ def test_a_bad_file_of_a_project_is_accepted_or_gets_a_clear_error(
     Path("variables.env").touch()
     Path("token").write_text("s3cret")
     problems = {}
-    for case, content in CONTENTS.items():
-        Path(file).write_bytes(content)
+    for case in CASES_BY_FILE.get(file, CONTENTS):
+        Path(file).write_bytes(CONTENTS[case])
         problems[case] = run(*command.split()).problem
     Path(file).unlink()
     Path(file).symlink_to(huge_file)
