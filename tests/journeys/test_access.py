@@ -428,9 +428,3 @@ def test_a_project_deploy_that_skips_a_private_version_warns_that_the_app_is_pub
     deploy(2, "narrow")
     app.funker.ok("rollback", app.name)
     assert "was rolled back. It is still open: it is public" in deploy(2, "narrow").stderr
-
-
-@pytest.mark.release(on="swarm")
-def test_a_deploy_names_the_public_paths(new_app):
-    done = new_app("path").deploy(1, "wide")
-    assert "public at /hook, /other, private elsewhere" in done.stderr

@@ -67,3 +67,12 @@ def test_without_a_gateway_a_deploy_still_lists_what_is_public(run_cli, fake_bac
 def test_a_single_deploy_ends_with_its_runs(run_cli, fake_backend):
     err = run_cli("deploy", "--image", "add:1", "--schedule", "rate(1 hour)")[2]
     assert err.splitlines()[-1].startswith("Next runs of add: ")
+
+
+def test_a_single_deploy_names_all_public_paths_of_a_web_app(run_cli, fake_backend, tmp_path):
+    fake_backend.address = "127.0.0.1:8080"
+    (tmp_path / "app.py").touch()
+    server = ("--port=8000", "--command=python3 app.py")
+    paths = ("--public-path=/hook", "--public-path=/other")
+    err = run_cli("deploy", str(tmp_path), "shop", *server, *paths)[2]
+    assert "public at /hook, /other, private elsewhere" in err
