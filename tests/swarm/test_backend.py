@@ -35,9 +35,9 @@ from funker.backends.swarm.services.function_services import Services
 from funker.client.transport.base import invoke
 from funker.images import builder
 from funker.progress_log import progress_handler
-from funker.protocol.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost
+from funker.protocol.errors import FunctionNotFound, ReplicaLost
 from funker.protocol.messages import BYTES, MAX_BODY
-from funker.spec import FunctionSpec, Network, Secret
+from funker.spec import FunctionSpec, Network
 
 Names = Callable[..., str]
 Deploy = Callable[..., str]
@@ -183,12 +183,6 @@ def test_deploys_at_the_same_time_all_succeed(swarm: Swarm, spec: FunctionSpec) 
     assert set(outcomes) <= {"updated", "unchanged"}
 
 
-def test_a_deploy_without_replicas_has_a_warning(swarm: Swarm, spec: FunctionSpec) -> None:
-    done = swarm.deploy(spec.changed(replicas=0))
-    assert "get no response" in done.warnings[0]
-    assert swarm.find(spec.name).wanted == 0
-
-
 def test_a_new_function_with_a_broken_handler_stays_and_reports_the_error(
     swarm: Swarm, spec: FunctionSpec, broken: builder.Image
 ) -> None:
@@ -270,14 +264,6 @@ def test_preflight_services_of_killed_deploys_are_removed(
 # --- refusing ------------------------------------------------------------------------------------
 
 
-def test_a_deploy_never_replaces_a_service_that_isn_t_a_function(
-    swarm: Swarm, engine: DockerClient, spec: FunctionSpec
-) -> None:
-    _create_service(engine, spec.name, spec.image, labels={})
-    with pytest.raises(NameTaken, match="not a function"):
-        swarm.deploy(spec)
-
-
 def test_only_its_stack_changes_or_removes_a_stack_s_function(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
@@ -288,19 +274,6 @@ def test_only_its_stack_changes_or_removes_a_stack_s_function(
     assert "docker stack deploy" in caught.value.hint
     with pytest.raises(NameTaken, match="stack shop"):
         swarm.remove(spec.name)
-
-
-def test_an_error_about_a_missing_secret_suggests_the_nearest_name(
-    swarm: Swarm, engine: DockerClient, names: Names, spec: FunctionSpec
-) -> None:
-    secret = names("password")
-    engine.secrets.create(name=secret, data=b"x")
-    wrong = secret.replace("password", "pasword")
-    with pytest.raises(MissingResource, match=f"no secret {wrong}") as caught:
-        swarm.deploy(spec.changed(secrets=(Secret.parse(wrong),)))
-    assert secret in caught.value.hint
-    with pytest.raises(FunctionNotFound):
-        swarm.find(spec.name)
 
 
 def test_a_function_s_networks_must_exist_and_belong_to_the_swarm(
@@ -323,13 +296,6 @@ def test_a_missing_image_is_an_error_before_anything_is_created(
         swarm.find(spec.name)
 
 
-def test_a_constraint_without_a_node_is_an_error_before_anything_is_created(
-    swarm: Swarm, spec: FunctionSpec
-) -> None:
-    with pytest.raises(NoNodeFits, match=r"node\.labels\.disk==ssd"):
-        swarm.deploy(spec.changed(constraints=("node.labels.disk==ssd",)))
-
-
 def test_an_unschedulable_new_function_is_removed_with_the_scheduler_s_reason(
     swarm: Swarm, spec: FunctionSpec
 ) -> None:
@@ -341,24 +307,6 @@ def test_an_unschedulable_new_function_is_removed_with_the_scheduler_s_reason(
 
 
 # --- finding -------------------------------------------------------------------------------------
-
-
-def test_unique_short_names_find_functions_of_stacks(
-    swarm: Swarm, engine: DockerClient, names: Names, image: builder.Image
-) -> None:
-    stacks = [names("shop"), names("desk")]
-    only = names("only")
-    price = names("price")
-    for stack, short in [(stacks[0], price), (stacks[1], price), (stacks[0], only)]:
-        labels = {"funker.function": "true", "com.docker.stack.namespace": stack}
-        _create_service(engine, f"{stack}_{short}", image.id, labels=labels)
-    assert swarm.find(only).name == f"{stacks[0]}_{only}"
-    assert swarm.find(only).stack == stacks[0]
-    with pytest.raises(AmbiguousFunction, match=f"{stacks[1]}_{price}, {stacks[0]}_{price}"):
-        swarm.find(price)
-    with pytest.raises(FunctionNotFound) as caught:
-        swarm.find(only[:-1])
-    assert only in caught.value.hint
 
 
 def test_a_manually_created_service_is_a_function_and_inspect_lists_its_missing_settings(

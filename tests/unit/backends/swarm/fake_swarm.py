@@ -47,6 +47,10 @@ class FakeSwarm:
         self.services: dict[str, dict[str, Any]] = {}
         self.configs: dict[str, dict[str, Any]] = {}
         self.nodes: list[dict[str, Any]] = copy.deepcopy(NODES)
+        #: Objects that clients can only read. The images are by ID.
+        self.networks: list[dict[str, Any]] = []
+        self.secrets: list[dict[str, Any]] = []
+        self.images: dict[str, dict[str, Any]] = {}
         #: What clients have created and removed, in order. A created service is JSON.
         self.changes: list[Any] = []
         #: The state and the error of all tasks on a node, by the node's ID.
@@ -55,7 +59,8 @@ class FakeSwarm:
         self.output = ""
         self._numbers = itertools.count(1)
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler_class(self.handle_request))
-        Thread(target=self._server.serve_forever).start()
+        # `close` waits for the next poll, which is after 0.5 s by default.
+        Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.02}).start()
         address = f"tcp://127.0.0.1:{self._server.server_port}"
         self.engine = Engine(Endpoint(address))
 
@@ -81,7 +86,14 @@ class FakeSwarm:
             case "GET", ["version"]:
                 return {"ApiVersion": API}
             case "GET", ["info"]:
-                return {"Swarm": {"NodeID": NODES[0]["ID"]}}
+                manager = {"LocalNodeState": "active", "ControlAvailable": True}
+                return {"Swarm": {"NodeID": NODES[0]["ID"], **manager}, "LoggingDriver": "local"}
+            case "GET", ["networks"]:
+                return self.networks
+            case "GET", ["secrets"]:
+                return [item for item in self.secrets if _matches_filters(item, filters)]
+            case "GET", ["images", identity, "json"]:
+                return self.images.get(identity)
             case "GET", ["nodes"]:
                 return self.nodes
             case "GET", ["nodes", identity]:
