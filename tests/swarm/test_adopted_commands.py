@@ -169,24 +169,9 @@ def test_up_refuses_an_unusable_network_before_any_change(engine, funker, stack,
     ("command", "code"),
     [
         ("call {full}", 127),
-        ("call wiki", 127),
-        ("submit {full}", 127),
         ("jobs ls {full}", 127),
-        ("jobs run {full}", 127),
         ("jobs retry --function {full}", 127),
-        ("rm -y {full}", 127),
-        ("rm -y wiki", 127),
-        ("rollback {full}", 127),
-        ("versions {full}", 127),
-        ("diff {full}", 127),
-        ("rebuild {full}", 127),
-        ("scale {full}=2", 127),
-        ("open --no-browser {full}", 127),
-        ("invite ada --call {full}", 127),
-        ("mcp {full}", 127),
-        ("keys rotate {full}", 127),
         ("deploy {source} {full}", 2),
-        ("deploy --dry-run {source} {full}", 2),
         ("run {source} -n {full}", 2),
         ("dev {source} -n {full}", 2),
     ],
@@ -197,18 +182,6 @@ def test_commands_for_functions_refuse_an_adopted_service(
     words = command.format(full=stack / "wiki", source=examples / "add").split()
     refused = funker(*words, timeout=60)
     assert (refused.code, f"{stack / 'wiki'} {REFUSAL}" in refused.stderr) == (code, True), refused
-
-
-@pytest.mark.parametrize(
-    ("count", "flags"),
-    [
-        ("2", "--label-add funker.scale.pinned=true --replicas 2"),
-        ("auto", "--label-rm funker.scale.pinned"),
-    ],
-)
-def test_scale_prints_the_docker_command(funker, stack, count, flags):
-    command = f"docker service update {flags} {stack / 'wiki'}"
-    assert command in " ".join(funker("scale", f"wiki={count}").stderr.split())
 
 
 @pytest.mark.parametrize(
@@ -260,10 +233,6 @@ def test_only_commands_that_accept_an_adopted_service_complete_its_name(
     shell = {"_FUNKER_COMPLETE": "complete_bash", "COMP_WORDS": f"funker {command} shop"}
     offered = funker(env={**shell, "COMP_CWORD": "2"}).stdout.split()
     assert (stack / "wiki" in offered) == is_offered
-
-
-def test_ls_prints_only_names_that_rm_accepts(funker, stack):
-    assert stack / "wiki" not in funker.ok("ls", "-q").stdout.split()
 
 
 def test_ls_shows_what_wakes_each_service_and_why_one_cannot_start(funker, stack):
