@@ -58,6 +58,17 @@ def test_a_service_that_its_user_has_stopped_stays_stopped(labels):
     assert not observe(releases, 1, ROUTER, 0).adopted.must_wake
 
 
+def test_without_its_minimum_a_service_wakes_once_and_keeps_its_routes_through_the_gateway():
+    releases = Releases()
+    observe(releases, 0, SLEEPS, 0)
+    assert observe(releases, 1, ENABLED, 0).adopted.must_wake
+    for now in (2, 2 + TRAEFIK_DISCOVERY_S, 3600):
+        function = observe(releases, now, ENABLED, 1, tasks=[RUNNING])
+        assert (function.spec.scale, function.adopted.must_wake) == (None, False)
+        assert function.adopted.settings.web.routes
+        assert not function.adopted.is_withdrawn
+
+
 def test_the_routes_stay_until_traefik_knows_the_task_and_are_served_until_it_drops_them():
     releases = Releases()
     observe(releases, 0, SLEEPS, 0)
