@@ -9,14 +9,11 @@ A replica that restarts frees its port for a moment. Nothing else takes the port
 
 from __future__ import annotations
 
-import fcntl
+import contextlib
 import functools
 import itertools
-import os
 import socket
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 _FIRST, _BLOCK, BLOCKS = 17_000, 950, 16
 
@@ -42,12 +39,9 @@ def _ports() -> Iterator[int]:
 def _free_block() -> int:
     """Lock a block for as long as this process runs, and return its number."""
     for number in range(BLOCKS):
-        path = Path(tempfile.gettempdir(), f"funker-test-ports-{os.getuid()}-{number}")
-        lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(lock)
-        else:
+        # An abstract socket's name is shared by all users, as the ports are.
+        with socket.socket(socket.AF_UNIX) as lock, contextlib.suppress(OSError):
+            lock.bind(f"\0funker-test-ports-{number}")
+            lock.detach()  # keeps it open
             return number
     raise AssertionError(f"more than {BLOCKS} processes run tests")
