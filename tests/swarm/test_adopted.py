@@ -772,7 +772,7 @@ def test_an_unchanged_deploy_leaves_a_busy_service_at_its_count(swarm):
         web.wait_for_tasks(3)
 
 
-@pytest.mark.parametrize("label", ["funker.enable"])
+@pytest.mark.parametrize("label", ["funker.enable", "funker.scale.min"])
 @concurrent
 def test_removing_a_label_wakes_a_service_and_keeps_it_awake(swarm, label):
     with web_app(swarm, "blog", SLEEPS) as web:
@@ -798,6 +798,15 @@ def test_a_service_with_a_wrong_health_path_stays_awake_and_keeps_serving(swarm)
         web.wait_until_served()
         with staying_awake(web), web.load(1):
             web.wait_for_ls_message("/unavailable returns status 503")
+
+
+@concurrent
+def test_a_published_port_keeps_a_service_awake(swarm):
+    with web_app(swarm, "direct", SLEEPS, ports=published(8000, 8000), deploy=on_node(2)) as web:
+        web.wait_until_served()
+        with staying_awake(web):
+            web.wait_for_ls_message("connections to its published port 8000 bypass Funker")
+        assert request((swarm.addresses[1], 8000), "example.com").status == 200
 
 
 # Kinds of clients
