@@ -49,6 +49,8 @@ from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
 _MAX_SHEBANG_BYTES = 256
+#: The wording depends on Python's version.
+_ENCODING_ERRORS = ("'utf-8' codec", "Non-UTF-8", "null bytes")
 _ENCODING_HINT = "Save the file as UTF-8."
 #: Matches a Debian package as apt takes it: `NAME[:ARCH][=VERSION|/RELEASE]`.
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:~\-]+)?")
@@ -310,7 +312,7 @@ def check_syntax(source: Source) -> None:
     except SyntaxError as exc:
         position = f"{display_path}:{exc.lineno}:{exc.offset}" if exc.lineno else str(display_path)
         line = f"\n    {exc.text.strip()}" if exc.text else ""
-        is_encoding = "'utf-8' codec" in exc.msg or "null bytes" in exc.msg
+        is_encoding = any(text in exc.msg for text in _ENCODING_ERRORS)
         hint = _ENCODING_HINT if is_encoding else ""
         raise SourceError(f"{position}: {exc.msg}{line}", hint=hint) from exc
     except ValueError as exc:  # a NUL byte, before Python 3.12

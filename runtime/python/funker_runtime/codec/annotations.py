@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import builtins
 import io
 import types
 import typing
@@ -15,7 +14,7 @@ _UNION_TYPES = (typing.Union, types.UnionType)
 
 def parameter_types(function: Any) -> dict[str, Any]:
     """Return the types of the function's parameters. An annotation that can't resolve is None."""
-    names = _Names(function.__globals__)
+    names = dict(function.__globals__)
     annotations = raw_annotations(function)
     return {name: _evaluated(annotation, names) for name, annotation in annotations.items()}
 
@@ -45,19 +44,18 @@ def is_text_list(annotation: Any) -> bool:
     return _all_match(annotation, lambda member: typing.get_args(member) in ((str,), (str, ...)))
 
 
-class _Names(dict[str, Any]):
-    """A module's globals. A type-only import resolves to that name in `typing`, or to `typing`."""
-
-    def __missing__(self, name: str) -> Any:
-        return getattr(builtins, name, None) or getattr(typing, name, typing)
-
-
-def _evaluated(annotation: Any, names: _Names) -> Any:
+def _evaluated(annotation: Any, names: dict[str, Any]) -> Any:
+    """A type-only import resolves to that name in `typing`, or to `typing`."""
     holder = types.SimpleNamespace(__annotations__={"it": annotation})
-    try:
-        return typing.get_type_hints(holder, {}, names)["it"]
-    except Exception:  # noqa: BLE001 - evaluating a string annotation can raise anything
-        return None
+    while True:
+        try:
+            return typing.get_type_hints(holder, {}, names)["it"]
+        except NameError as error:  # Python 3.14 copies `names`, so `__missing__` wouldn't work
+            if not error.name or error.name in names:
+                return None
+            names[error.name] = getattr(typing, error.name, typing)
+        except Exception:  # noqa: BLE001 - evaluating a string annotation can raise anything
+            return None
 
 
 def _all_match(annotation: Any, matches: Callable[[Any], bool]) -> bool:

@@ -436,4 +436,6 @@ def _type_name(cls: type) -> str:
 def _describe(error: BaseException) -> str:
     import traceback  # unlike `str`, it handles a `__str__` that raises
 
-    return traceback.format_exception_only(error)[-1].strip()
+    description = traceback.TracebackException.from_exception(error)
+    description.__notes__ = None  # they would follow the message, and `json` adds some since 3.14
+    return [*description.format_exception_only()][-1].strip()

@@ -280,7 +280,7 @@ def test_a_name_that_no_service_can_have_is_refused(tmp_path: Path) -> None:
     [
         ("def handle(x):\n    return (x\n", r"handler\.py:2:12: '\(' was never closed"),
         ("def handle(x):\nreturn x\n", r"handler\.py:2:\d: expected an indented block"),
-        ("x = '\xff'", r"handler\.py.*utf-8"),
+        ("x = '\xff'", r"handler\.py.*(utf|UTF)-8"),
         ("x = 1\0", r"handler\.py.*null bytes"),
     ],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -216,5 +217,5 @@ def test_sqlite_uses_the_right_index_for_each_query(
     store._engine.dialect.do_execute = explain_and_execute
     work(store)
     store.close()
-    assert any(f"jobs USING INDEX {index}" in plan for plan in plans), plans
+    assert any(re.search(f"jobs USING (COVERING )?INDEX {index}", plan) for plan in plans), plans
     assert not [plan for plan in plans if "jobs_by_state" in plan or "TEMP B-TREE" in plan]
