@@ -86,6 +86,10 @@ def kill_node(node: Node) -> None:
     while left := of_node(node):
         if time.monotonic() > deadline:
             raise LabError(f"processes of {node.name} don't die: {[p.pid for p in left]}")
+        # A real node fails at once. So no process may live to report the death of another.
+        for process in filter(alive, left):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process.pid, signal.SIGSTOP)
         kill(left)
     _remove_cgroups(node)
 

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import docker
+import requests
 from docker.models.containers import Container
 
 from tests.command_line import Funker
@@ -279,11 +280,17 @@ class Swarm:
     def deploy(self, stack: str, services: Mapping[str, Service]) -> None:
         # For an image with a name, the engine would ask Docker Hub before it starts each task.
         services = {
-            name: service | {"image": self.nodes[-1].api.inspect_image(service["image"])["Id"]}
+            name: service | {"image": self._image_id(service["image"])}
             for name, service in services.items()
         }
         options = ("--resolve-image=never", "--compose-file=-")
         self.docker("stack", "deploy", *options, stack, stdin=stack_file(services))
+
+    def _image_id(self, image: str) -> str:
+        try:
+            return self.nodes[-1].api.inspect_image(image)["Id"]
+        except requests.ConnectionError:  # the soak test loses every node but the first
+            return self.api.inspect_image(image)["Id"]
 
     def remove(self, stack: str) -> None:
         for name in self.services_of(stack):
