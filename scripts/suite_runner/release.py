@@ -41,8 +41,9 @@ def run_jobs(names: Sequence[str], *, engine: str) -> int:
 def print_table() -> int:
     """Print each job's last result. Return 1 unless all have passed for the current code."""
     results = {name: release_results.load(RESULTS, name) for name in JOBS}
-    print(*release_results.table(results, _code_digest()), sep="\n")
-    return int(bool(_pending_jobs()))
+    digest = _code_digest()
+    print(*release_results.table(results, digest), sep="\n")
+    return int(not all(release_results.has_passed(result, digest) for result in results.values()))
 
 
 def list_jobs(names: Sequence[str]) -> int:
