@@ -59,7 +59,8 @@ class ChangeKind(StrEnum):
 class Change(NamedTuple):
     kind: ChangeKind
     problem: Problem
-    began_at: float
+    #: None for a line without times.
+    began_at: float | None = None
     #: None while the problem lasts.
     ended_at: float | None = None
     #: How often the problem has occurred between these times.

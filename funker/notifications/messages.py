@@ -74,13 +74,10 @@ def compose(changes: Sequence[Change], swarm: str = "") -> Message:
         return kinds.index(change.kind), bool(function), is_effect, function not in causes, function
 
     # The changes of one problem stay in order, so that its last line has its present state.
-    by_time = sorted(_with_merged_events(changes), key=lambda change: change.began_at)
+    by_time = sorted(_with_merged_events(changes), key=lambda change: change.began_at or 0.0)
     latest = {change.problem.key: change for change in by_time}
     ordered = sorted(by_time, key=lambda change: position(latest[change.problem.key]))
-    lines = [
-        f"{_LINE_PREFIXES[change.kind]}: {change.problem.text} ({_times(change)} UTC)"
-        for change in ordered[:MAX_LINES]
-    ]
+    lines = [_line(change) for change in ordered[:MAX_LINES]]
     if omitted := ordered[MAX_LINES:]:
         lines.append(f"And {_counts(omitted)}: see `funker ls`")
     is_over = all(change.kind in (ChangeKind.MISSED, ChangeKind.ENDED) for change in changes)
@@ -112,14 +109,19 @@ def _with_merged_events(changes: Sequence[Change]) -> Iterator[Change]:
         else:
             yield change
     for of_function in events.values():
-        *earlier, latest = sorted(of_function, key=lambda change: change.began_at)
+        *earlier, latest = sorted(of_function, key=lambda change: change.began_at or 0.0)
         text = latest.problem.text + (f" (+{len(earlier)} earlier)" if earlier else "")
         yield latest._replace(problem=latest.problem._replace(text=text))
 
 
-def _times(change: Change) -> str:
+def _line(change: Change) -> str:
+    line = f"{_LINE_PREFIXES[change.kind]}: {change.problem.text}"
+    return line if change.began_at is None else f"{line} ({_times(change, change.began_at)} UTC)"
+
+
+def _times(change: Change, began_at: float) -> str:
     """Return when the problem began and ended, in UTC."""
-    began = datetime.fromtimestamp(change.began_at, UTC)
+    began = datetime.fromtimestamp(began_at, UTC)
     if change.ended_at is None:
         return f"{'at' if change.problem.is_event else 'since'} {began:%Y-%m-%d %H:%M}"
     ended = datetime.fromtimestamp(change.ended_at, UTC)
