@@ -29,7 +29,7 @@ import funker
 from funker.client import jobs_api
 from funker.client.events import build_event
 from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
-from funker.client.transport import ticket_policy
+from funker.client.transport import ticket_policy, ticketed
 from funker.client.transport.ticketed import Ticketed
 
 #: Letters in a call's text, without the key.
@@ -244,8 +244,10 @@ def record_ticket_use(ledger: int) -> None:
 
     The job service's own count is lost whenever it is killed.
     """
-    # Otherwise the share of requests with a ticket would depend on the machine's speed.
+    # Otherwise the share of requests with a ticket would depend on the machine's speed. On a busy
+    # machine a handshake exceeds the usual timeout, and the client then routes for seconds.
     ticket_policy.WARM_UP_REQUESTS = 0
+    ticketed.CONNECT_TIMEOUT_S = ticket_policy.REPLY_TIMEOUT_S
     run = Ticketed.run
 
     def recording_run(self: Ticketed, call, routed: Callable[[Any], Any]):
