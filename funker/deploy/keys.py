@@ -11,21 +11,27 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from funker.admin import jobs_admin_api
-from funker.backends.base import Backend
+from funker.backends.base import Backend, Controller
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
 from funker.client.jobs import build_jobs_call
 from funker.client.jobs_api import JobStatus
+from funker.progress_log import report_progress
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
+from funker.protocol.status import RouterStatus
 from funker.spec.parse.values import SpecError, check_name, parse_patterns
 
 #: The name prefix that is reserved for the controller's own keys.
 RESERVED_PREFIX = "funker"
 #: How long to wait for the reconciler to send a key change to the router, and for job queries.
 _CONTROLLER_TIMEOUT_S = 10.0
-#: How often to query the router while waiting.
+#: How long Swarm may take to replace a reconciler whose node is lost. It usually takes about 25 s.
+_RECONCILER_RESTART_S = 100.0
+#: How often to query the router for a key, and for its status, which is much larger.
 _POLL_INTERVAL_S = 0.05
+_STATUS_INTERVAL_S = 0.5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -203,12 +209,32 @@ def _validate_name(name: str) -> None:
 
 
 def _wait_for_router(backend: Backend, key: Key, *, is_known: bool) -> None:
-    deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
     with backend.controller() as controller:
-        while bool(controller.query("key", id=key.public)) != is_known:
-            if time.monotonic() > deadline:
-                raise ControllerFailed(
-                    f"the router hasn't received the change to the key {key.name}",
-                    hint="The reconciler may be down: `funker up` restarts it.",
-                )
+
+        def has_arrived() -> bool:
+            return bool(controller.query("key", id=key.public)) == is_known
+
+        deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
+        while time.monotonic() < deadline:
+            if has_arrived():
+                return
             time.sleep(_POLL_INTERVAL_S)
+        _wait_for_reconciler(controller)
+        if not has_arrived():
+            raise ControllerFailed(
+                f"the router hasn't received the change to the key {key.name}",
+                hint="The reconciler may be down: `funker up` restarts it.",
+            )
+
+
+def _wait_for_reconciler(controller: Controller) -> None:
+    """Wait for a reconciler that has stopped reporting, until its replacement is overdue."""
+
+    def may_be_restarting() -> bool:
+        report_age_s = RouterStatus.from_json(controller.query("status")).report_age_s
+        return CATALOGUE_OVERDUE_S < report_age_s < _RECONCILER_RESTART_S
+
+    if may_be_restarting():
+        report_progress("waiting for the reconciler to restart")
+    while may_be_restarting():
+        time.sleep(_STATUS_INTERVAL_S)

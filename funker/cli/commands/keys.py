@@ -129,6 +129,7 @@ def create(
         key_file = key_file or Path(f"{name}.key")
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     from funker.deploy.keys import create_key, replace_key
+    from funker.progress_log import progress_handler
     from funker.spec.parse.values import MAX_TTL_S, parse_duration
 
     lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S) if expires else None
@@ -156,19 +157,20 @@ def create(
             f"{key_file} already exists{problem}",
             hint="Remove it, or name another file with `--key-file`.",
         )
-    if replace:
-        new_key = replace_key(
-            backend, name, call=call, serve=serve, ttl_s=lifetime_s, deliver=deliver
-        )
-    else:
-        new_key = create_key(
-            backend,
-            name,
-            call=call or [],
-            serve=serve or [],
-            ttl_s=lifetime_s or 0.0,
-            deliver=deliver,
-        )
+    with progress_handler(output.note):  # a spinner would overwrite what `deliver` prints
+        if replace:
+            new_key = replace_key(
+                backend, name, call=call, serve=serve, ttl_s=lifetime_s, deliver=deliver
+            )
+        else:
+            new_key = create_key(
+                backend,
+                name,
+                call=call or [],
+                serve=serve or [],
+                ttl_s=lifetime_s or 0.0,
+                deliver=deliver,
+            )
     _warn_of_name_clash(backend, new_key.key)
     if as_data({}, output_format):  # JSON and YAML output already contains the token
         return
@@ -283,7 +285,8 @@ def remove(
     removed = []
     try:
         for name in names:
-            remove_key(backend, name)
+            with output.progress():
+                remove_key(backend, name)
             removed.append(name)
             output.data(f"{name}\n")
     finally:  # after all removals: a slow job service must not delay a revocation

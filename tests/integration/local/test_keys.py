@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -12,8 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from funker.backends.errors import MissingResource, NameTaken
-from funker.deploy.keys import create_key, remove_key, rotate_key
+from funker.backends.errors import ControllerFailed, MissingResource, NameTaken
+from funker.backends.propagation import router_status
+from funker.deploy import keys
+from funker.deploy.keys import create_key, remove_key, replace_key, rotate_key
+from funker.progress_log import progress_handler
 from funker.protocol.errors import CallError
 from funker.protocol.key_files import read
 from tests.waiting import until
@@ -201,3 +206,58 @@ def test_removing_a_function_removes_its_key(running_machine) -> None:
         running_machine.backend.remove("add")
         until(lambda: not controller.query("key", id=key["CLIENT_PUBLIC"]), "its end")
     assert not running_machine.state.function_key("add").exists()
+
+
+@pytest.mark.parametrize("change", ["create", "replace", "remove"])
+def test_a_key_change_waits_for_a_reconciler_that_is_restarting(
+    running_machine, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    backend, name = running_machine.backend, f"late-{change}"
+    old = None if change == "create" else create_key(backend, name, call=["*"], serve=[]).key
+    monkeypatch.setattr(keys, "_CONTROLLER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(keys, "CATALOGUE_OVERDUE_S", 2.0)
+
+    with stopped_reconciler(running_machine) as resume, progress_handler(lambda _: resume()):
+        if change == "remove":
+            remove_key(backend, name)
+        else:
+            new = replace_key(backend, name, call=["*"], serve=[]).key
+            assert is_accepted(backend, new)
+        assert old is None or not is_accepted(backend, old)
+
+
+def test_a_key_stays_if_its_replacement_finds_no_reconciler(
+    running_machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = running_machine.backend
+    old = create_key(backend, "stays", call=["*"], serve=[]).key
+    monkeypatch.setattr(keys, "_CONTROLLER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(keys, "CATALOGUE_OVERDUE_S", 2.0)
+    monkeypatch.setattr(keys, "_RECONCILER_RESTART_S", 3.0)
+
+    with stopped_reconciler(running_machine), pytest.raises(ControllerFailed, match="received"):
+        replace_key(backend, "stays")
+
+    assert old in backend.keys()
+    assert is_accepted(backend, old)
+
+
+@contextlib.contextmanager
+def stopped_reconciler(machine):
+    """Stop the reconciler until its last report is 2 s old. Yield the function that resumes it."""
+    reconciler = machine.controller()["reconciler"]
+
+    def resume() -> None:
+        os.kill(reconciler, signal.SIGCONT)
+
+    os.kill(reconciler, signal.SIGSTOP)
+    try:
+        until(lambda: router_status(machine.backend).report_age_s > 2.0)
+        yield resume
+    finally:
+        resume()
+
+
+def is_accepted(backend, key) -> bool:
+    with backend.controller() as controller:
+        return bool(controller.query("key", id=key.public))
