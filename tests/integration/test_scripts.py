@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -74,6 +75,12 @@ def test_the_workflows_pass_actionlint(tmp_path):
     actionlint = conda_program("actionlint", "actionlint", tmp_path)
     done = subprocess.run([actionlint, *WORKFLOWS], cwd=ROOT, capture_output=True, check=False)
     assert done.returncode == 0, done.stdout.decode()
+
+
+def test_mypyc_accepts_the_modules_that_a_release_compiles():
+    command = [sys.executable, ROOT / "scripts/compile", "--check"]
+    checked = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert checked.returncode == 0, checked.stdout + checked.stderr
 
 
 def test_each_test_command_of_ci_reruns_failed_tests_with_the_same_list():

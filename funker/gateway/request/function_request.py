@@ -14,13 +14,14 @@ from funker.client.call_encoding import milliseconds
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request import user_agents
+from funker.gateway.request.errors import HeadersTooLarge
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
 from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
-from funker.protocol.errors import CallError, FunctionNotFound
+from funker.protocol.errors import FunctionNotFound
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
 from funker.protocol.messages import BYTES, JSON, Call, encode, is_id
@@ -44,15 +45,6 @@ _is_request_id = re.compile(r"[!-~]{1,128}").fullmatch
 _NO_TRUSTED_PROXIES = ClientAddresses((), b"")
 #: The default for `Request`: has a random secret, so no session cookie is valid.
 _NO_SESSIONS = Sessions()
-
-
-class HeadersTooLarge(CallError):
-    """Raised when a request's headers are too large for a call."""
-
-    code = "headers_too_large"
-    status = 431
-    fault = "caller"
-    safe = True
 
 
 class Request:

@@ -9,7 +9,8 @@ from typing import Any
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.cache_refresh import ROUTER_QUERY_TIMEOUT_S
-from funker.gateway.request.function_request import HeadersTooLarge, Request
+from funker.gateway.request.errors import HeadersTooLarge
+from funker.gateway.request.function_request import Request
 from funker.protocol.errors import CallError
 from funker.protocol.hidden_errors import HIDE_ERRORS, has_private_text, hidden
 from funker.protocol.key_permissions import is_reserved

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Sequence
 from funker import __version__
 from funker.gateway.http.response import Response, error_response, text_response
 from funker.gateway.http.types import Header
-from funker.gateway.request.function_request import HeadersTooLarge, Request
+from funker.gateway.request.errors import HeadersTooLarge
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix

@@ -8,7 +8,8 @@ import hashlib
 import pytest
 
 from funker.gateway.http.parser import Head
-from funker.gateway.request.function_request import MAX_CALL_HEADER_BYTES, HeadersTooLarge, Request
+from funker.gateway.request.errors import HeadersTooLarge
+from funker.gateway.request.function_request import MAX_CALL_HEADER_BYTES, Request
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import target_of
 from funker.protocol.errors import FunctionNotFound
