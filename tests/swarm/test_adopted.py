@@ -257,16 +257,33 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
                 failures = [len(load.failures) for load in loads]
                 assert_stays_true(have_logins, "the logins", seconds=idle_s + 3)
                 assert [web.revision for web in services] == revisions
-                if by_tier(False, release=True):
-                    # After a minute, Funker wakes the others, so that Traefik can reach them.
-                    for web in asleep:
-                        web.wait_until_served()
-                    assert have_logins()
-                    assert [web.revision for web in awake] == revisions[:2]
 
             for web, load in zip(awake, loads, strict=True):
                 wait_for_final_route(web, load)
             assert [len(load.failures) for load in loads] == failures
+        for web in asleep:
+            assert web.request().status == 200
+
+
+@pytest.mark.release
+def test_without_the_gateway_sleeping_services_wake_after_a_minute_and_keep_their_login(swarm):
+    logins = ["basicauth", "basicauth", "forwardauth"]
+    with apps_with_login(swarm, logins, idle_s=FAILOVER_AFTER_S + 2) as (awake, *asleep):
+        # Traefik reloads when it sees the new tasks, and then tries the gateway for 2 s.
+        with awake.load(0.2, may_fail=True) as load:
+            awake.wait_until_proxied()
+            for web in asleep:
+                web.wait_until_asleep()
+            revision = awake.revision
+
+            with swarm.without("funker_gateway"):
+                for web in asleep:
+                    web.wait_until_served()
+                assert {anonymous_status(web) for web in (awake, *asleep)} == {401}
+                load.wait_for(bool, "a response without the gateway", within=FAILOVER_TIMEOUT_S)
+                assert awake.revision == revision
+
+            wait_for_final_route(awake, load)
         for web in asleep:
             assert web.request().status == 200
 

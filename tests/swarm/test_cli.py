@@ -10,7 +10,8 @@ import signal
 import subprocess
 import threading
 
-import docker.errors
+import docker.errorsimport shlex
+
 import pytest
 
 from funker.backends.swarm.relay.process import RELAY_LABEL
@@ -29,7 +30,10 @@ def handle():
 @pytest.mark.release
 def test_a_new_function_is_created_deployed_called_listed_and_removed(funker, name, tmp_path):
     created = funker.ok("new", name, cwd=tmp_path)
-    deploy, call = [line.split()[1:] for line in created.stderr.splitlines()[1:]]
+    dev, deploy, call = [
+        shlex.split(line, comments=True)[1:] for line in created.stderr.splitlines()[1:]
+    ]
+    assert dev == ["dev", name]
 
     deployed = funker.ok(*deploy, cwd=tmp_path)
     assert deployed.stdout == f"{name}\n"
