@@ -6,12 +6,12 @@ tests/integration covers the output for calls, functions and errors, because all
 from __future__ import annotations
 
 import contextlib
+import shlex
 import signal
 import subprocess
 import threading
 
-import docker.errorsimport shlex
-
+import docker.errors
 import pytest
 
 from funker.backends.swarm.relay.process import RELAY_LABEL
