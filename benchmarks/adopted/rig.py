@@ -50,7 +50,7 @@ SLEEPING = {**ADOPTED, "funker.scale.min": "0", "funker.scale.idle": "1s"}
 TRAEFIK_REFRESH_S = 15
 
 #: The arguments of `funker` that print a token for Traefik.
-CREATE_KEY = ("keys", "create", "bench-traefik", "--replace", "--call", TRAEFIK, "--json")
+_CREATE_KEY = ("keys", "create", "bench-traefik", "--replace", "--call", TRAEFIK, "--json")
 
 _PROGRAMS = ("slow_posts.py", "slow_server.py", "wake_up.py")
 _INSTALL = "RUN apt-get update && apt-get install -y --no-install-recommends curl gunicorn iproute2"
@@ -353,7 +353,7 @@ def _controller(
         # The worker pulls the controller's image for its anchor, which would disturb a measurement.
         anchor: dict[str, Any] = {"label": f"{_COMPONENT_LABEL}=anchor"}
         until(lambda: bool(worker.api.containers(filters=anchor)), "the worker's anchor")
-        yield json.loads(funker(ROOT, environ, *CREATE_KEY))["token"]
+        yield json.loads(funker(ROOT, environ, *_CREATE_KEY))["token"]
     finally:
         funker(ROOT, environ, "down", "-y")
 

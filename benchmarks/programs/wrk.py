@@ -45,15 +45,24 @@ def wait_until_ready(url: str) -> None:
         time.sleep(0.05)
 
 
-def main(url: str, connections: str, seconds: str, *expected: str) -> None:
-    wait_until_ready(url)
-    command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds]
+def run_wrk(url: str, connections: str, seconds: int, expected: tuple[str, ...]) -> str:
+    command = ["wrk", "--threads", "1", "--connections", connections, "--duration", str(seconds)]
     command += ["--latency", "--timeout", f"{REQUEST_TIMEOUT_S:.0f}"]
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(CHECK)
         script.flush()
         command += ["--script", script.name, url, "--", *expected] if expected else [url]
-        output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def main(url: str, connections: str, min_seconds: str, *expected: str) -> None:
+    wait_until_ready(url)
+    seconds = int(min_seconds)
+    output = run_wrk(url, connections, seconds, expected)
+    if " 0 requests in" in output and "Socket errors" not in output:
+        # A server that starts a container for each request can need longer than a short turn.
+        seconds = max(seconds, round(REQUEST_TIMEOUT_S))
+        output = run_wrk(url, connections, seconds, expected)
     rate = re.search(r"Requests/sec: +([\d.]+)", output)
     requests = re.search(r"([1-9]\d*) requests in", output)
     p99 = re.search(r"^ +99% +([\d.]+)(us|ms|s)", output, re.MULTILINE)
@@ -62,7 +71,7 @@ def main(url: str, connections: str, seconds: str, *expected: str) -> None:
     if expected and f"Correct: {requests[1]}\n" not in output:
         sys.exit(f"{output}not every response had {expected}")
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    busy = (used.ru_utime + used.ru_stime) / int(seconds)
+    busy = (used.ru_utime + used.ru_stime) / seconds
     p99_ms = float(p99[1]) * MS_BY_UNIT[p99[2]]
     load = {"requests": int(requests[1]), "rate": float(rate[1]), "p99_ms": p99_ms, "busy": busy}
     print(json.dumps(load))

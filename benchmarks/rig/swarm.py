@@ -133,6 +133,13 @@ class Rig:
             Path(source, "handler.py").write_text(handler)
             self.command("deploy", *options, source, self.full_name(name))
 
+    def token(self, call: str) -> str:
+        """Return the token of a new key that may call these functions."""
+        name = self.full_name("key")
+        created = json.loads(self.command("keys", "create", name, "--call", call, "--json"))
+        self._cleanup.callback(self.command, "keys", "rm", name)  # or `down` keeps all keys
+        return str(created["token"])
+
     def command(self, *arguments: str) -> str:
         """Run a `funker` command on this swarm, and return its output."""
         # Leave out the user's own routers and keys.

@@ -10,7 +10,6 @@ Traefik has its swarm provider, and the gateway's routes from its HTTP provider.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 from functools import partial
 
@@ -18,7 +17,6 @@ import docker
 
 from benchmarks.adopted.rig import (
     ADOPTED,
-    CREATE_KEY,
     PORT,
     ProxiedSwarm,
     Service,
@@ -30,6 +28,7 @@ from benchmarks.rivals import web_app
 from benchmarks.rivals.comparison import Comparison, Contender, Load, Schedule, Turn
 from benchmarks.rivals.function import CONNECTIONS
 from funker.backends.proxy_setup import UPSTREAM
+from funker.protocol import key_permissions
 
 #: Target, as a ratio to Traefik alone.
 MIN_RATE_RATIO = 0.9
@@ -60,7 +59,7 @@ def compare(schedule: Schedule, *, compiled: bool = True) -> list[Comparison]:
         behind_traefik(
             [engine],
             rig.image_with(web_app.INSTALL),
-            token=json.loads(rig.command(*CREATE_KEY))["token"],
+            token=rig.token(key_permissions.TRAEFIK),
             socket=os.environ.get("FUNKER_DOCKER_SOCKET", "/var/run/docker.sock"),
         ) as swarm,
     ):

@@ -67,3 +67,4 @@ def test_a_comparison_with_rivals_measures_all_contenders_and_cleans_up(
     }
     assert len(measured) == 3
     assert engine.services.list() == services
+    assert not engine.secrets.list(filters={"name": "funker-router-key"})
