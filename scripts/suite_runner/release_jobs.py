@@ -86,7 +86,7 @@ PARTITION = (
     PytestJob(
         "swarm-web-apps",
         (
-            "journeys/test_web*", "journeys/test_access*", "journeys/test_stopping.py",
+            "journeys/test_access*", "journeys/test_web*", "journeys/test_stopping.py",
             "journeys/test_stop_first.py", "journeys/test_health_checks.py",
             "journeys/test_restart.py",
         ),
