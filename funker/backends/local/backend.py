@@ -506,7 +506,7 @@ class Local(StoreBackend, RolloutStore):
     def run_backup_worker(self, request: Request) -> Backup | None:
         from funker.backends.local.backup import worker_process
 
-        return worker_process.run(request, self._environ)
+        return worker_process.run(self._state, request, self._environ)
 
     def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         from funker.backends.local.backup import importer

@@ -347,6 +347,21 @@ class StateDirectory:
             fcntl.flock(file, fcntl.LOCK_EX)
             yield
 
+    @contextlib.contextmanager
+    def backup_lock(self, *, exclusive: bool = False) -> Iterator[int]:
+        """Lock the directory itself, and yield the descriptor.
+
+        Backup workers inherit a shared lock, so an exclusive one waits until they have exited.
+        """
+        with self.translate_errors():
+            descriptor = os.open(self.root, os.O_RDONLY)
+        try:
+            with contextlib.suppress(OSError):  # NFS can't lock a directory
+                fcntl.flock(descriptor, fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH)
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
     # The agent
 
     def acquire_agent_lock(self) -> IO[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import signal
 import socket
 import sqlite3
 import subprocess
@@ -12,6 +13,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -208,6 +210,30 @@ def test_a_failed_backup_is_shown_everywhere_until_one_succeeds(
         until(lambda: get("/page/controller") == "[]", "the end of the warning")
         (resolution,) = until(lambda: messages_after(RESOLVE_DELAY_S)[1:], "the resolution")
         assert resolution.startswith("Resolved: the scheduled backup has failed")
+
+
+def test_down_waits_for_a_running_backup_worker(machine: Machine, directory: Path) -> None:
+    local(machine).ok(*UP, "--backup", directory, *OFTEN)
+
+    def stopped_worker() -> int | None:
+        for pid in machine.processes():
+            with contextlib.suppress(OSError):  # it has exited
+                command = Path(f"/proc/{pid}/cmdline")
+                if WORKER_MODULE in command.read_text():
+                    os.kill(pid, signal.SIGSTOP)
+                    return pid if command.read_text() else None
+        return None
+
+    worker = until(stopped_worker, "a backup worker")
+    with ThreadPoolExecutor() as pool:
+        try:
+            down = pool.submit(machine.down)
+            until(lambda: machine.processes() == [worker], "the controller's exit")
+            assert not wait([down], timeout=1).done
+        finally:
+            os.kill(worker, signal.SIGCONT)
+        down.result()
+    assert machine.is_clean()
 
 
 @pytest.mark.parametrize("size", [10, 20 * 2**20])

@@ -7,21 +7,23 @@ import subprocess
 import sys
 from collections.abc import Mapping
 
+from funker.backends.local.state import StateDirectory
 from funker.backup.errors import BackupError
 from funker.backup.scheduled import task
 from funker.backup.scheduled.task import Backup, Request
 
 
-def run(request: Request, environ: Mapping[str, str]) -> Backup | None:
+def run(state: StateDirectory, request: Request, environ: Mapping[str, str]) -> Backup | None:
     """Raises `BackupError`."""
     try:
         reader, writer = os.pipe()  # the worker exits when this process closes the pipe
-        with open(reader, "rb") as stdin, open(writer, "wb"):
+        with open(reader, "rb") as stdin, open(writer, "wb"), state.backup_lock() as lock:
             worker = subprocess.run(
                 [sys.executable, "-P", "-m", task.WORKER_MODULE, request.model_dump_json()],
                 env={**environ, "FUNKER_BACKEND": "local"},
                 stdin=stdin,
                 stdout=subprocess.PIPE,
+                pass_fds=(lock,),
                 timeout=task.BACKUP_TIMEOUT_S,
                 check=False,
             )
