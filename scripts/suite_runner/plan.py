@@ -57,6 +57,8 @@ MAX_IN_PROCESS, MAX_END_TO_END = 4, 8
 HANG_TIMEOUT_S, RELEASE_HANG_TIMEOUT_S = 600, 1800
 #: One process runs all tests of a file, which share fixtures. Files keep our order.
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
+#: Each process takes the next test when it is free.
+BY_TEST = ("--dist", "load", "--maxschedchunk", "1")
 
 
 @dataclass(frozen=True)
@@ -70,10 +72,12 @@ class Run:
     processes: int = 1
     #: Whether each process gets an engine.
     on_engines: bool = False
+    #: How the processes share the tests.
+    distribution: tuple[str, ...] = BY_FILE
 
     def arguments(self, *, processes: int) -> list[str]:
         marks = ("-m", self.marks) if self.marks else ()
-        parallel = ("-n", str(processes), *BY_FILE) if processes > 1 else ()
+        parallel = ("-n", str(processes), *self.distribution) if processes > 1 else ()
         return [*marks, *parallel, *self.targets]
 
 

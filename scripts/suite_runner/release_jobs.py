@@ -32,6 +32,8 @@ class PytestJob:
     patterns: tuple[str, ...]
     #: With engines, the job runs the tests marked `swarm`, and without, all others.
     engines: int = 0
+    #: How the engines share the tests.
+    distribution: tuple[str, ...] = plan.BY_FILE
     tier: plan.Tier = "release"
     env: Mapping[str, str] = field(default_factory=dict)
     options: tuple[str, ...] = ()
@@ -82,7 +84,11 @@ PARTITION = (
     ),
     PytestJob("swarm-images", IMAGE_TESTS, engines=plan.ENGINES),
     PytestJob("swarm-backend", ("swarm/test_adopt*", "swarm/*"), engines=plan.ENGINES),
-    PytestJob("swarm-contract", ("contract/test_rollouts.py", "contract/*"), engines=plan.ENGINES),
+    # On one engine, this file takes 40 minutes.
+    PytestJob(
+        "swarm-rollouts", ("contract/test_rollouts.py",), plan.ENGINES, distribution=plan.BY_TEST
+    ),
+    PytestJob("swarm-contract", ("contract/*",), engines=plan.ENGINES),
     PytestJob(
         "swarm-web-apps",
         (
@@ -134,7 +140,9 @@ def plan_of(job: PytestJob, test_files: Sequence[str], *, clone: Path, cores: in
     """Return the job's plan, which fails if an engine or a tool is missing."""
     files = files_of(job, test_files)
     if job.engines:
-        run = Run(job.name, files, "swarm", job.engines, on_engines=True)
+        run = Run(
+            job.name, files, "swarm", job.engines, on_engines=True, distribution=job.distribution
+        )
     elif job.patterns == IN_PROCESS:
         run = Run(job.name, files, processes=min(cores, plan.MAX_IN_PROCESS))
     else:
