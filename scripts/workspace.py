@@ -115,6 +115,8 @@ def compiled() -> Iterator[tuple[str, ...]]:
     """
     permission.ensure_commands({"gcc": "gcc", "python3-config": "python3-dev"})
     with tempfile.TemporaryDirectory(prefix="funker-compiled-") as copy:
+        # With its history, for the tests with clients of earlier releases.
+        run("git", "clone", "--quiet", "--shared", str(ROOT), copy)
         if copy_files(copy) or child("python", str(SCRIPTS / "compile"), copy):
             raise LabError("the router and the gateway can't be compiled, see above")
         yield ("env", "-C", copy, f"PYTHONPATH={copy}:{copy}/runtime/python")
