@@ -238,7 +238,8 @@ def test_a_key_stays_if_its_replacement_finds_no_reconciler(
     with stopped_reconciler(running_machine), pytest.raises(ControllerFailed, match="received"):
         replace_key(backend, "stays")
 
-    assert old in backend.keys()
+    stored_keys = backend.keys()
+    assert old in stored_keys
     assert is_accepted(backend, old)
 
 
