@@ -71,7 +71,8 @@ def invite(
     if key is not None and key.is_expired(time.time()):
         backend.remove_key(name)
         key = None
-    key = key or create_key(backend, name, call=patterns, serve=(), ttl_s=lifetime_s).key
+    with output.progress():
+        key = key or create_key(backend, name, call=patterns, serve=(), ttl_s=lifetime_s).key
     if forbidden_app := next((app.name for app in apps if not key.may_call(app.name)), None):
         hint = f"Remove the key with `funker keys rm {name}`, and invite {name} to all apps again."
         raise UsageError(f"the key {name} exists, and may not call {forbidden_app}", hint=hint)

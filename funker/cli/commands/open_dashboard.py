@@ -40,7 +40,8 @@ def open_page(
     """
     output_format = options.resolve_format(format, json, default=Format.NAME)
     backend = backend_of(ctx)
-    url = _app_link(app, backend) if app else sign_in.dashboard_link(backend)
+    with output.progress():
+        url = _app_link(app, backend) if app else sign_in.dashboard_link(backend)
     output.data(render_one({"url": url}, output_format, key="url"))
     if not print_only and _has_browser():
         webbrowser.open(url)

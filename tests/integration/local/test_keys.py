@@ -16,11 +16,14 @@ import pytest
 
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken
 from funker.backends.propagation import router_status
+from funker.cli.main import run
 from funker.deploy import keys
 from funker.deploy.keys import create_key, remove_key, replace_key, rotate_key
-from funker.progress_log import progress_handler
+from funker.progress_log import progress_handler, report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.key_files import read
+from tests.command_line import Funker
+from tests.ports import free_port
 from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
@@ -224,6 +227,32 @@ def test_a_key_change_waits_for_a_reconciler_that_is_restarting(
             new = replace_key(backend, name, call=["*"], serve=[]).key
             assert is_accepted(backend, new)
         assert old is None or not is_accepted(backend, old)
+
+
+@pytest.mark.parametrize(
+    "command", ["invite ada --call wiki", "open --no-browser", "open --no-browser wiki"]
+)
+def test_a_command_that_creates_a_key_says_that_it_waits_for_the_reconciler(
+    machine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str
+) -> None:
+    machine.backend.up({"FUNKER_HTTP": str(free_port())})
+    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    Funker(machine.environ).ok(
+        "deploy", machine.write("", "wiki"), "--port", "8000", "--command", server
+    )
+    for name, value in {**machine.environ, "FUNKER_BACKEND": "local"}.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(keys, "_CONTROLLER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(keys, "CATALOGUE_OVERDUE_S", 2.0)
+
+    with stopped_reconciler(machine) as resume:
+        monkeypatch.setattr(keys, "report_progress", lambda text: (report_progress(text), resume()))
+        code = run(command.split())
+
+    printed = capsys.readouterr()
+    assert code == 0, printed.err
+    assert "waiting for the reconciler to restart" in printed.err
+    assert "sign-in" in printed.out
 
 
 def test_a_key_stays_if_its_replacement_finds_no_reconciler(
