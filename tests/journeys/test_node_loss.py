@@ -220,6 +220,8 @@ def deploy_everything(swarm):
 
 def lose_node(swarm, users, node):
     until(lambda: is_settled(swarm), "two gateways, and a sleeping function", within=180)
+    # A node that has returned pulls its images again if it couldn't be checked at once.
+    until(lambda: not any(report["lacks"] for report in swarm.nodes().values()), "all images")
     approve = users.approver(users.start_workflow())
     assert users.call("archive")
     reports = swarm.nodes()
