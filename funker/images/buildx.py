@@ -11,7 +11,6 @@ import os
 import shutil
 import signal
 import subprocess
-import tempfile
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from pathlib import Path
 from funker.images.buildx_log import BuildxLog
 from funker.images.errors import BuildError
 from funker.images.files.selection import SourceFile
+from funker.images.files.temporary_directory import temporary_directory
 from funker.images.source.build_inputs import read_secret
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
@@ -64,10 +64,10 @@ class Buildx:
             is_inherited = environ.get(name) == value
             options.append(f"--build-arg={name}" if is_inherited else f"--build-arg={name}={value}")
         log = BuildxLog(secrets.values())
-        with tempfile.TemporaryDirectory(prefix="funker-build-") as directory:
+        with temporary_directory("funker-build-") as directory:
             for number, (secret, content) in enumerate(secrets.items()):
                 options.append(f"--secret={_offer(secret, content, number, environ)}")
-            dockerfile, context = _write_inputs(Path(directory), source)
+            dockerfile, context = _write_inputs(directory, source)
             arguments = ["build", *options, f"--tag={tag}", f"--file={dockerfile}", str(context)]
             exit_code = _run([*self.command, *arguments], environ, log)
         if exit_code:

@@ -10,7 +10,6 @@ import contextlib
 import os
 import re
 import sys
-import tempfile
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from funker.backends.local.builder.dependencies import cached, copy, run, run_step, step_cache_key
 from funker.backends.local.builder.runtime_files import interpreter
+from funker.images.files.temporary_directory import temporary_directory
 from funker.progress_log import report_progress
 from funker.spec.parse.text_files import TextError, read_text
 
@@ -115,10 +115,10 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
         "UV_PYTHON": venv_python,
         **_INSTALLER_SETTINGS,
     }
-    with tempfile.TemporaryDirectory(prefix=".source-", dir=venv.parent) as directory:
-        copy(Path(directory), step.files(source.files))
-        _remove_editable_flags(Path(directory), step.directory)
-        run_step(step, Path(directory), {**_clean_environ(environ), **variables})
+    with temporary_directory(".source-", parent=venv.parent) as directory:
+        copy(directory, step.files(source.files))
+        _remove_editable_flags(directory, step.directory)
+        run_step(step, directory, {**_clean_environ(environ), **variables})
 
 
 def _pip(environ: Mapping[str, str]) -> Path:

@@ -6,11 +6,11 @@ import json
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 from funker.backends.errors import BackendError
 from funker.backends.local.builder import runtime_files, snapshot
 from funker.backends.local.state import StateDirectory
+from funker.images.files.temporary_directory import temporary_directory
 from funker.spec import FunctionSpec
 from funker.spec.replica_env import environment
 from funker_runtime.scratch_copy import copy_files
@@ -32,15 +32,15 @@ def run_python(
     image = snapshot.load(state, digest)
     runtime = runtime_files.subprocess_environment(state, image.interpreter)
     # The output goes to a file, because a subprocess that stays behind would keep a pipe open.
-    with tempfile.TemporaryDirectory() as home, tempfile.TemporaryFile() as output:
+    with temporary_directory("funker-run-") as home, tempfile.TemporaryFile() as output:
         try:
             directory = image.directory
             if is_writable:
-                directory = copy_files(state.code / digest, directory, Path(home))
+                directory = copy_files(state.code / digest, directory, home)
             subprocess.run(
                 [image.interpreter, "-P", "-B", *arguments],
                 cwd=directory,
-                env={**runtime, "HOME": home, "TMPDIR": home, **env},
+                env={**runtime, "HOME": str(home), "TMPDIR": str(home), **env},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.DEVNULL,
