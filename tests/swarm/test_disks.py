@@ -299,6 +299,9 @@ def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cl
     class Proxy(BaseHTTPRequestHandler):
         """Forwards to the registry, but reports all layers as present until a manifest comes."""
 
+        # containerd tries TLS first, and falls back to HTTP only if the error has a status line.
+        default_request_version = "HTTP/1.0"
+
         def forward(self) -> None:
             if self.command == "HEAD" and "/blobs/" in self.path and not statuses:
                 status, headers, content = 200, [("Content-Length", "1")], b""
