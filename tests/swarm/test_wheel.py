@@ -28,6 +28,8 @@ BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 CONSTRAINTS = ROOT / "constraints.txt"
 #: Seconds for one command, because pip may have to download packages.
 COMMAND_TIMEOUT_S = 300
+#: Seconds for `scripts/release`, which compiles router and gateway while other engines are busy.
+RELEASE_TIMEOUT_S = 1200
 
 #: A caller's image with only pyzmq and the wheel.
 DOCKERFILE = f"""
@@ -179,7 +181,7 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
     def release(*arguments: str | Path) -> None:
         command = [ROOT / "scripts" / "release", *arguments]
         variables = {**os.environ, **cluster.env, "DOCKER_BUILDKIT": "0"}
-        subprocess.run(command, env=variables, timeout=COMMAND_TIMEOUT_S, check=True)
+        subprocess.run(command, env=variables, timeout=RELEASE_TIMEOUT_S, check=True)
 
     release("image", f"v{__version__}", repository)
     architecture = "arm64" if os.uname().machine == "aarch64" else "amd64"
