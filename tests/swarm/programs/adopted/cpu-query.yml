@@ -12,7 +12,8 @@ tests:
       - series: container_cpu_usage_seconds_total{cpu="total",id="/"}
         values: 0+30x8
     promql_expr_test:
-      - expr: sum(rate(container_cpu_usage_seconds_total{container_label_com_docker_swarm_service_name="shop_web"}[1m]))
+      # Rounded, because the last bit of the rate depends on the version of Prometheus.
+      - expr: round(sum(rate(container_cpu_usage_seconds_total{container_label_com_docker_swarm_service_name="shop_web"}[1m])), 0.001)
         eval_time: 2m
         exp_samples:
           - labels: "{}"
