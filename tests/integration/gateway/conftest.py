@@ -91,6 +91,7 @@ class Requests(socketserver.StreamRequestHandler):
                 return
 
 class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
     request_queue_size = 99
     daemon_threads = True
 

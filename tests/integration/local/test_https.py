@@ -56,6 +56,7 @@ ECHO = """
                 self.wfile.write(line.upper())
 
     address = "127.0.0.1", int(os.environ["PORT"])
+    socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer(address, Echo).serve_forever()
 """
 

@@ -368,13 +368,22 @@ def _claim_port(preferred: int) -> tuple[int, socket.socket]:
     The lock is an abstract Unix socket, whose name is unique in the network namespace. Closing the
     socket releases the port.
     """
-    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     for candidate in (preferred, *[0] * _MAX_PORT_ATTEMPTS):
-        with contextlib.suppress(OSError), socket.create_server((HOST, candidate)) as server:
-            port = int(server.getsockname()[1])
+        claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        with contextlib.suppress(OSError):
+            port = candidate or _ephemeral_port()
+            # Lock first: the check occupies the port, so another replica's server couldn't bind it.
             claim.bind(f"\0funker-port-{port}")
+            socket.create_server((HOST, port)).close()
             return port, claim
+        claim.close()
     return preferred, claim
+
+
+def _ephemeral_port() -> int:
+    with socket.socket() as sock:
+        sock.bind((HOST, 0))
+        return int(sock.getsockname()[1])
 
 
 class _BodySender:
