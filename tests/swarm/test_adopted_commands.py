@@ -285,7 +285,7 @@ def test_the_dashboard_hides_function_controls_for_an_adopted_service(funker, st
     expect(page.get_by_text("HTTP access")).to_have_count(0)
     page.get_by_role("link", name=stack / "db").click()
     expect(page.get_by_text("An adopted service that others need")).to_be_visible()
-    expect(page.get_by_role("heading", name="Replicas")).to_be_visible()
+    expect(page.get_by_role("heading", name="Replicas now")).to_be_visible()
     expect(page.get_by_role("heading", name="Calls")).to_have_count(0)
     page.goto(f"{link.partition('#')[0]}#/function/{stack / 'broken'}")
     expect(page.get_by_text(f"docker service ps --no-trunc {stack / 'broken'}")).to_be_visible()
