@@ -44,7 +44,7 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
         if authenticator is not None and authenticator.socket in ready:
             authenticator.handle_requests()
         if listener.socket in ready:
-            with suppress(ProtocolError):
+            with suppress(ProtocolError, zmq.Again):
                 peer, frames = listener.receive()
                 listener.send(peer, encode(_handle_query(decode(frames), directory)))
 

@@ -55,13 +55,22 @@ class Listener:
         sock.bind(endpoint)
 
     def receive(self) -> tuple[bytes, list[bytes]]:
-        """Return the next message's sender and frames. Raises `zmq.Again` if there is none."""
-        first = self.socket.recv(_NOBLOCK, False, False)
+        """Return the next message's sender and frames. Raises `zmq.Again` if there is none.
+
+        Drops the unread messages of a connection once its peer has reconnected.
+        """
+        while True:
+            first = self.socket.recv(_NOBLOCK, False, False)
+            frames = receive(self.socket)
+            routing_id = first.bytes
+            if routing_id[0] or not _has_announced_id(first):
+                break
+            # ZeroMQ has renamed a replaced connection. Its unread messages would seem to be from
+            # another peer, and a late CALL would divert the outcome from its caller.
         owner = str(first.get("User-Id")).encode() if self._has_keys else NO_KEY
-        frames = receive(self.socket)
         if has_channel(frames):
-            return owner + _CHANNEL_PREFIX + frames[0] + first.bytes, frames[1:]
-        return owner + first.bytes, frames
+            return owner + _CHANNEL_PREFIX + frames[0] + routing_id, frames[1:]
+        return owner + routing_id, frames
 
     def send(self, peer: bytes, frames: Sequence[bytes]) -> bool:
         """Send a message. Return False if the peer is disconnected."""
@@ -76,3 +85,13 @@ class Listener:
                 return False
             raise
         return True
+
+
+def _has_announced_id(frame: zmq.Frame) -> bool:
+    """Return whether the frame's sender chose a routing id in its handshake."""
+    try:
+        return bool(frame.get("Identity"))
+    except UnicodeDecodeError:  # pyzmq decodes the id, which may be binary
+        return True
+    except zmq.ZMQError:  # the handshake had no such property
+        return False

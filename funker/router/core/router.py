@@ -390,8 +390,8 @@ class Router:
         is_known = peer in self._replicas
         if not is_known:
             # Replicas send READY before their first PING, so any other peer is a caller.
-            is_known = peer in self._callers
             caller = self._callers.get_or_create(peer, now)
+            is_known, caller.is_known = caller.is_known, True
             if caller.refused_function and self.access.may_serve(peer, caller.refused_function):
                 caller.refused_function = ""
                 is_known = False  # makes the replica repeat its READY
@@ -455,7 +455,9 @@ class Router:
         if self.access.may_serve(peer, function):
             return False
         self.access.refused += 1
-        self._callers.get_or_create(peer, now).refused_function = function
+        caller = self._callers.get_or_create(peer, now)
+        caller.is_known = True
+        caller.refused_function = function
         self._send(peer, Error(code="unauthorized", message=f"this key may not serve {function}"))
         return True
 
@@ -467,7 +469,7 @@ class Router:
         for call in list(replica.calls.values()) if replica is not None else ():
             if call.replica == peer:
                 self._calls.on_not_taken(call, now)
-        self._callers.get_or_create(peer, now)  # a registered peer doesn't repeat its FAILED
+        self._callers.get_or_create(peer, now).is_known = True  # or it would repeat its FAILED
         pool = self._replicas.pool(failed.function)
         pool.joined_at = now
         wait_s = pool.load_failures.add(failed, now)

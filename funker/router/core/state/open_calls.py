@@ -191,11 +191,22 @@ class Caller(Peer):
     routers never dispatch the same call, and the next router finds a complete dispatch log.
     """
 
-    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "refused_function", "stalled")
+    __slots__ = (
+        "_attached_until",
+        "_keep_s",
+        "_pongs",
+        "calls",
+        "is_known",
+        "refused_function",
+        "stalled",
+    )
 
     def __init__(self, peer: bytes, now: float) -> None:
         super().__init__(peer, now)
         self.calls: dict[str, OpenCall] = {}
+        #: The `known` of its next PONG. A CALL doesn't set it: the router may have abandoned the
+        #: caller's earlier calls, which are resent only after a PONG without `known`.
+        self.is_known = False
         # How long the calls continue without their caller.
         self._keep_s = 0.0
         #: Calls whose turn came while the caller wasn't attached. They go first once it is.

@@ -1287,6 +1287,17 @@ def test_a_pong_has_the_ping_s_number_the_epoch_and_a_new_stamp() -> None:
     assert second.stamp != first.stamp
 
 
+def test_a_lost_caller_is_told_that_it_is_unknown_even_if_it_returns_with_a_call() -> None:
+    """Otherwise it wouldn't resend the abandoned call, and would wait until the deadline."""
+    router = with_queued_call()
+    router.advance(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S)
+    assert router.phase() is None
+    router.submit_call(id=OTHER_ID)
+    ((_, first),) = router.receive(CALLER, Ping(number=3))
+    ((_, second),) = router.receive(CALLER, Ping(number=4))
+    assert (first.known, second.known) == (False, True)
+
+
 def test_a_lost_replica_s_pong_says_that_it_is_unknown() -> None:
     router = RouterHarness()
     router.join_replica()

@@ -1,0 +1,72 @@
+"""The router's socket attributes each message to its peer, across reconnects."""
+
+from __future__ import annotations
+
+import pytest
+import zmq
+from zmq.utils.monitor import recv_monitor_message
+
+from funker.protocol.messages import MAX_BODY, Ping, decode, encode
+from funker.router.core.functions.access import NO_KEY
+from funker.router.sockets import Listener
+from tests.ports import free_port
+from tests.waiting import WAIT_TIMEOUT_S
+
+
+@pytest.fixture
+def context():
+    context = zmq.Context()
+    yield context
+    context.destroy(linger=0)
+
+
+@pytest.fixture
+def listener(context):
+    endpoint = f"tcp://127.0.0.1:{free_port()}"
+    return Listener(context, endpoint, keys=None, domain=b"", max_body=MAX_BODY)
+
+
+def send_pings(listener, routing_id, *numbers):
+    """Connect, send the PINGs, and close the connection once they have been written."""
+    with zmq.Context() as context, context.socket(zmq.DEALER) as dealer:
+        if routing_id:
+            dealer.setsockopt(zmq.ROUTING_ID, routing_id)
+        dealer.connect(listener.socket.last_endpoint.decode())
+        for number in numbers:
+            dealer.send_multipart(encode(Ping(number=number)))
+
+
+def receive_ping(listener):
+    while True:
+        assert listener.socket.poll(WAIT_TIMEOUT_S * 1000)
+        try:
+            peer, frames = listener.receive()
+        except zmq.Again:
+            continue
+        return peer, decode(frames).number
+
+
+@pytest.mark.parametrize("routing_id", [b"ann", b"\xff\xfe"], ids=["text", "binary"])
+def test_unread_messages_of_a_replaced_connection_are_dropped(listener, routing_id):
+    with listener.socket.get_monitor_socket(zmq.EVENT_DISCONNECTED) as monitor:
+
+        def send_without_reading(*numbers):
+            send_pings(listener, routing_id, *numbers)
+            assert monitor.poll(WAIT_TIMEOUT_S * 1000)
+            recv_monitor_message(monitor)
+
+        send_without_reading(1, 2, 3)
+        send_without_reading(4, 5)
+        listener.socket.disable_monitor()
+
+    peer = NO_KEY + routing_id
+    assert [receive_ping(listener), receive_ping(listener)] == [(peer, 4), (peer, 5)]
+    with pytest.raises(zmq.Again):
+        listener.receive()
+
+
+def test_messages_of_a_peer_without_a_routing_id_are_received(listener):
+    send_pings(listener, None, 1, 2)
+    (first_peer, first), (second_peer, second) = receive_ping(listener), receive_ping(listener)
+    assert (first, second) == (1, 2)
+    assert first_peer == second_peer
