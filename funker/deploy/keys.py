@@ -8,6 +8,7 @@ from __future__ import annotations
 import difflib
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from funker.admin import jobs_admin_api
@@ -17,6 +18,7 @@ from funker.client.jobs import build_jobs_call
 from funker.client.jobs_api import JobStatus
 from funker.progress_log import report_progress
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
+from funker.protocol.errors import RouterUnavailable
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
@@ -211,30 +213,38 @@ def _validate_name(name: str) -> None:
 def _wait_for_router(backend: Backend, key: Key, *, is_known: bool) -> None:
     with backend.controller() as controller:
 
-        def has_arrived() -> bool:
-            return bool(controller.query("key", id=key.public)) == is_known
+        def arrives_in_time() -> bool:
+            deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
+            while bool(controller.query("key", id=key.public)) != is_known:
+                if time.monotonic() >= deadline:
+                    return False
+                time.sleep(_POLL_INTERVAL_S)
+            return True
 
-        deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
-        while time.monotonic() < deadline:
-            if has_arrived():
-                return
-            time.sleep(_POLL_INTERVAL_S)
-        _wait_for_reconciler(controller)
-        if not has_arrived():
+        if arrives_in_time():
+            return
+        if _may_be_restarting(controller):
+            _wait_for_reconciler(controller)
+        # The reconciler's first report after a pause may be older than the change.
+        if not arrives_in_time():
             raise ControllerFailed(
                 f"the router hasn't received the change to the key {key.name}",
                 hint="The reconciler may be down: `funker up` restarts it.",
             )
 
 
+def _may_be_restarting(controller: Controller) -> bool:
+    """Return whether the reconciler has stopped reporting, and its replacement isn't overdue."""
+    report_age_s = RouterStatus.from_json(controller.query("status")).report_age_s
+    return CATALOGUE_OVERDUE_S < report_age_s < _RECONCILER_RESTART_S
+
+
 def _wait_for_reconciler(controller: Controller) -> None:
-    """Wait for a reconciler that has stopped reporting, until its replacement is overdue."""
-
-    def may_be_restarting() -> bool:
-        report_age_s = RouterStatus.from_json(controller.query("status")).report_age_s
-        return CATALOGUE_OVERDUE_S < report_age_s < _RECONCILER_RESTART_S
-
-    if may_be_restarting():
-        report_progress("waiting for the reconciler to restart")
-    while may_be_restarting():
+    report_progress("waiting for the reconciler to restart")
+    deadline = time.monotonic() + _RECONCILER_RESTART_S
+    while time.monotonic() < deadline:
+        # After the loss of a node, the router may be moving or overloaded for some seconds, too.
+        with suppress(NoController, RouterUnavailable):
+            if not _may_be_restarting(controller):
+                return
         time.sleep(_STATUS_INTERVAL_S)

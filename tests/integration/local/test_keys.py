@@ -17,6 +17,7 @@ import pytest
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken
 from funker.backends.propagation import router_status
 from funker.cli.main import run
+from funker.client.transport.router_session import QUERY_TIMEOUT_S
 from funker.deploy import keys
 from funker.deploy.keys import create_key, remove_key, replace_key, rotate_key
 from funker.progress_log import progress_handler, report_progress
@@ -227,6 +228,33 @@ def test_a_key_change_waits_for_a_reconciler_that_is_restarting(
             new = replace_key(backend, name, call=["*"], serve=[]).key
             assert is_accepted(backend, new)
         assert old is None or not is_accepted(backend, old)
+
+
+def test_a_key_change_keeps_waiting_for_the_reconciler_while_the_router_stalls(
+    machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine.backend.up({"FUNKER_HTTP": "off"})
+    router = machine.controller()["router"]
+    monkeypatch.setattr(keys, "_CONTROLLER_TIMEOUT_S", 3.0)
+    monkeypatch.setattr(keys, "CATALOGUE_OVERDUE_S", 2.0)
+
+    with stopped_reconciler(machine) as resume_reconciler:
+
+        def resume_both() -> None:
+            os.kill(router, signal.SIGCONT)
+            resume_reconciler()
+
+        end_of_stall = threading.Timer(QUERY_TIMEOUT_S + 1, resume_both)
+
+        def stall_router(_progress: str) -> None:
+            os.kill(router, signal.SIGSTOP)
+            end_of_stall.start()
+
+        with progress_handler(stall_router):
+            new = create_key(machine.backend, "late", call=["*"], serve=[]).key
+
+    assert end_of_stall.finished.wait(1)
+    assert is_accepted(machine.backend, new)
 
 
 @pytest.mark.parametrize(
