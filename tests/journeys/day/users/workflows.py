@@ -12,7 +12,7 @@ class Approver(User):
 
     def set_up(self) -> None:
         self._orders: list[str] = []
-        self.deploy("purchase", PURCHASE, "--isolation", "process")
+        self.deploy("purchase", PURCHASE, "--isolation", "process", "--workflow")
 
     def step(self) -> None:
         with self.operation() as operation:
