@@ -154,7 +154,10 @@ class Recovery:
         if now < call.awaited_since + max(RECOVERY_WAIT_S, timeout_s - call.missing_s):
             return NextStep.WAIT
         if accepted_by := call.message.accepted_by:
-            return Lost(f"{accepted_by} had accepted the call and is gone; the call may have run")
+            return Lost(
+                f"the replica {accepted_by} had accepted the call and is gone; "
+                "the call may have run"
+            )
         if call.logged_dispatch is None:
             return Lost("the router failed and its dispatch log was lost; the call may have run")
         return Lost("the call went to a replica that is gone; the call may have run")

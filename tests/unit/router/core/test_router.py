@@ -846,7 +846,7 @@ def test_after_the_recovery_window_a_call_that_was_accepted_is_lost() -> None:
     assert errors(router.advance_with_pings(LOST_AFTER_S - 0.01, CALLER)) == []
     sent = router.advance_with_pings(0.02, CALLER)
     assert errors(sent) == [(CALLER, "replica_lost", False)]
-    assert "add.9 had accepted the call" in error(sent).message
+    assert "the replica add.9 had accepted the call" in error(sent).message
 
 
 def test_a_call_that_was_accepted_may_be_claimed_after_the_recovery_window() -> None:
