@@ -57,6 +57,7 @@ class Callers:
     - callers: threads of each client, which call at the same time
     - seconds: how long to start calls. A file `enough` in the directory ends the load earlier
     - calls: the most calls of all callers together
+    - min_calls_per_caller: callers that have made fewer when the load ends go on (default: 0)
     - at_once: instead of `seconds` and `calls`, a list of durations in seconds. Makes one call for
       each duration, all at the same time
     - takes: [least, most] seconds of a call. One call in four takes a random time from the upper
@@ -106,8 +107,9 @@ class Callers:
     def _call_repeatedly(self, caller: int) -> None:
         rng = random.Random(f"{self._workload['seed']} {self._workload.get('client', 0)} {caller}")
         max_calls = self._workload.get("calls", math.inf) / self._workload["callers"]
+        min_calls = self._workload.get("min_calls_per_caller", 0)
         number = 0
-        while number < max_calls and not self._stopping.is_set():
+        while number < max_calls and (number < min_calls or not self._stopping.is_set()):
             shortest, longest = self._workload["takes"]
             middle = shortest + (longest - shortest) / 2
             seconds = rng.uniform(middle, longest) if rng.random() < 0.25 else shortest

@@ -19,6 +19,9 @@ STRESS_RATE = 200.0
 OUTCOME_TIMEOUT_S = 15.0
 #: The least number of jobs submitted per second, and the number of clients.
 JOBS_RATE, CLIENTS = 20.0, 4
+#: Callers wait during most of a short campaign's faults, and each fault sends some of their
+#: requests through the router. Without a minimum, these would be the majority on a slow machine.
+MIN_JOBS_PER_CALLER = 12
 #: Seconds until a job's outcome is stored. The job service may be down for a minute, more than
 #: once.
 STORE_TIMEOUT_S = 150.0
@@ -114,7 +117,12 @@ def jobs_and_events(harness: Harness, seed: int, *, longest: float) -> Plan:
         specs,
         kinds=(*KILLS, JOBS, JOBS_OUTAGE, ENGINE, *({DATABASE} & set(harness.kinds))),
         rate=JOBS_RATE,
-        load={**load, "takes": (0.0, 0.02), "pause": 0.0},
+        load={
+            **load,
+            "takes": (0.0, 0.02),
+            "pause": 0.0,
+            "min_calls_per_caller": MIN_JOBS_PER_CALLER,
+        },
         rules=Rules(report_delay_s=STORE_TIMEOUT_S),
         longest=longest,
     )
