@@ -23,6 +23,7 @@ ALL_RIGHTS = ("*", "funker.jobs", "funker.fleet")
 
 @pytest.fixture(scope="module")
 def shop() -> Iterator[Shop]:
+    """`price` counts as slow for about five minutes, so tests that need that come first."""
     with TemporaryMachine() as machine:
         shop = Shop(machine)
         shop.open()

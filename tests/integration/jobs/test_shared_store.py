@@ -7,6 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -102,19 +103,21 @@ def test_no_job_runs_twice_if_routers_restart_during_a_database_outage(
     running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
-    for n in range(4):  # one for each replica
-        note.submit(runs_dir=str(runs_dir), n=n, sleep=6.0)
-    until(lambda: len(run_counts(runs_dir)) == 4, "their runs")
-    job = note.submit(runs_dir=str(runs_dir), n=4)
-    until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
-    postgres.stop("immediate")
-    try:
-        kill(running_machine.status()["children"]["router"])
-        for n in (5, 6):  # by then the next router accepts the job
-            assert running_machine.call("note", runs_dir=str(runs_dir), n=n, sleep=0.5) == n
-        running_machine.kill_all()
-    finally:
-        postgres.start()
-    running_machine.up()
+    # Behind other jobs, a job would wait in the store. Behind calls, it waits in the router.
+    with ThreadPoolExecutor(4) as threads:
+        for n in range(4):  # one for each slot
+            threads.submit(note, runs_dir=str(runs_dir), n=n, sleep=6.0)
+        until(lambda: len(run_counts(runs_dir)) == 4, "their runs")
+        job = note.submit(runs_dir=str(runs_dir), n=4)
+        until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
+        postgres.stop("immediate")
+        try:
+            kill(running_machine.status()["children"]["router"])
+            for n in (5, 6):  # by then the next router accepts the job
+                assert running_machine.call("note", runs_dir=str(runs_dir), n=n, sleep=0.5) == n
+            running_machine.kill_all()
+        finally:
+            postgres.start()
+        running_machine.up()
     assert job.result(WAIT_TIMEOUT_S) == 4
     assert run_counts(runs_dir)["4"] == 1

@@ -76,7 +76,13 @@ class Tree:
         return pids
 
     def descriptors_at_rest(self):
-        """Return the descriptor counts of the main process, the zygote and the supervisors at rest.
+        """Return the descriptor counts of the main process, the zygote and the supervisors."""
+        self.wait_until_at_rest(slots=2)
+        everyone = [self.main_pid, self.zygote, *self.supervisors]
+        return [len([*Path(f"/proc/{pid}/fd").iterdir()]) for pid in everyone]
+
+    def wait_until_at_rest(self, *, slots):
+        """Wait for the cleanup after the last call.
 
         A result comes before the cleanup. At rest each supervisor has a waiting worker and the
         next one, and all processes sleep.
@@ -87,8 +93,8 @@ class Tree:
             workers = [worker for supervisor in supervisors for worker in _children(supervisor)]
             everyone = [self.main_pid, self.zygote, *supervisors]
             states = [_stat(pid)[0] for pid in (*everyone, *workers)]
-            if len(workers) == 2 * len(supervisors) == 4 and set(states) == {"S"}:
-                return [len([*Path(f"/proc/{pid}/fd").iterdir()]) for pid in everyone]
+            if len(workers) == 2 * len(supervisors) == 2 * slots and set(states) == {"S"}:
+                return
             assert time.monotonic() < deadline, states
             time.sleep(0.01)
 
@@ -288,7 +294,9 @@ def test_an_idle_replica_exits_at_once_and_removes_all_its_processes_and_directo
         "funker_runtime.isolation.process_isolation:_SHUTDOWN_TIMEOUT_S",
     )
     replica = start_ready_replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
-    processes = Tree(replica).all()
+    tree = Tree(replica)
+    tree.wait_until_at_rest(slots=4)
+    processes = tree.all()
     directories = {str(Path(f"/proc/{pid}/cwd").readlink()) for pid in processes}
     assert len(processes) == 2 + 4 + 8
     os.kill(replica.main_pid, signal.SIGTERM)
