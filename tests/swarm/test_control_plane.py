@@ -176,6 +176,20 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
     assert tasks(engine) == before
 
 
+def test_up_replaces_only_the_replica_that_has_lost_its_network(engine, funker):
+    funker.ok("up")
+    before = tasks(engine)
+    (router,) = engine.api.containers(filters={"label": "funker.control=router"})
+    engine.api.disconnect_container_from_network(router["Id"], "funker", force=True)
+
+    repaired = funker.ok("up")
+
+    assert "funker_router: replacing a replica that has no network" in repaired.stderr
+    after = tasks(engine)
+    assert [before[task] for task in before.keys() - after.keys()] == ["funker_router"]
+    assert set(after.values()) == set(SERVICES)
+
+
 def test_a_dry_run_names_what_up_would_pull_build_and_update(engine, funker):
     funker.ok("up")
     assert dry_run(engine, funker, "--access-log", "--notify", "json://127.0.0.1:1/secret") == [

@@ -7,6 +7,8 @@ import functools
 import time
 from collections.abc import Collection
 
+import docker.errors
+
 from funker.admin import jobs_admin_api
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
@@ -66,6 +68,7 @@ def wait(engine: Engine, *, skip: Collection[str] = ()) -> None:
     report_progress("waiting for the router to respond")
     deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
+        _kill_replicas_without_network(engine)
         status = _router_status(engine)
         if status is not None and status.snapshot_age_s is not None:
             return
@@ -169,6 +172,23 @@ def unresponsive_jobs_error(engine: Engine) -> ControllerFailed:
     return component_error(
         engine, components.services_by_component(engine)["jobs"], "runs, but doesn't respond"
     )
+
+
+def _kill_replicas_without_network(engine: Engine) -> None:
+    """Kill this node's component containers that have no address, so that Swarm replaces them.
+
+    Docker 28.5 removes a network from a node after its last task, even if new tasks are starting.
+    It then starts their containers again, and may leave them running without the network.
+    """
+    filters = {"label": components.COMPONENT_LABEL, "status": "running"}
+    for container in engine.api.containers(filters=filters):
+        networks = container["NetworkSettings"]["Networks"] or {}
+        if "host" in networks or any(network["IPAddress"] for network in networks.values()):
+            continue
+        if service_name := container["Labels"].get("com.docker.swarm.service.name"):
+            with contextlib.suppress(docker.errors.APIError):  # it has just exited
+                engine.api.kill(container["Id"])
+                report_progress(f"{service_name}: replacing a replica that has no network")
 
 
 def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> RouterStatus | None:
