@@ -62,7 +62,8 @@ PUBLIC_PORT, PLAIN_TRAEFIK_PORT = 8080, 81
 #: On the second node.
 CADDY_PORT, NGINX_PORT = 82, 83
 #: A release is tested with Traefik's default intervals.
-SWARM_POLLING = by_tier(["--providers.swarm.refreshseconds=3"], release=[])
+SWARM_POLL_INTERVAL_S = by_tier(3, release=15)
+SWARM_POLLING = by_tier([f"--providers.swarm.refreshseconds={SWARM_POLL_INTERVAL_S}"], release=[])
 HTTP_POLLING = by_tier(["--providers.http.pollinterval=2s"], release=[])
 CYCLES = by_tier(2, release=20)
 #: With more, busy engines can take longer than `WAIT_TIMEOUT_S` to start or stop a task.
@@ -250,6 +251,8 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
             def have_logins():
                 return {anonymous_status(web) for web in services} == {401}
 
+            # Traefik reloads once it sees the sleep. Without the gateway, a reload causes errors.
+            assert_stays_true(have_logins, "the logins", seconds=SWARM_POLL_INTERVAL_S + 2)
             with swarm.without("funker_gateway"):
                 assert have_logins()
                 for load in loads:
