@@ -1,6 +1,9 @@
 """A backend in memory whose every operation can fail, and a reconciler that can crash.
 
 The deploy procedure, the stores, the judge, the tracker and the steps are the product's own.
+
+Replicas of replaced versions stay for a random time. Each write checks the invariant of access: the
+function allows nothing that the version of a replica forbids, as long as that one can get a call.
 """
 
 from __future__ import annotations
@@ -8,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import Counter
+from dataclasses import dataclass
 
 from funker.backends import access_change, deployment
 from funker.backends.deployment import RunningVersion, WriteResult
@@ -27,17 +31,27 @@ from funker.spec.versions import NO_DEPLOY_INFO, version_number_of, without_vers
 from tests.unit.cli.fake_backend import MemoryStore
 
 CRASH_LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
+#: The states that an old replica may enter next. The router lists a `starting` replica only later,
+#: and still sends calls to a `partitioned` one, whose node Swarm reports as down.
+NEXT_STATES = {
+    "starting": ("serving", "stopped"),
+    "serving": ("draining", "partitioned", "stopped"),
+    "partitioned": ("lost",),
+    "draining": ("stopped",),
+    "lost": ("lost",),
+    "stopped": ("stopped",),
+}
 
 
 class Crash(BaseException):
-    """The reconciler's process has died."""
+    """The process of the reconciler, or of a command, has died."""
 
 
 class Faults:
     """Makes operations fail, before or after they have taken effect."""
 
     def __init__(self, random):
-        self._random = random
+        self.random = random
         self.rate = 0.0
         self.is_crashed = False
         self.injected = Counter()
@@ -55,13 +69,26 @@ class Faults:
         self.rate = rate
 
     def _maybe_fail(self, when):
-        if not self.is_crashed and self._random.random() < self.rate:
-            self.is_crashed = self._random.random() < 0.3
+        if not self.is_crashed and self.random.random() < self.rate:
+            self.is_crashed = self.random.random() < 0.3
             self.injected["crash" if self.is_crashed else "error", when] += 1
             if not self.is_crashed:
                 raise EngineUnavailable("the engine doesn't respond")
         if self.is_crashed:
             raise Crash
+
+
+@dataclass
+class OldReplica:
+    name: str
+    image: str
+    #: What its version allows.
+    access: Access
+    state: str
+
+    @property
+    def can_get_calls(self):
+        return self.state in ("starting", "serving", "partitioned")
 
 
 class _Store(MemoryStore):
@@ -90,15 +117,42 @@ class Backend(StoreBackend, RolloutStore):
         self.faults = faults
         #: Specs in their stored form.
         self.specs = {}
-        #: Every spec that was ever written, in order.
-        self.writes = []
+        #: The replicas of other images than the deployed one, by function.
+        self.old = {}
+        #: The states of the old replicas whose access was exceeded once they could get no call.
+        self.widened_beside = set()
         self._functions = {}
 
     def write(self, spec):
+        self._replace_replicas(spec)
+        self._check_access(spec)
         self.specs[spec.name] = spec
-        self.writes.append(spec)
         labels = spec.labels | write_policies(spec)
         self._functions[spec.name] = DeployedFunction(spec=spec, labels=labels, wanted=1, running=1)
+
+    def _replace_replicas(self, spec):
+        old = [replica for replica in self.old.get(spec.name, ()) if replica.image != spec.image]
+        before = self.specs.get(spec.name)
+        if before and before.image != spec.image:
+            name = f"{spec.name}.{before.image}"
+            state = self.faults.random.choice(["starting", "serving", "serving"])
+            old.append(OldReplica(name, before.image, AccessState.from_stored(before).own, state))
+        self.old[spec.name] = old
+
+    def _check_access(self, spec):
+        applied = Access.of(spec)
+        assert not applied.beyond(Access.of(with_own_access(spec)))
+        for replica in self.old[spec.name]:
+            if exposed := applied.beyond(replica.access):
+                assert not replica.can_get_calls, f"{replica} is exposed: {exposed}"
+                self.widened_beside.add(replica.state)
+
+    def advance_old_replicas(self):
+        random = self.faults.random
+        for replicas in self.old.values():
+            for replica in replicas:
+                if random.random() < 0.2:
+                    replica.state = random.choice(NEXT_STATES[replica.state])
 
     def observe(self):
         return {name: self._functions[name] for name in self.specs}
@@ -143,6 +197,7 @@ class Backend(StoreBackend, RolloutStore):
         self._versions.remove_all(name)
         with self.faults.operation():
             self.specs.pop(name, None)
+            self.old.pop(name, None)
 
     def access(self, name):
         with self.faults.operation():
@@ -154,9 +209,15 @@ class Backend(StoreBackend, RolloutStore):
             self.write(state.to_stored(self.specs[name]))
             return state
 
-    def old_replicas(self, _):
+    def old_replicas(self, name):
         with self.faults.operation():
-            return OldReplicas()
+            return OldReplicas(
+                alive=self._old_names(name, "starting", "serving", "draining"),
+                unreachable=self._old_names(name, "partitioned", "lost"),
+            )
+
+    def _old_names(self, name, *states):
+        return frozenset(replica.name for replica in self.old[name] if replica.state in states)
 
     def has_controller(self):
         return True
@@ -167,7 +228,15 @@ class Backend(StoreBackend, RolloutStore):
     def query(self, _):
         """Respond as a router that learns of each change at once."""
         functions = {
-            name: {"http": function.http, "version": version_number_of(function.labels)}
+            name: {
+                "http": function.http,
+                "version": version_number_of(function.labels),
+                "replicas": [
+                    {"replica": replica.name, "leaving": replica.state == "draining"}
+                    for replica in self.old[name]
+                    if replica.state in ("serving", "partitioned", "draining")
+                ],
+            }
             for name, function in self.observe().items()
         }
         return {"functions": functions}
@@ -214,13 +283,29 @@ class _Rollout:
         return True
 
 
+class _DeployClock:
+    """The time of a deploy that waits for old replicas. Some stop in time, and some don't."""
+
+    def __init__(self, backend):
+        self._backend = backend
+        self._now = 0.0
+
+    def monotonic(self):
+        return self._now
+
+    def sleep(self, _):
+        self._now += access_change.OLD_REPLICAS_TIMEOUT_S / 3
+        self._backend.advance_old_replicas()
+
+
 class World:
     """Commands and observations take a random number of steps."""
 
-    def __init__(self, random):
+    def __init__(self, random, monkeypatch):
         self.random = random
         self.faults = Faults(random)
         self.backend = Backend(self.faults)
+        monkeypatch.setattr(access_change, "time", _DeployClock(self.backend))
         self.now = 0.0
         self._started = time.time()
         self.restart_router()
@@ -241,6 +326,7 @@ class World:
     def step(self, seconds):
         self.now += seconds
         self._count_calls()
+        self.backend.advance_old_replicas()
         try:
             with contextlib.suppress(FunkerError):
                 self._observe()
@@ -258,6 +344,10 @@ class World:
         return self._functions == self.backend.observe() and not (
             self._commands or any(map(self._tracker.is_in_progress, self._functions))
         )
+
+    @property
+    def withholds_access(self):
+        return any(AccessState.from_stored(spec).withheld for spec in self.backend.specs.values())
 
     def _unix(self):
         return self._started + self.now

@@ -1,4 +1,7 @@
-"""Each rollout ends and stores its versions once, although any step can fail or be repeated."""
+"""Each rollout ends and stores its versions once, although any step can fail or be repeated.
+
+In all of these tests, `rollout_world` checks that access never widens for an old replica.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,13 @@ import pytest
 from funker.backends.errors import Overtaken
 from funker.deploy.rollback import abort_canary
 from funker.names.canaries import canary_of
+from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
-from funker.spec.access import Access, AccessState
+from funker.spec.access import Access
 from funker.spec.canary import as_canary
 from funker.spec.versions import DeployInfo
 from tests.effort import case_count
-from tests.simulation.rollout_world import World
+from tests.simulation.rollout_world import Crash, World
 
 #: Faults stop after this many seconds, well before a step's deadline.
 FAULTS_FOR_S = 80
@@ -65,7 +69,7 @@ def start(world, name, scenario):
 
 def run(world, interfere=lambda: None):
     world.faults.rate = world.random.choice([0.005, 0.02, 0.05])
-    while world.now < FAULTS_FOR_S + 60 or not world.is_idle:
+    while world.now < FAULTS_FOR_S + 60 or not world.is_idle or world.withholds_access:
         assert world.now < ENDS_WITHIN_S, world.backend.rollouts()
         if world.now >= FAULTS_FOR_S:
             world.faults.rate = 0.0
@@ -75,14 +79,11 @@ def run(world, interfere=lambda: None):
         with world.faults.suspended():
             interfere()
     assert {record.phase for record in world.backend.rollouts()} == {"ended"}
-    for stored in world.backend.writes:
-        state = AccessState.from_stored(stored)
-        assert not state.current.beyond(state.own)
 
 
 @pytest.mark.parametrize("seed", range(case_count(200)))
-def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed):
-    world = World(random.Random(seed))
+def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed, monkeypatch):
+    world = World(random.Random(seed), monkeypatch)
     access = {name: start(world, name, scenario) for name, scenario in SCENARIOS.items()}
 
     run(world)
@@ -101,8 +102,8 @@ def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed):
 
 
 @pytest.mark.parametrize("seed", range(case_count(200)))
-def test_a_user_may_abort_or_replace_a_canary_at_any_moment(seed):
-    world = World(random.Random(seed))
+def test_a_user_may_abort_or_replace_a_canary_at_any_moment(seed, monkeypatch):
+    world = World(random.Random(seed), monkeypatch)
     backend = world.backend
     names = [f"f{number}" for number in range(4)]
     moments = {name: world.random.randint(1, 40) for name in names}
@@ -135,10 +136,59 @@ def test_a_user_may_abort_or_replace_a_canary_at_any_moment(seed):
             assert backend.specs[name].image == "sha256:two"
 
 
-def test_the_simulation_injects_every_kind_of_fault():
+def random_access(random):
+    return Access(
+        public=random.random() < 0.4,
+        paths=random.choice([(), ("/hook",), ("/hook/github", "/health")]),
+        origins=random.choice([(), ("*",), ("https://shop.example",)]),
+        forwards_identity=random.random() < 0.5,
+        hides_errors=random.random() < 0.5,
+    )
+
+
+def deploy_versions_with_any_access(world):
+    """Deploy versions in quick succession, with commands that fail or die. Return the last one."""
+    world.backend.deploy(spec("add", "one", public=False))
+    world.faults.rate = 0.03
+    for _ in range(12):
+        image = world.random.choice(["one", "two", "three", "broken"])
+        version = random_access(world.random).applied_to(spec("add", image, public=False))
+        with contextlib.suppress(FunkerError, Crash):
+            world.backend.deploy(version, about=ANN)
+        world.faults.is_crashed = False
+        for _ in range(world.random.randrange(4)):
+            world.step(1.0)
+    last = random_access(world.random).applied_to(spec("add", "last", public=False))
+    with world.faults.suspended():
+        world.backend.deploy(last, about=ANN)
+    return last
+
+
+@pytest.mark.parametrize("seed", range(case_count(100)))
+def test_a_function_gets_the_access_of_its_last_version_once_no_old_replica_serves(
+    seed, monkeypatch
+):
+    world = World(random.Random(seed), monkeypatch)
+    last = deploy_versions_with_any_access(world)
+
+    run(world)
+
+    assert Access.of(world.backend.specs["add"]) == Access.of(last)
+
+
+def test_access_does_not_wait_for_old_replicas_that_are_draining_or_lost(monkeypatch):
+    states = set()
+    for seed in range(5):
+        world = World(random.Random(seed), monkeypatch)
+        deploy_versions_with_any_access(world)
+        states |= world.backend.widened_beside
+    assert states == {"draining", "lost", "stopped"}
+
+
+def test_the_simulation_injects_every_kind_of_fault(monkeypatch):
     injected = Counter()
     for seed in range(3):
-        world = World(random.Random(seed))
+        world = World(random.Random(seed), monkeypatch)
         for name, scenario in SCENARIOS.items():
             start(world, name, scenario)
         run(world)

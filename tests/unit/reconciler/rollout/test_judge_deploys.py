@@ -67,6 +67,36 @@ def test_a_crash_loop_outside_a_watch_period_is_not_rolled_back(fields, state, a
     assert not is_rolled_back(judged(None, history.seen(**state), LOOPING, at + after_s))
 
 
+@pytest.mark.parametrize(
+    ("status", "after_s", "state", "expected"),
+    [
+        (HEALTHY, DEFAULT_WATCH_S - 1, {}, "watching"),
+        (LOOPING, DEFAULT_WATCH_S - 1, {}, "rolling_back"),
+        (LOOPING, DEFAULT_WATCH_S, {}, "kept"),
+        (LOOPING, 10 * DEFAULT_WATCH_S, {}, "kept"),
+        (FAILING, DEFAULT_WATCH_S, {}, "kept"),
+        (LOOPING, DEFAULT_WATCH_S - 1, {"updating": True}, "updating"),
+        (LOOPING, DEFAULT_WATCH_S, {"updating": True}, "kept"),
+    ],
+)
+def test_a_problem_that_begins_after_the_watch_period_does_not_roll_a_version_back(
+    status, after_s, state, expected
+):
+    history = History()
+    at = history.deploy("bad")
+    record = judged(None, history.seen(), HEALTHY, at)
+    record = judged(record, history.seen(**state), status, at + after_s)
+    assert (record.outcome or record.phase) == expected
+
+
+def test_a_version_that_was_kept_is_not_judged_again():
+    history = History()
+    at = history.deploy("better")
+    kept = judged(None, history.seen(), HEALTHY, at).end("kept")
+    for status in (LOOPING, FAILING):
+        assert judged(kept, history.seen(), status, at + 1) == kept
+
+
 def test_a_healthy_version_is_kept_when_its_period_ends():
     history = History()
     at = history.deploy("better")

@@ -13,6 +13,7 @@ from funker.protocol.messages import Accept, Ack, Busy, Bye, Cancel, Error, Mess
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.events import Unreachable
 from funker.router.core.functions.catalogue import Catalogue
+from funker.router.core.state.job_load import JOB_TURN_AFTER_S
 from funker.router.core.state.liveness import LOST_AFTER_S
 from funker.router.core.state.replicas import BUSY_BACKOFF_MAX_S, BUSY_BACKOFF_S
 from tests.unit.router.core.harness import (
@@ -119,6 +120,33 @@ def test_a_cancelled_call_keeps_its_slot_until_the_replica_reports_its_end() -> 
     assert dispatched(router.advance_with_pings(1, CALLER, replicas=[REPLICA_1])) == []
     sent = router.receive(REPLICA_1, Error(id=IDS[0], code="cancelled", message="killed"))
     assert dispatched(sent) == [(REPLICA_1, IDS[1])]
+
+
+# Jobs and other calls
+
+
+def with_waiting_jobs_and_calls(waited_s: float) -> RouterHarness:
+    """Return a router without replicas. The first three ids are jobs, the next five other calls."""
+    router = router_with()
+    for id in IDS[:3]:
+        router.submit_call(id=id, keep_ms=60_000)
+    for id in IDS[3:8]:
+        router.submit_call(id=id)
+    router.advance_with_pings(waited_s, CALLER)
+    return router
+
+
+def test_calls_come_before_jobs_that_have_not_waited_long() -> None:
+    router = with_waiting_jobs_and_calls(JOB_TURN_AFTER_S / 2)
+    assert [id for _, id in dispatched(router.join_replica(slots=3, free=3))] == IDS[3:6]
+
+
+def test_jobs_that_have_waited_take_one_of_several_free_slots_in_each_turn() -> None:
+    router = with_waiting_jobs_and_calls(JOB_TURN_AFTER_S)
+    assert [id for _, id in dispatched(router.join_replica(slots=3, free=3))] == [IDS[0], *IDS[3:5]]
+    assert dispatched(router.receive(REPLICA_1, Result(id=IDS[3]))) == [(REPLICA_1, IDS[5])]
+    router.advance_with_pings(JOB_TURN_AFTER_S, CALLER, replicas=[REPLICA_1])
+    assert dispatched(router.receive(REPLICA_1, Result(id=IDS[4]))) == [(REPLICA_1, IDS[1])]
 
 
 # Slots taken by direct calls

@@ -1,0 +1,337 @@
+"""When a deploy narrows a function's access, and when it widens it."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+import pytest
+
+from funker.backends import access_change, propagation
+from funker.backends.access_change import (
+    CONFIRMATION_TIMEOUT_S,
+    FAILED_REPLICAS_TIMEOUT_S,
+    OLD_REPLICAS_TIMEOUT_S,
+)
+from funker.backends.errors import AccessNotEnforced, DeployFailed, EngineUnavailable, Overtaken
+from funker.backends.models import Deployment, OldReplicas
+from funker.spec import FunctionSpec
+from funker.spec.access import Access, AccessState
+
+PRIVATE, PUBLIC, HOOK = Access(), Access(public=True), Access(paths=("/hook",))
+#: A public version has been written over a private one.
+WITHHELD = AccessState(PUBLIC, PRIVATE)
+#: A private version is about to be written over a public one.
+PENDING = AccessState(PUBLIC, PRIVATE, is_pending=True)
+ALIVE = OldReplicas(alive=frozenset({"add.1"}))
+UNREACHABLE = OldReplicas(unreachable=frozenset({"add.1"}))
+SERVING = [{"replica": "add.1"}]
+DRAINING = [{"replica": "add.1", "leaving": True}]
+DEPLOYED = Deployment(
+    name="add", outcome="updated", image="", replicas=1, network="", restarted=True
+)
+STILL_PUBLIC = "add is still open: it is public, so anyone can call it without a token."
+
+
+class Backend:
+    """The function `add`, a router, and the clock of the deploy."""
+
+    def __init__(self):
+        self.now = 0.0
+        self.state = None
+        self.old, self.old_stop_at = OldReplicas(), float("inf")
+        #: The replicas that the router lists, and the access that it applies until it catches up.
+        self.listed = []
+        self.stale_access, self.router_catches_up_at = None, float("inf")
+        self.router_starts_at = 0.0
+        self.report_age_s = 0.0
+        self.is_controller_started = True
+
+    def monotonic(self):
+        return self.now
+
+    def sleep(self, seconds):
+        self.now += max(seconds, 0.5)
+
+    def access(self, name):
+        return {"add": self.state}[name]
+
+    def update_access(self, name, change):
+        self.state = change(self.access(name))
+        return self.state
+
+    def old_replicas(self, name):
+        return {"add": self.old}[name] if self.now < self.old_stop_at else OldReplicas()
+
+    def has_controller(self):
+        return self.is_controller_started
+
+    def controller(self):
+        if self.now < self.router_starts_at:
+            raise EngineUnavailable("no router")
+        return contextlib.nullcontext(self)
+
+    @property
+    def enforced(self):
+        is_stale = self.stale_access is not None and self.now < self.router_catches_up_at
+        return self.stale_access if is_stale else self.state.current
+
+    def query(self, _):
+        function = {"http": self.enforced.to_json(), "replicas": self.listed}
+        return {"functions": {"add": function}, "snapshot_age_s": self.report_age_s}
+
+    def start_with(self, access):
+        self.state = AccessState(access, access)
+
+    def write(self, access):
+        self.state = access_change.access_after_write("add", self.state, access)
+        return DEPLOYED
+
+
+@pytest.fixture
+def backend(monkeypatch):
+    backend = Backend()
+    monkeypatch.setattr(access_change, "time", backend)
+    monkeypatch.setattr(propagation, "time", backend)
+    return backend
+
+
+def version(access):
+    return access.applied_to(FunctionSpec(name="add", image="sha256:1"))
+
+
+def deploy(backend, access, run=None):
+    return access_change.deploy(backend, version(access), run or (lambda: backend.write(access)))
+
+
+def raising(error):
+    def fail(*_):
+        raise error
+
+    return fail
+
+
+# Widening
+
+
+@pytest.mark.parametrize(
+    ("old", "listed", "is_lifted"),
+    [
+        pytest.param(OldReplicas(), SERVING, True, id="none"),
+        pytest.param(ALIVE, SERVING, False, id="serving"),
+        pytest.param(ALIVE, [], False, id="about to join"),
+        pytest.param(ALIVE, DRAINING, True, id="draining"),
+        pytest.param(
+            OldReplicas(alive=frozenset({"add.1", "add.2"})),
+            DRAINING,
+            False,
+            id="one of two drains",
+        ),
+        pytest.param(UNREACHABLE, SERVING, False, id="serving from a lost node"),
+        pytest.param(UNREACHABLE, DRAINING, True, id="draining on a lost node"),
+        pytest.param(UNREACHABLE, [{"replica": "add.new"}], True, id="lost with its node"),
+        pytest.param(ALIVE, None, False, id="alive, without a router"),
+        pytest.param(UNREACHABLE, None, True, id="on a lost node, without a router"),
+    ],
+)
+def test_access_widens_only_if_no_old_replica_can_get_a_call(backend, old, listed, is_lifted):
+    backend.state, backend.old, backend.listed = WITHHELD, old, listed
+    if listed is None:
+        backend.router_starts_at = float("inf")
+
+    withheld = access_change.lift(backend, "add")
+
+    assert backend.state == (WITHHELD.lifted() if is_lifted else WITHHELD)
+    assert withheld == backend.state.withheld
+
+
+def test_a_restriction_for_a_version_that_is_not_written_yet_is_not_lifted(backend):
+    backend.state = PENDING
+    assert access_change.lift(backend, "add") == PENDING.withheld
+    assert backend.state == PENDING
+
+
+def test_access_does_not_widen_for_a_version_that_was_written_during_the_check(backend):
+    def old_replicas(_):
+        backend.write(HOOK)
+        return OldReplicas()
+
+    backend.state, backend.old_replicas = WITHHELD, old_replicas
+    assert access_change.lift(backend, "add")
+    assert backend.state == AccessState(HOOK, PRIVATE)
+
+
+def test_a_removed_function_has_nothing_to_lift_or_release(backend):
+    assert access_change.lift(backend, "add") == []
+    access_change.release(backend, "add", PRIVATE)
+    assert backend.state is None
+
+
+def test_a_deploy_widens_access_as_soon_as_the_old_replicas_have_stopped(backend):
+    backend.start_with(PRIVATE)
+    backend.old, backend.old_stop_at = ALIVE, 5
+    assert deploy(backend, PUBLIC) == DEPLOYED
+    assert (backend.state.current, backend.now) == (PUBLIC, 5)
+
+
+def test_a_deploy_leaves_widening_to_the_reconciler_if_old_replicas_stay(backend):
+    backend.start_with(PRIVATE)
+    backend.old = ALIVE
+    assert deploy(backend, PUBLIC).warnings == (
+        "add gets `--public` once its old replicas have stopped",
+    )
+    assert (backend.state, backend.now) == (WITHHELD, OLD_REPLICAS_TIMEOUT_S)
+
+
+def test_a_deploy_that_cannot_list_the_old_replicas_keeps_the_narrower_access(backend):
+    backend.start_with(PRIVATE)
+    backend.old_replicas = raising(EngineUnavailable("no engine"))
+    assert deploy(backend, PUBLIC).warnings == ("add keeps its narrower access for now: no engine",)
+    assert backend.state == WITHHELD
+
+
+def test_a_deploy_does_not_lift_the_restriction_of_a_concurrent_deploy(backend):
+    def run():
+        backend.write(PUBLIC)
+        backend.state = backend.state.prepared_for(PRIVATE)
+        return DEPLOYED
+
+    backend.start_with(PRIVATE)
+    assert deploy(backend, PUBLIC, run).warnings
+    assert (backend.state, backend.now) == (PENDING, 0)
+
+
+def test_a_deploy_that_widens_access_returns_once_the_router_applies_it(backend):
+    backend.start_with(PRIVATE)
+    backend.stale_access, backend.router_catches_up_at = PRIVATE, 2
+    assert deploy(backend, PUBLIC) == DEPLOYED
+    assert backend.enforced == PUBLIC
+
+
+@pytest.mark.parametrize(
+    ("fields", "waits"),
+    [
+        ({}, False),
+        ({"restarted": False}, True),
+        ({"replicas": 0}, True),
+        ({"restarted": False, "outcome": "unchanged"}, False),
+    ],
+)
+def test_an_update_that_waits_for_no_replica_waits_for_the_router(backend, fields, waits):
+    backend.start_with(PUBLIC)
+    backend.stale_access, backend.router_catches_up_at = PRIVATE, 2
+    deploy(backend, PUBLIC, lambda: replace(DEPLOYED, **fields))
+    assert backend.now == (2 if waits else 0)
+
+
+# Narrowing
+
+
+@pytest.mark.parametrize("stored", [PUBLIC, PRIVATE], ids=["public", "just made private"])
+def test_a_narrower_version_is_written_only_once_the_router_enforces_its_access(backend, stored):
+    def run():
+        assert backend.enforced == PRIVATE
+        return backend.write(PRIVATE)
+
+    backend.start_with(stored)
+    backend.stale_access, backend.router_catches_up_at = PUBLIC, 3
+    assert deploy(backend, PRIVATE, run) == DEPLOYED
+    assert backend.state == AccessState(PRIVATE, PRIVATE)
+
+
+@pytest.mark.parametrize(
+    "fault", [{"stale_access": PUBLIC}, {"router_starts_at": float("inf")}], ids=str
+)
+def test_a_narrower_version_is_not_deployed_without_the_router_s_confirmation(backend, fault):
+    backend.start_with(PUBLIC)
+    vars(backend).update(fault)
+    with pytest.raises(AccessNotEnforced, match=STILL_PUBLIC) as raised:
+        deploy(backend, PRIVATE)
+    assert STILL_PUBLIC not in raised.value.hint
+    assert (backend.state, backend.now) == (AccessState(PUBLIC, PUBLIC), CONFIRMATION_TIMEOUT_S)
+
+
+@pytest.mark.parametrize(("old", "has_controller"), [(PUBLIC, False), (PRIVATE, True)])
+def test_no_confirmation_is_needed_if_nothing_is_served_or_nothing_narrows(
+    backend, old, has_controller
+):
+    backend.start_with(old)
+    backend.is_controller_started, backend.router_starts_at = has_controller, float("inf")
+    assert (deploy(backend, PRIVATE), backend.now) == (DEPLOYED, 0)
+
+
+def test_a_version_is_not_written_if_another_command_has_widened_the_access_again():
+    with pytest.raises(Overtaken, match="the access of add was changed"):
+        access_change.access_after_write("add", AccessState(PUBLIC, PUBLIC), PRIVATE)
+
+
+@pytest.mark.parametrize(
+    ("new", "has_controller", "report_age_s", "is_refused"),
+    [
+        (PRIVATE, True, 600, True),
+        (PRIVATE, True, 0, False),
+        (PRIVATE, False, 600, False),
+        (PUBLIC, True, 600, False),
+    ],
+)
+def test_a_narrower_canary_needs_a_working_reconciler(
+    backend, new, has_controller, report_age_s, is_refused
+):
+    backend.start_with(PUBLIC)
+    backend.is_controller_started, backend.report_age_s = has_controller, report_age_s
+    refusal = pytest.raises(AccessNotEnforced, match=f"{STILL_PUBLIC}.* reconciler")
+    with refusal if is_refused else contextlib.nullcontext():
+        access_change.require_enforceable(backend, version(new))
+
+
+# Failed deploys
+
+
+@pytest.mark.parametrize(
+    ("old", "access", "waited_s"),
+    [(OldReplicas(), PUBLIC, 0), (ALIVE, PRIVATE, FAILED_REPLICAS_TIMEOUT_S)],
+)
+def test_a_failed_deploy_reopens_the_function_unless_its_own_replicas_still_serve(
+    backend, old, access, waited_s
+):
+    backend.start_with(PUBLIC)
+    backend.old = old
+    with pytest.raises(DeployFailed) as raised:
+        deploy(backend, PRIVATE, raising(DeployFailed("no database")))
+    assert raised.value.hint == STILL_PUBLIC
+    assert (backend.state, backend.now) == (AccessState(PUBLIC, access), waited_s)
+
+
+def test_an_interrupted_deploy_leaves_reopening_to_the_reconciler_without_waiting(backend):
+    backend.start_with(PUBLIC)
+    backend.old = ALIVE
+    with pytest.raises(KeyboardInterrupt):
+        deploy(backend, PRIVATE, raising(KeyboardInterrupt()))
+    assert (backend.state, backend.now) == (WITHHELD, 0)
+
+
+@pytest.mark.parametrize(
+    ("left", "expected"),
+    [
+        pytest.param(WITHHELD, PENDING, id="reverted"),
+        pytest.param(AccessState(HOOK, PRIVATE), AccessState(HOOK, PRIVATE), id="not reverted"),
+        pytest.param(WITHHELD.lifted(), WITHHELD.lifted(), id="reopened by another deploy"),
+    ],
+)
+def test_a_failed_deploy_does_not_reopen_what_a_killed_deploy_has_closed(backend, left, expected):
+    def run():
+        backend.state = left
+        raise DeployFailed("no database")
+
+    backend.state = PENDING
+    with pytest.raises(DeployFailed) as raised:
+        deploy(backend, HOOK, run)
+    assert backend.state == expected
+    assert raised.value.hint == (STILL_PUBLIC if expected.current.public else "")
+
+
+@pytest.mark.parametrize(("upcoming", "expected"), [(PRIVATE, WITHHELD), (HOOK, PENDING)])
+def test_only_the_restriction_for_the_given_version_is_released(backend, upcoming, expected):
+    backend.state = PENDING
+    access_change.release(backend, "add", upcoming)
+    assert backend.state == expected
