@@ -21,6 +21,7 @@ import zmq
 
 from funker.protocol.key_files import Keys, client_keys, enable_curve, make_keys
 from funker.protocol.messages import Query, Reply, decode, encode
+from tests.swarm.temporary_services import is_temporary, lasting_services
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -72,8 +73,10 @@ def tasks(engine: Engine) -> dict[str, str]:
 def describe_ended_tasks(engine: Engine) -> str:
     """Return why tasks have ended: their statuses, their logs and the changes of their specs."""
     lines = []
+    services = {service.id: service for service in lasting_services(engine)}
     for task in engine.api.tasks(filters={"desired-state": "shutdown"}):
-        service = engine.services.get(task["ServiceID"])
+        if (service := services.get(task["ServiceID"])) is None:
+            continue
         log = b"".join(service.logs(stdout=True, stderr=True, tail=20)).decode()
         lines.append(
             f"{service.name}: {task['Status']}, {service.attrs.get('UpdateStatus')}\n{log}"
@@ -98,7 +101,12 @@ def dry_run(engine, funker, *options, **variables):
     assert done.code in (0, 3), done.stderr
     events = engine.api.events(since=f"{since:.6f}", until=f"{time.time():.6f}", decode=True)
     writes = ("create", "update", "remove", "pull", "push", "tag")
-    assert [event for event in events if event["Action"] in writes] == []
+    assert [
+        event
+        for event in events
+        if event["Action"] in writes
+        and not is_temporary(event["Actor"]["Attributes"].get("name", ""))
+    ] == []
     assert (done.code == 3) == bool(done.json["changes"])
     return done.json["changes"]
 

@@ -20,6 +20,7 @@ from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
 from funker.spec import FunctionSpec
+from tests.swarm.temporary_services import lasting_services
 from tests.waiting import until
 
 pytestmark = pytest.mark.release
@@ -42,7 +43,7 @@ def manager(cluster) -> Iterator[docker.DockerClient]:
     """A client of the first node. All services are removed after the test."""
     client = docker.DockerClient(base_url=cluster.hosts[0])
     yield client
-    for service in client.services.list():
+    for service in lasting_services(client):
         service.remove()
     client.close()
 

@@ -59,7 +59,7 @@ def test_a_failed_run_is_reported_and_the_urls_stay_secret(
             )
             assert server.messages[1].startswith(f"Problem: {name}: 1 failed job")
 
-            configs = [engine.configs.get(config.id).attrs for config in engine.configs.list()]
+            configs = engine.api.configs()
             assert any(ALERTS_LABEL in config["Spec"]["Labels"] for config in configs)
             log = b"".join(engine.api.service_logs("funker_reconciler", stdout=True, stderr=True))
             visible = json.dumps([engine.api.services(), engine.api.secrets(), configs])

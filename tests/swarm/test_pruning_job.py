@@ -33,6 +33,8 @@ def test_pruning_removes_old_images_unless_a_service_or_version_uses_them(
         names("version"), json.dumps({"image": kept}).encode(), {"funker.version-of": "thumb"}
     )
     with closing(connect()) as swarm:
+        # A controller that earlier tests have left running may have a pruning job of its own.
+        until(lambda: pruning_job.remove_if_finished(swarm), "the end of an earlier job")
         assert pruning_job.start(swarm)
         assert not pruning_job.start(swarm), "one at a time"
         until(

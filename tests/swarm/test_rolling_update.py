@@ -23,6 +23,7 @@ from tests.running_controller import (
     tasks_of,
     write_apps,
 )
+from tests.swarm.temporary_services import lasting_services
 
 pytestmark = pytest.mark.release  # a second lab
 
@@ -63,7 +64,7 @@ def run(nodes: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Funker:
 def state(manager: docker.DockerClient) -> dict[str, Any]:
     """Return everything that a failed `up` has to leave as it was."""
     return {
-        "specs": {service.name: _spec(service) for service in manager.services.list()},
+        "specs": {service.name: _spec(service) for service in lasting_services(manager)},
         "nodes": {
             component: nodes_of(manager, component) for component in ("router", "gateway", "jobs")
         },

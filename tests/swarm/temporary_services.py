@@ -1,0 +1,27 @@
+"""Tells the reconciler's temporary services from all others.
+
+The reconciler creates them on its own schedule: to check or pull the images of a node, and to prune
+old images. So a test that compares or counts all services has to leave them out.
+"""
+
+from __future__ import annotations
+
+from docker import DockerClient
+from docker.models.services import Service
+
+from funker.backends.swarm import pruning_job
+from funker.backends.swarm.storage import node_jobs
+
+
+def lasting_services(manager: DockerClient) -> list[Service]:
+    """Return all services but the temporary ones."""
+    return [
+        service
+        for service in manager.services.list()
+        if node_jobs.LABEL not in service.attrs["Spec"]["Labels"] and not is_temporary(service.name)
+    ]
+
+
+def is_temporary(name: str) -> bool:
+    """Whether a service, container or config belongs to a check of images or to the pruning job."""
+    return name.startswith((node_jobs.NAME, pruning_job.NAME))
