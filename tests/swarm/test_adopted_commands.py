@@ -291,9 +291,7 @@ def test_the_dashboard_hides_function_controls_for_an_adopted_service(funker, st
     expect(page.get_by_text(f"docker service ps --no-trunc {stack / 'broken'}")).to_be_visible()
 
 
-@pytest.mark.parametrize(
-    "has_reconciler", [True, pytest.param(False, marks=pytest.mark.release)], ids=["up", "dead"]
-)
+@pytest.mark.parametrize("has_reconciler", [True, False], ids=["up", "dead"])
 def test_down_wakes_dependencies_first_with_or_without_the_reconciler(
     engine, funker, stack, has_reconciler
 ):
@@ -314,7 +312,6 @@ def test_down_wakes_dependencies_first_with_or_without_the_reconciler(
     assert unix_time(task["Status"]["Timestamp"]) < unix_time(after["UpdatedAt"])
 
 
-@pytest.mark.release
 def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
     engine, funker, stack, names, docker_command
 ):

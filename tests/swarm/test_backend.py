@@ -141,7 +141,6 @@ def test_a_deploy_creates_a_callable_service_on_the_funker_network(
     assert swarm.inspect(spec.name)["advice"] == []
 
 
-@pytest.mark.release
 def test_only_a_change_of_the_template_replaces_replicas(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
@@ -216,7 +215,6 @@ def test_a_broken_update_leaves_the_old_version_alone(
     assert _call(swarm, spec.name, '{"value": 1}') == b"1"
 
 
-@pytest.mark.release
 def test_a_version_whose_replicas_do_not_fit_is_rolled_back(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
@@ -229,7 +227,6 @@ def test_a_version_whose_replicas_do_not_fit_is_rolled_back(
     assert _call(swarm, spec.name, '{"value": 1}') == b"1"
 
 
-@pytest.mark.release
 def test_preflight_services_of_killed_deploys_are_removed(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -397,7 +394,6 @@ def test_removing_waits_for_running_calls(
 # --- the relay -----------------------------------------------------------------------------------
 
 
-@pytest.mark.release
 def test_threads_share_one_unprivileged_relay_container_that_is_removed_afterwards(
     swarm: Swarm, engine: DockerClient, shared_function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -441,7 +437,6 @@ def test_a_relay_killed_during_a_call_never_reports_a_safe_retry(
     assert caught.value.retry_safe is False
 
 
-@pytest.mark.release
 def test_everything_works_through_an_ssh_context(
     engine: DockerClient,
     spec: FunctionSpec,

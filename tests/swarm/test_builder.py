@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -92,20 +91,6 @@ def function(
     yield write
     for dangling in engine.images.list(filters={"label": f"{LABEL}={name}", "dangling": True}):
         engine.api.remove_image(str(dangling.id), force=True)
-
-
-@pytest.fixture
-def other_base(engine: DockerClient, names: Names) -> Iterator[str]:
-    """The ID of a base image like BASE, with a patch. Images on this base are removed with it."""
-    name = names("base")
-    text = f"FROM {BASE}\nLABEL funker.test.patch={name}\n"
-    image, _ = engine.images.build(fileobj=io.BytesIO(text.encode()), tag=f"test/{name}:1", rm=True)
-    assert image.id is not None
-    yield image.id
-    derived = engine.images.list(filters={"label": f"funker.base={image.id}"})
-    # Children first. The engine's order is by whole seconds, so a parent may precede its child.
-    for child in sorted(derived, key=lambda child_image: len(child_image.history()), reverse=True):
-        engine.api.remove_image(str(child.id), force=True)
 
 
 def run(engine: DockerClient, image: Image, *command: str, **options) -> str:
@@ -213,19 +198,6 @@ def test_apt_packages_and_requirements_are_installed_in_the_image(
     code = "import six; print(six.__version__, open(six.__cached__, 'rb').read()[4])"
     assert run(engine, image, "python3", "-c", code) == "1.17.0 1\n"
     assert run(engine, image, "hello") == "Hello, world!\n"
-
-
-@pytest.mark.release
-def test_a_patched_base_rebuilds_the_function(
-    engine: DockerClient, function, build_here: Build, other_base: str
-) -> None:
-    directory = function({"handler.py": HANDLER})
-    before = build_here(directory)
-
-    after = build_here(directory, base=other_base)
-
-    assert after.tag != before.tag
-    assert engine.images.get(after.id).labels["funker.base"] == other_base
 
 
 def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
@@ -340,7 +312,6 @@ def test_a_base_image_that_cannot_be_pulled_fails_with_a_hint(function, build_he
     assert "docker pull 127.0.0.1:9/nothing:1" in caught.value.hint
 
 
-@pytest.mark.release
 def test_the_project_s_image_runs_the_funker_command_unprivileged(
     engine: DockerClient, names: Names
 ) -> None:

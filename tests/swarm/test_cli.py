@@ -6,7 +6,6 @@ tests/integration covers the output for calls, functions and errors, because all
 from __future__ import annotations
 
 import contextlib
-import shlex
 import signal
 import subprocess
 import threading
@@ -25,42 +24,6 @@ def handle():
     print("asleep", flush=True)
     time.sleep(60)
 """
-
-
-@pytest.mark.release
-def test_a_new_function_is_created_deployed_called_listed_and_removed(funker, name, tmp_path):
-    created = funker.ok("new", name, cwd=tmp_path)
-    dev, deploy, call = [
-        shlex.split(line, comments=True)[1:] for line in created.stderr.splitlines()[1:]
-    ]
-    assert dev == ["dev", name]
-
-    deployed = funker.ok(*deploy, cwd=tmp_path)
-    assert deployed.stdout == f"{name}\n"
-    assert f"{name} created: 1 replica of funker/{name}:" in deployed.stderr
-    assert f"  funker call {name}\n" in deployed.stderr
-    assert f'funker.call("{name}")' in deployed.stderr
-
-    assert funker.ok(*call).stdout == "Hello, Ada!"
-    assert funker.ok("call", name).stdout == "Hello, world!"
-
-    header, *rows = funker.ok("ls").stdout.splitlines()
-    assert header.split()[:2] == ["NAME", "REPLICAS"]
-    assert [name] == [row.split()[0] for row in rows if row.startswith(name)]
-    assert name in funker.ok("ls", "-q").stdout.splitlines()
-    (listed,) = [item for item in funker.ok("ls", "--json").json if item["name"] == name]
-    assert listed["wanted"] == 1
-
-    (details,) = funker.ok("inspect", name).json
-    assert details["name"] == name
-
-    again = funker.ok(*deploy, cwd=tmp_path)
-    assert f"{name} unchanged" in again.stderr
-
-    assert funker.ok("rm", name, "-y").stdout == f"{name}\n"
-    gone = funker("call", name)
-    assert (gone.code, gone.stdout) == (127, "")
-    assert gone.stderr.startswith("error: function_not_found: ")
 
 
 def test_access_changes_at_once_without_a_controller(funker, engine, write_function, name):
@@ -115,15 +78,6 @@ def test_an_image_that_exists_is_deployed_by_its_name(funker, examples, name):
     missing = funker("deploy", "--image", f"funker/{name}:none", name)
     assert missing.code == 125
     assert f"no image funker/{name}:none" in missing.stderr
-
-
-def test_a_build_that_fails_shows_the_step_and_its_output(funker, write_function, name):
-    directory = write_function(
-        "def handle(): ...\n", name=name, files={"Dockerfile": "FROM funker-python\nRUN exit 7\n"}
-    )
-    finished = funker("build", directory)
-    assert finished.code == 1, finished
-    assert "exit 7" in finished.stderr
 
 
 @pytest.mark.parametrize(

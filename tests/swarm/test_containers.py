@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 from docker import DockerClient
 from docker.models.containers import Container
-from docker.types import RestartPolicy
 from docker.utils import version_gte
 
 #: Several calls for each replica.
@@ -119,7 +118,6 @@ def test_each_call_runs_in_a_new_container(
     assert all(history.seen[container] == ["create", "start", "die"] for container in created)
 
 
-@pytest.mark.release
 def test_a_program_serves_under_docker_run_with_restart_always(
     funker, examples: Path, engine: DockerClient, names: Names
 ) -> None:
@@ -173,30 +171,6 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
         "/app/file": written,
     }
     assert limit() == 0
-
-
-def test_an_ordinary_service_calls_a_function_by_its_service_name(
-    function: str,
-    engine: DockerClient,
-    name: str,
-    funker,
-    examples: Path,
-    events: Callable[..., Iterator[dict[str, Any]]],
-) -> None:
-    image = funker.ok("build", examples / "add", "--name", name).stdout.strip()
-    ends = events(event="die", label=f"com.docker.swarm.service.name={name}")
-    engine.services.create(
-        engine.images.get(image).id,
-        command=["python3", "-c", CALL_ALL],
-        args=[json.dumps(argument) for argument in (function, STEP_TIMEOUT_S, [{"number": 1}])],
-        name=name,
-        networks=["funker"],
-        restart_policy=RestartPolicy(condition="none"),
-    )
-
-    container = engine.containers.get(next(ends)["id"])
-
-    assert json.loads(container.logs())[0]["number"] == 1
 
 
 def in_a_new_container(

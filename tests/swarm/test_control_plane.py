@@ -258,7 +258,6 @@ def test_down_names_the_functions_that_it_leaves_asleep(engine, funker, base, na
     assert f"nothing wakes {asleep} until `funker up`" in funker.ok("down", "-y").stdout
 
 
-@pytest.mark.release
 def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -> None:
     funker.ok("up")
     created = specs(engine)
@@ -279,7 +278,6 @@ def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -
     assert funker.ok("up").stdout == UNCHANGED
 
 
-@pytest.mark.release
 def test_up_restores_a_removed_component_and_leaves_the_others_running(
     engine: Engine, funker: Funker
 ) -> None:
@@ -299,7 +297,6 @@ def test_up_restores_a_removed_component_and_leaves_the_others_running(
     assert router in tasks(engine)
 
 
-@pytest.mark.release
 def test_a_published_router_port_serves_only_callers_with_the_key(
     engine: Engine, funker: Funker, tmp_path: Path
 ) -> None:
@@ -334,7 +331,6 @@ def test_a_published_router_port_serves_only_callers_with_the_key(
     assert "ROUTER_ADDRESS" not in funker.ok("keys", "shared").stdout
 
 
-@pytest.mark.release
 def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     engine: Engine, funker: Funker, base: str
 ) -> None:
@@ -363,7 +359,6 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     assert "updated the service funker_gateway (no longer published)\n" in closed
 
 
-@pytest.mark.release
 @without_controller
 def test_the_error_for_a_crashed_router_has_its_last_output(funker: Funker, base: str) -> None:
     failed = funker("up", "--image", base)
@@ -399,7 +394,6 @@ def test_up_never_replaces_another_service_of_the_same_name(
         other.remove()
 
 
-@pytest.mark.release
 @without_controller
 def test_a_missing_router_key_is_an_error_with_a_hint(engine: Engine, funker: Funker) -> None:
     secret = engine.secrets.create(name="funker-client-key", data=b"ROUTER_PUBLIC=x\n")

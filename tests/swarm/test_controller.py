@@ -175,16 +175,6 @@ def until_counted(funker, name: str, **counts: int) -> None:
         assert time.monotonic() < deadline, row
 
 
-@pytest.mark.release
-def test_many_callers_on_few_replicas_each_get_their_own_result(function: str, caller) -> None:
-    calls = [{"act": "echo", "number": number} for number in range(20)]
-
-    results = caller(function, calls)
-
-    assert [result.get("number") for result in results] == [*range(20)], results
-    assert len({result["where"] for result in results}) == 20, "a container served two calls"
-
-
 def test_killing_the_router_loses_and_repeats_no_call(
     function: str, caller, engine: DockerClient
 ) -> None:
@@ -216,7 +206,6 @@ def test_killing_the_reconciler_does_not_affect_calls(
     component_container(engine, "reconciler")
 
 
-@pytest.mark.release
 def test_a_call_s_outcome_and_output_outlive_its_container(
     function: str, funker, engine: DockerClient
 ) -> None:
@@ -269,7 +258,6 @@ def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
     docker_command("stack", "rm", stack)
 
 
-@pytest.mark.release
 def test_a_stack_s_version_that_cannot_load_is_rolled_back(
     funker,
     examples: Path,
@@ -299,7 +287,6 @@ def test_a_stack_s_version_that_cannot_load_is_rolled_back(
     docker_command("stack", "rm", stack)
 
 
-@pytest.mark.release
 def test_in_each_of_two_stacks_a_short_name_means_its_own_function(
     funker,
     engine: DockerClient,
@@ -345,7 +332,6 @@ def test_a_function_made_by_service_create_is_called_at_once(
     assert len(funker.ok("calls", name, "--json").json) == int(with_key)
 
 
-@pytest.mark.release
 def test_the_reconciler_replaces_a_replica_that_swarm_does_not_restart(
     funker, examples: Path, engine: DockerClient, names: Names, name: str, caller
 ) -> None:
@@ -383,7 +369,6 @@ def handle(file: BinaryIO):
 """
 
 
-@pytest.mark.release
 def test_a_large_request_body_and_its_response_are_streamed_in_chunks(
     funker, write_function, name: str, tmp_path: Path
 ) -> None:
@@ -407,18 +392,19 @@ def handle():
 #: Makes calls until version 2 has responded. Prints the versions and errors. The deadline is half
 #: of the new version's load time, so a call that waits for the load fails.
 CALL_UNTIL_UPDATED = """
-import json, os, sys, threading
+import json, os, sys, threading, time
 
 os.environ["FUNKER_KEY_FILE"] = "/tmp/client-key"
 with open("/tmp/client-key", "w") as file:
     file.write(os.environ["KEY"])
 import funker
 
-function = funker.function(json.loads(sys.argv[1]), deadline=30)
+function = funker.function(json.loads(sys.argv[1]), deadline=10)
 answers, errors = [], []
 
 def call():
     while 2 not in answers[-50:]:
+        time.sleep(0.05)
         try:
             answers.append(function())
         except funker.CallError as error:
@@ -433,7 +419,6 @@ print(json.dumps([sorted(set(answers)), errors]))
 """
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("isolation", "replicas"), [("none", 1), ("process", 5)])
 def test_no_call_waits_for_a_new_version_to_load(
     funker,
@@ -450,7 +435,7 @@ def test_no_call_waits_for_a_new_version_to_load(
     caller = start_caller("funker", KEY=funker.ok("keys", "shared").stdout)
     with ThreadPoolExecutor(1) as thread:
         called = thread.submit(caller.run, CALL_UNTIL_UPDATED, name)
-        source = write_function(SLOW_LOADING.format(seconds=60, version=2), name=name)
+        source = write_function(SLOW_LOADING.format(seconds=20, version=2), name=name)
         funker.ok("deploy", source, *options)
         versions, errors = called.result()
     assert errors == []

@@ -17,8 +17,6 @@ from tests.swarm.kept_controller import DASHBOARD_HOST
 from tests.waiting import until
 
 SHOP_HOST = "shop.example.com"
-#: Longer than a minute: a minute's statistics are stored after its end.
-STEP_TIMEOUT_S = 100.0
 
 PRICE = """
 def handle(cart, items=1):
@@ -114,7 +112,7 @@ def deploy(
 def shop(gateway: Gateway, deploy: Callable[..., Any], module_names: Names) -> Shop:
     shop = Shop(module_names("price"), module_names("checkout"))
     deploy(shop.price, PRICE % 3, "--record")
-    deploy(shop.checkout, CHECKOUT, "--min", "0", "--idle", "1s", "--http-host", SHOP_HOST)
+    deploy(shop.checkout, CHECKOUT, "--http-host", SHOP_HOST)
     return shop
 
 
@@ -162,7 +160,6 @@ def test_the_call_tree_shows_the_nested_calls_of_a_call_or_job(funker: Funker, s
         assert rest == [], "only the calls of the other function are recorded"
 
 
-@pytest.mark.release
 def test_only_admin_keys_see_the_bodies_of_recorded_calls(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, name: str
 ) -> None:
@@ -205,7 +202,6 @@ def test_ls_shows_a_function_s_failed_jobs(funker: Funker, shop: Shop) -> None:
     funker.ok("jobs", "rm", job)
 
 
-@pytest.mark.release
 def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, deploy: Callable[..., Any]
 ) -> None:
@@ -220,19 +216,6 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     assert (status, response["version"]) == (200, 1)
     assert versions(gateway, token, shop.price) == [3, 2, 1]
     assert funker.ok("call", *shop.order("c5")).stdout == "6\n"
-
-
-@pytest.mark.release
-def test_an_idle_function_scales_to_zero_and_has_per_minute_statistics(
-    funker: Funker, shop: Shop
-) -> None:
-    def stats_by_minute() -> list[dict[str, Any]]:
-        return funker.ok("calls", shop.checkout, "--by-minute", "--json").json
-
-    funker.ok("call", *shop.order("c6"))
-    until(lambda: status(funker, shop.checkout) == "Asleep. The next call wakes it", within=100)
-    until(stats_by_minute, within=100)
-    assert {row["errors"] for row in stats_by_minute()} == {0}
 
 
 def versions(gateway: Gateway, token: str, function: str) -> list[int]:

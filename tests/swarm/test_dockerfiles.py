@@ -182,10 +182,7 @@ def test_an_app_with_buildkit_s_features_is_deployed_once_and_keeps_no_secret(
     [
         ({}, "ARG FUNKER_BASE\nFROM ${FUNKER_BASE}"),
         (CLASSIC, "FROM funker-python"),
-        pytest.param({}, "FROM funker-python", marks=pytest.mark.release),
-        pytest.param({}, "FROM funker-node", marks=pytest.mark.release),
-        pytest.param(CLASSIC, "FROM funker-node", marks=pytest.mark.release),
-        pytest.param(CLASSIC, "ARG FUNKER_BASE\nFROM $FUNKER_BASE", marks=pytest.mark.release),
+        ({}, "FROM funker-node"),
     ],
 )
 def test_buildkit_and_the_classic_builder_build_a_function_from_a_git_repository(
@@ -235,19 +232,14 @@ def test_an_image_s_only_exposed_port_is_used(engine, funker, names, control_pla
             ["Dockerfile:2: step 2/2 of the build failed: exit code 7", "  | is ***\n"],
         ),
         ("EXPOSE 80 443", "", ["exposes the ports 80, 443", "`--port 80`"]),
-        *(
-            pytest.param(*case, marks=pytest.mark.release)
-            for case in [
-                ("EXPOSE 53/udp", "--build-arg A=1", ["exposes no TCP port", "has no `ARG A`"]),
-                ("RUN --mount=type=secret,id=t,required=true true", "", ["--build-secret id=t,"]),
-                ("RUN true", "--build-secret id=t,env=UNSET", ["the variable UNSET isn't set"]),
-                ("COPY nothing /", "", ['"/nothing" not found', "--dockerfile"]),
-                ("NONSENSE", "", ["Dockerfile:2: ", "unknown instruction: NONSENSE"]),
-                ("FROM 127.0.0.1:9/app", "", ["127.0.0.1:9/app", "docker login"]),
-                ("# syntax=127.0.0.1:9/dockerfile:1", "", ["Dockerfile:1: ", "Remove the line"]),
-                ("RUN true", "--target web", ["has no stage web", "Its stages are app."]),
-            ]
-        ),
+        ("EXPOSE 53/udp", "--build-arg A=1", ["exposes no TCP port", "has no `ARG A`"]),
+        ("RUN --mount=type=secret,id=t,required=true true", "", ["--build-secret id=t,"]),
+        ("RUN true", "--build-secret id=t,env=UNSET", ["the variable UNSET isn't set"]),
+        ("COPY nothing /", "", ['"/nothing" not found', "--dockerfile"]),
+        ("NONSENSE", "", ["Dockerfile:2: ", "unknown instruction: NONSENSE"]),
+        ("FROM 127.0.0.1:9/app", "", ["127.0.0.1:9/app", "docker login"]),
+        ("# syntax=127.0.0.1:9/dockerfile:1", "", ["Dockerfile:1: ", "Remove the line"]),
+        ("RUN true", "--target web", ["has no stage web", "Its stages are app."]),
     ],
 )
 def test_a_failed_build_names_its_cause(engine, funker, name, tmp_path, lines, options, expected):
@@ -262,7 +254,6 @@ def test_a_failed_build_names_its_cause(engine, funker, name, tmp_path, lines, o
     assert engine.images.list(f"funker/{name}/build") == []
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("buildx")
 @pytest.mark.parametrize("is_project", [False, True])
 def test_ctrl_c_stops_the_build(funker, name, control_plane, tmp_path, is_project):
@@ -298,7 +289,6 @@ def tls_port(tmp_path):
         proxy.kill()
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("buildx")
 @pytest.mark.parametrize("kind", ["ssh", "socket", "tls", "tls-variables"])
 def test_the_build_runs_on_the_selected_engine(engine, funker, name, tmp_path, kind, tls_port):

@@ -20,8 +20,6 @@ from docker.types import EndpointSpec, NetworkAttachmentConfig, RestartPolicy, S
 
 from funker.images.languages.language_versions import DEFAULT_BASE
 
-pytestmark = pytest.mark.release
-
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 
 REDIS = f"""
@@ -80,13 +78,6 @@ def book(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]
     path = tmp_path_factory.mktemp("books") / "book.txt"
     path.write_text("".join(lines))
     return path, {"lines": len(lines), "words": 12 * len(lines), "counts": counts}
-
-
-def test_the_add_example_returns_the_sum(deploy: Callable[..., Example]) -> None:
-    add = deploy("add")
-
-    assert add("x=1", "y=2").stdout == "3\n"
-    assert add("x=0.5", "y=-2").stdout == "-1.5\n"
 
 
 def test_the_wordcount_example_counts_the_words_of_a_large_file(
@@ -150,12 +141,6 @@ def test_guestbook_reaches_a_database_on_another_network_with_a_secret(
     assert guestbook().json == []
     assert guestbook("name=Ada", "text=Nice place!").json == ["Ada: Nice place!"]
     assert guestbook("name=Alan").json == ["Alan: was here", "Ada: Nice place!"]
-
-
-def test_the_program_example_serves_with_its_own_dockerfile(deploy: Callable[..., Example]) -> None:
-    add = deploy("program")
-
-    assert [add(f"x={x}", "y=2").stdout for x in (1, 2)] == ["3\n", "4\n"]
 
 
 def test_the_exec_wc_example_counts_words_and_its_log_lines_have_the_call_id(

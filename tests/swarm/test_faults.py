@@ -92,10 +92,7 @@ class Function:
 
 @pytest.fixture(
     scope="module",
-    params=[
-        pytest.param("direct", marks=pytest.mark.release),
-        pytest.param("routed", marks=pytest.mark.controller),
-    ],
+    params=["direct", pytest.param("routed", marks=pytest.mark.controller)],
 )
 def function(
     request: pytest.FixtureRequest, funker, engine: DockerClient, module_names: Names
@@ -144,7 +141,7 @@ def test_an_idempotent_call_is_retried_when_its_container_is_killed(
     assert call.result(timeout=STEP_TIMEOUT_S)["where"] != first[:12]
 
 
-@pytest.mark.parametrize("kind", ["container", pytest.param("command", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["container", "command"])
 def test_a_call_is_cancelled_when_its_caller_is_killed(
     function: Function, start_caller: Callable[..., Any], events: Events, kind: str
 ) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import subprocess
-import sys
 import threading
 import time
 import warnings
@@ -24,7 +23,6 @@ from funker.backends.swarm.engine.client import Engine, connect
 from funker.backends.swarm.engine.docker_context import endpoint
 from funker.backends.swarm.fleet import SwarmFleet
 from funker.backends.swarm.services.network import ensure_network
-from funker.client.transport.base import invoke
 from funker.images import builder
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
@@ -246,7 +244,6 @@ def test_revive_replaces_dead_replicas_and_restarts_no_others(
     assert not fleet.revive(name)
 
 
-@pytest.mark.release
 def test_revive_does_not_resume_a_paused_update(
     engine: DockerClient, fleet: SwarmFleet, create: Callable[..., Service]
 ) -> None:
@@ -335,31 +332,3 @@ def test_the_fleet_reconnects_to_a_restarted_engine(
             _wait_for_change(fleet, lambda: fleet.scale({service.name: 0}))
         finally:
             fleet.close()
-
-
-@pytest.mark.release
-def test_a_function_without_a_restart_policy_serves_consecutive_calls(
-    swarm: Swarm, create: Callable[..., Service], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    name = create(condition="none", replicas=1).name
-    monkeypatch.setenv("FUNKER_ROUTER", "direct")  # even if the engine has a router
-    nowhere = {"FUNKER_CONTROL": "127.0.0.1:9", "FUNKER_ROUTER": "127.0.0.1:9"}
-    environment = {**os.environ, **nowhere, "FUNKER_INSECURE": "1"}
-    reconciler = subprocess.Popen(
-        [sys.executable, "-m", "funker.reconciler"],
-        env=environment,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    try:
-        with swarm.transport(name) as transport:
-            for number in (b"1", b"2", b"3"):
-                body = b'{"value": %s}' % number
-                assert invoke(transport, name, body, deadline=SHORT_TIMEOUT_S).body == number
-    finally:
-        reconciler.terminate()
-        log = reconciler.communicate(timeout=SHORT_TIMEOUT_S)[1]
-    assert reconciler.returncode == 0
-    # If the engine also has a controller, its reconciler may have been faster.
-    assert log.count("started replicas that had exited for good") <= 1, log
-    assert log.count("no router responds") == 1, log

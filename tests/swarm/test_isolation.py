@@ -98,7 +98,6 @@ def test_a_destructive_call_does_not_affect_the_replica_or_later_calls(
     assert before == after, "another container, or other processes"
 
 
-@pytest.mark.release
 def test_calls_can_use_process_pools_shared_memory_and_a_volume(
     deployed: Callable[..., Call], module_names: Callable[..., str]
 ) -> None:

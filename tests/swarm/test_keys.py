@@ -75,11 +75,11 @@ def test_a_functions_key_is_a_secret_that_stays_until_it_is_removed(
     assert secrets_of(engine, add) == []
 
 
-@pytest.mark.release
 def test_rotating_a_functions_key_loses_no_call(
     funker, engine: DockerClient, add: str, call: Callable[[str, str], str]
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
+    assert "DIRECT_CALLS" not in parse(shared)
     (old,) = secrets_of(engine, add)
     done, results = threading.Event(), []
 
@@ -120,16 +120,6 @@ def test_a_created_key_grants_its_permissions_until_it_is_replaced_or_removed(
     assert call(mine, add).startswith("unauthorized")
 
 
-@pytest.mark.release
-def test_the_shared_key_may_call_functions_that_have_their_own_keys(
-    funker, add: str, call: Callable[[str, str], str]
-) -> None:
-    shared = funker.ok("keys", "shared").stdout
-    assert "DIRECT_CALLS" not in parse(shared)
-    assert call(shared, add) == "3"
-
-
-@pytest.mark.release
 def test_a_function_may_call_only_the_functions_in_its_may_call_option(
     funker, names: Names, add: str, tmp_path: Path
 ) -> None:

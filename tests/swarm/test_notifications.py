@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
 from docker import DockerClient
 
 from funker.backends.labelled_store import ALERTS_LABEL
@@ -20,7 +19,6 @@ if TYPE_CHECKING:
     from tests.command_line import Funker
 
 
-@pytest.mark.release
 def test_a_failed_run_is_reported_and_the_urls_stay_secret(
     funker: Funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:

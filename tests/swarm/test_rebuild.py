@@ -14,7 +14,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.runtime import current_version, runtime_files
 from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
 
-pytestmark = [pytest.mark.swarm, pytest.mark.release, pytest.mark.usefixtures("control_plane")]
+pytestmark = pytest.mark.usefixtures("control_plane")
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 HANDLER = """\

@@ -24,8 +24,6 @@ from funker.images.registry import PushError, push
 from tests.command_line import Funker
 from tests.ports import free_port
 
-pytestmark = pytest.mark.release
-
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 
 #: The password `secret`, as htpasswd stores it.

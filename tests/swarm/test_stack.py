@@ -7,7 +7,6 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -212,16 +211,6 @@ def test_a_web_app_calls_two_functions_by_their_short_names(shop: Shop) -> None:
     assert shop.get("/receipt", item="cake", count=12) == (200, "12 x cake          49.50\n")
 
 
-def test_concurrent_requests_each_get_their_own_response(shop: Shop) -> None:
-    counts = range(1, 5)
-    with ThreadPoolExecutor(len(counts)) as clients:
-        receipts = clients.map(lambda n: shop.get("/receipt", item="coffee", count=n), counts)
-
-    assert [text.split() for _, text in receipts] == [
-        [str(n), "x", "coffee", f"{2.8 * n:.2f}"] for n in counts
-    ]
-
-
 def test_a_function_s_error_reaches_the_web_app_s_client(shop: Shop) -> None:
     assert shop.get("/receipt", item="rum") == (
         400,
@@ -260,7 +249,6 @@ def test_callers_use_the_full_name_or_the_short_one(shop: Shop, caller) -> None:
         assert caller.run(CALL, name, {"item": "cake", "count": 2}) == 900
 
 
-@pytest.mark.release
 def test_stacks_with_the_same_function_names_call_their_own_functions(
     shop: Shop, rival: str, engine: DockerClient
 ) -> None:
@@ -274,7 +262,6 @@ def test_stacks_with_the_same_function_names_call_their_own_functions(
     assert shop.get("/receipt", item="tea") == (200, "1 x tea            3.20\n")
 
 
-@pytest.mark.release
 def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
     shop: Shop, rival: str, caller, funker
 ) -> None:

@@ -58,7 +58,6 @@ def test_wider_access_waits_for_the_old_replicas(stack):
         app.until_settled(2, is_wide=True)
 
 
-@pytest.mark.release
 def test_an_automatic_rollback_keeps_the_narrower_access(stack, engine, funker):
     app, deploy = stack
     deploy(1, "wide")

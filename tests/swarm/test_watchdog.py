@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import pytest
 from docker import DockerClient
 
 from funker.images import builder
@@ -46,7 +45,6 @@ def watchdog_image(engine: DockerClient, name: str) -> str:
     return image
 
 
-@pytest.mark.release
 def test_an_openfaas_image_is_imported_deployed_and_called(
     funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:

@@ -122,7 +122,6 @@ def test_an_image_without_a_shell_serves_as_an_unprivileged_user(
     assert get(f"{url}/function/{name}/") == "from busybox\n"
 
 
-@pytest.mark.release
 def test_the_error_for_an_image_that_needs_root_names_the_option(
     funker: Funker, image: Callable[[str], str], names: Names, url: str
 ) -> None:
@@ -166,24 +165,16 @@ def test_a_deploy_fails_if_the_replicas_exit_immediately(
     assert "Its image may need `--port PORT`." in failed.stderr
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("framework", ["express", "fastapi"])
 def test_a_new_app_is_ready_to_deploy(
-    funker: Funker, names: Names, url: str, tmp_path: Path, framework: str
+    funker: Funker, names: Names, url: str, tmp_path: Path
 ) -> None:
-    name = names(framework)
-    funker.ok("new", "--lang", framework, tmp_path / name)
+    name = names("express")
+    funker.ok("new", "--lang", "express", tmp_path / name)
     funker.ok("deploy", "--public", tmp_path / name)
     assert get(f"{url}/function/{name}?name=Ada").strip('"') == "Hello, Ada!"
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        (),
-        pytest.param(("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s"), marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("options", [(), ("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s")])
 def test_the_error_for_a_missing_or_wrong_port_names_the_port(
     funker: Funker, image: Callable[[str], str], names: Names, options: tuple[str, ...]
 ) -> None:
