@@ -186,6 +186,11 @@ def test_a_job_resumes_in_a_new_container_without_repeating_its_step(
 def test_labels_make_an_ordinary_service_sleep_until_a_proxy_sends_a_request(
     engine: DockerClient, url: str, name: str
 ) -> None:
+    check_service_sleeps_and_wakes(engine, name)
+
+
+def check_service_sleeps_and_wakes(engine: DockerClient, name: str) -> None:
+    """Create a service with Funker's labels, wait until it sleeps, and send it a request."""
     # By its ID, or the engine would try to pull it.
     base = engine.images.get(os.environ.get("FUNKER_BASE") or DEFAULT_BASE).id
     labels = {
