@@ -53,10 +53,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             for candidate in runtimes
             if not candidate.required_tests or test in candidate.required_tests
         ]
-        params = [
-            pytest.param(candidate, id=candidate.id, marks=candidate.marks)
-            for candidate in runtimes
-        ]
+        params = [pytest.param(candidate, id=candidate.id) for candidate in runtimes]
         metafunc.parametrize("runtime", params, indirect=True, scope="session")
 
 

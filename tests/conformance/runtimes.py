@@ -12,8 +12,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parents[2]
 HANDLERS_DIR = Path(__file__).parent / "acts"
 
@@ -46,8 +44,6 @@ class Runtime:
     exit_error_code: str = "function_crashed"
     #: An exit with status 0 before the result is an error.
     early_exit_is_a_crash: bool = True
-    #: Marks for each test of this runtime.
-    marks: tuple[pytest.MarkDecorator, ...] = ()
     #: The tests to pass; none: all tests.
     required_tests: frozenset[str] = frozenset()
 
@@ -161,15 +157,34 @@ def _service() -> Runtime:
     )
 
 
+#: For a language and an isolation that both pass all tests in other entries. These tests show how
+#: the handler's process starts, gets its body, reports and ends.
+_COMBINATION_TESTS = frozenset(
+    {
+        "test_a_body_and_a_result_of_64_mib_arrive_unchanged",
+        "test_a_request_body_can_be_uploaded_in_chunks",
+        "test_each_chunk_is_sent_as_soon_as_it_is_yielded",
+        "test_each_line_of_the_log_names_its_call",
+        "test_ulimits_apply_to_the_handler_s_process",
+        "test_callers_get_init_failed_if_the_handler_cannot_be_loaded",
+        "test_a_crash_is_reported_with_the_end_of_the_output",
+        "test_a_call_that_takes_too_long_is_killed",
+        "test_cancel_stops_the_call_and_what_it_started",
+        "test_each_call_has_a_process_of_its_own",
+        "test_concurrent_calls_are_limited_by_the_slots",
+        "test_a_call_s_scratch_directory_is_removed_after_the_call",
+        "test_a_daemon_started_by_a_call_is_killed_after_the_call",
+    }
+)
+
 RUNTIMES = [
     _python("container"),
     _python("process"),
     _python("none"),
     _exec("container"),
-    # Other entries cover these isolations and languages, but not their combination.
-    replace(_exec("process"), marks=(pytest.mark.release,)),
-    replace(_node("container"), marks=(pytest.mark.release,)),
-    replace(_node("process"), marks=(pytest.mark.release,)),
+    replace(_exec("process"), required_tests=_COMBINATION_TESTS),
+    replace(_node("container"), required_tests=_COMBINATION_TESTS),
+    replace(_node("process"), required_tests=_COMBINATION_TESTS),
     _node("none"),
     _example(),
     _service(),

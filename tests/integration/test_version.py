@@ -100,7 +100,6 @@ def test_a_wheel_from_the_source_distribution_names_its_commit(clone, tmp_path):
     assert git(clone, "status", "--porcelain") == ""
 
 
-@pytest.mark.release
 def test_a_wheel_from_a_changed_clone_says_so_even_inside_another_repository(clone, tmp_path):
     commit = git(clone, "rev-parse", "HEAD")[:12]
     (clone / "README.md").write_text("Changed\n")

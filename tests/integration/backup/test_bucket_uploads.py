@@ -78,7 +78,6 @@ def test_a_fail_fast_upload_does_not_wait_for_an_outage_to_end(server):
         upload(server, fail_fast=True)
 
 
-@pytest.mark.release
 def test_an_upload_continues_after_an_outage(server):
     server.failures_left = 8
     upload(server)

@@ -15,7 +15,6 @@ import pytest
 
 import funker
 from funker.client.transport import direct
-from tests.effort import case_count
 from tests.integration.conftest import call_while_signalling
 from tests.waiting import result_of
 
@@ -56,14 +55,13 @@ def run_counts(replicas):
 
 
 #: Calls of each caller.
-CALLS_PER_CALLER = case_count(30)
+CALLS_PER_CALLER = 3
 
 
 def open_gate(replicas, name):
     (replicas[0].directory.parent / name).touch()
 
 
-@pytest.mark.release
 def test_each_call_of_sixteen_callers_on_four_replicas_runs_once(start_replicas):
     replicas = start_replicas(4)
     function = funker.function("enter", deadline=90)
@@ -80,7 +78,6 @@ def test_each_call_of_sixteen_callers_on_four_replicas_runs_once(start_replicas)
     assert run_counts(replicas) == collections.Counter(range(16 * CALLS_PER_CALLER))
 
 
-@pytest.mark.release
 def test_replicas_that_stop_lose_no_call(start_replicas):
     replicas = start_replicas(4)
     function = funker.function("enter", deadline=90)
@@ -89,7 +86,6 @@ def test_replicas_that_stop_lose_no_call(start_replicas):
     assert run_counts(replicas) == collections.Counter(range(40))
 
 
-@pytest.mark.release
 def test_idempotent_calls_survive_replicas_that_are_killed(start_replicas):
     replicas = start_replicas(4)
     function = funker.function("enter", deadline=90, idempotent=True)

@@ -398,7 +398,7 @@ calls([200])
 """
 
 
-@pytest.mark.parametrize("route", ["router", pytest.param("direct", marks=pytest.mark.release)])
+@pytest.mark.parametrize("route", ["router", "direct"])
 def test_a_forked_program_can_call_in_both_processes(start_replicas, router, start_program, route):
     if route == "router":
         router.start()

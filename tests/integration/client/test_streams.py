@@ -178,14 +178,7 @@ def test_a_dying_replica_ends_its_stream_with_an_error(start_replicas, router, t
     assert not caught.value.retry_safe
 
 
-@pytest.mark.parametrize(
-    "isolation",
-    [
-        "container",
-        pytest.param("process", marks=pytest.mark.release),
-        pytest.param("none", marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("isolation", ["container", "process", "none"])
 def test_files_of_any_size_can_be_sent_and_returned(start_replicas, router, tmp_path, isolation):
     router.start()
     echo = """

@@ -104,7 +104,6 @@ def test_a_rollback_is_confirmed_and_has_the_commit_of_the_restored_version(shop
     expect(notice).to_be_visible()
 
 
-@pytest.mark.release
 def test_a_restart_replaces_the_replicas(shop, open_dashboard):
     def replicas():
         return {task["replica"] for task in shop.machine.backend.inspect("shop")["tasks"]}

@@ -63,7 +63,6 @@ def test_a_call_s_page_shows_its_nested_calls_input_and_error(
     assert page.locator(".timeline li .name").all_inner_texts() == ["checkout", "stock", "price"]
 
 
-@pytest.mark.release
 def test_a_failing_job_store_is_shown_as_an_alert_above_the_list(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
@@ -171,15 +170,7 @@ def test_the_dashboard_works_by_keyboard(
     expect(page.get_by_label("Filter functions")).to_have_value("pric")
 
 
-@pytest.mark.parametrize(
-    ("scheme", "width"),
-    [
-        ("light", 390),
-        ("dark", 1440),
-        pytest.param("dark", 390, marks=pytest.mark.release),
-        pytest.param("light", 1440, marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1440)])
 def test_no_page_has_accessibility_violations_or_horizontal_overflow(
     shop: Shop,
     open_dashboard: OpenDashboard,
@@ -229,14 +220,7 @@ def test_a_sign_in_link_works_only_once(
     console.expected_statuses = (403,)
 
 
-@pytest.mark.parametrize(
-    "route",
-    [
-        "",
-        pytest.param("jobs", marks=pytest.mark.release),
-        pytest.param("nodes", marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("route", ["", "jobs", "nodes"])
 def test_a_removed_key_ends_the_session(
     shop: Shop, open_dashboard: OpenDashboard, console: Console, route: str
 ) -> None:

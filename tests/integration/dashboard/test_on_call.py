@@ -254,11 +254,11 @@ def test_a_cold_start_is_not_counted_as_the_app_s_run_time(
     assert call["run_ms"] < 1500 <= call["cold_ms"] <= call["queue_ms"]
 
 
-@pytest.mark.release  # waits for the end of the minute
 def test_the_time_breakdown_shows_cold_starts_and_suggests_a_minimum(
     shop: Shop, open_dashboard: OpenDashboard, token: str, cold_app_route: str
 ) -> None:
     page = open_dashboard(shop, token, cold_app_route)
+    # The breakdown appears at the end of the minute.
     expect(page.locator(".spent li").first).to_contain_text("Cold starts", timeout=120_000)
     expect(page.locator(".spent")).to_contain_text("--min 1 keeps one replica awake")
 

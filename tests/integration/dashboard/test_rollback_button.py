@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
 from playwright.sync_api import expect
 
 from tests.integration.dashboard.conftest import ALL_RIGHTS
 
 
-@pytest.mark.release
 def test_a_rollback_needs_remote_deploy_and_otherwise_its_command_is_shown(shop, open_dashboard):
     page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "function/price")
     page.get_by_role("button", name="Roll back to version 2").click()

@@ -12,8 +12,6 @@ from hashlib import sha256
 from http.client import HTTPResponse
 from pathlib import Path
 
-import pytest
-
 from funker.protocol.key_permissions import Key
 from tests.integration.client.conftest import RouterProcess
 from tests.integration.conftest import HandlerReports, SupervisedReplica
@@ -240,7 +238,6 @@ def test_clients_can_shorten_the_timeout(
     assert (response.status, response.json()["error"]) == (504, "deadline_exceeded")
 
 
-@pytest.mark.release
 def test_a_request_survives_a_router_restart(
     router: RouterProcess,
     gateway: Gateway,
@@ -337,7 +334,6 @@ def test_a_request_that_arrives_too_slowly_is_refused(
                     client.sendall(b"x" if begin else b"")
 
 
-@pytest.mark.release
 def test_an_upload_may_take_long_if_it_makes_progress(
     start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
@@ -352,7 +348,6 @@ def test_an_upload_may_take_long_if_it_makes_progress(
         assert _read_response_body(client) == b"30000"
 
 
-@pytest.mark.release
 def test_a_pipelined_request_does_not_time_out(
     start_gateway: Callable[..., Gateway],
     start_function: Callable[..., SupervisedReplica],
@@ -391,7 +386,6 @@ def test_urls_and_headers_may_contain_more_than_ascii(
             assert json.loads(_read_response_body(client)) == ["/%C3%A9", "José", "José"]
 
 
-@pytest.mark.release
 def test_a_connection_is_closed_if_its_client_does_not_read_the_response(
     start_gateway: Callable[..., Gateway], start_function: Callable[..., SupervisedReplica]
 ) -> None:
@@ -405,7 +399,6 @@ def test_a_connection_is_closed_if_its_client_does_not_read_the_response(
     assert len(gateway("/function/add").body) == 15_000_000
 
 
-@pytest.mark.release
 def test_the_number_of_connections_is_limited(start_gateway: Callable[..., Gateway]) -> None:
     gateway = start_gateway(**{"sockets.MAX_CONNECTIONS": 20})
     idle = [
@@ -432,7 +425,6 @@ def test_shutdown_waits_for_running_requests(
     gateway.stop()
 
 
-@pytest.mark.release
 def test_shutdown_ends_slow_requests_with_an_error(
     start_gateway: Callable[..., Gateway],
     start_function: Callable[..., SupervisedReplica],

@@ -21,7 +21,6 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     return [f"{home}/ld.so", "--library-path", f"{home}/lib", f"{home}/bin/python3", "-I"]
 
 
-@pytest.mark.release
 def test_the_directory_needs_no_other_program_or_library(python: list[str]) -> None:
     code = """
 import funker_runtime, http.client, json, sys, zmq

@@ -20,8 +20,6 @@ from tests.integration.input.bad_values import CONTENTS, TEXTS
 from tests.integration.input.conftest import CommandLine, Outcome, assert_none
 from tests.integration.local.conftest import Machine
 
-pytestmark = pytest.mark.release  # thousands of commands
-
 COMMANDS = command_tree.commands()
 #: Valid values of arguments, by metavar. Those of other required arguments are `add`.
 ARGUMENTS = {"SRC": "src", "NAME|PATH": "src", "NAME=N": "add=1", "FILE": "stack.yaml"}

@@ -84,7 +84,6 @@ def _variables(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(f"TEXT_{number}", text)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", FIELDS, ids=lambda path: ".".join(map(str, path)))
 def test_a_bad_value_in_a_project_is_accepted_or_gets_an_error_with_its_line(
     run: CommandLine, path: Field

@@ -28,7 +28,6 @@ def _controller_address(running_machine: Machine, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("_controller_address")
 def test_the_votes_and_report_examples_survive_a_database_outage(
     running_machine: Machine, postgres: Postgres
@@ -57,7 +56,6 @@ def test_the_votes_and_report_examples_survive_a_database_outage(
     assert [line.split() for line in report.splitlines()] == [["2", "cats"], ["1", "dogs"]]
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("_controller_address")
 def test_the_upload_example_publishes_to_three_functions(running_machine: Machine) -> None:
     files = [f"examples/upload/{name}.py" for name in ("digest", "preview", "totals")]

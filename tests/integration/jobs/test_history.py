@@ -9,8 +9,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from funker.deploy.keys import create_key
 from funker.jobs.history.records import CallHistoryStore, RouterProgress
 from funker.jobs.queue.store import Store
@@ -78,7 +76,6 @@ def test_the_record_of_a_call_outlives_router_replica_and_function(
     assert (missing.code, missing.stdout) == (127, "")
 
 
-@pytest.mark.release
 def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine: Machine) -> None:
     version = "import os\ndef handle(x=0): print('once more'); return [{}, x, os.environ['COLOUR']]"
     running_machine.deploy(version.format(1), "work", env={"COLOUR": "red"})
@@ -132,7 +129,6 @@ def test_callers_do_not_see_calls_of_functions_that_they_may_not_call(
         assert ("other" in seen.stdout) == ("work" not in words), seen.stderr
 
 
-@pytest.mark.release
 def test_without_the_job_service_the_router_s_history_remains(running_machine: Machine) -> None:
     running_machine.deploy(HANDLER, "work", isolation="process", slots=1)
     assert stored_calls(running_machine) == []  # connected to the router

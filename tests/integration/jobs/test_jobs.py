@@ -131,7 +131,6 @@ def handle(id, state, size, **_):
 """
 
 
-@pytest.mark.release
 def test_a_job_may_be_as_large_as_a_call(running_machine: Machine, runs_dir: Path) -> None:
     running_machine.deploy(LARGE, "large", isolation="process", slots=1)
     running_machine.deploy(
@@ -220,7 +219,6 @@ def test_invalid_commands_are_explained(running_machine: Machine, runs_dir: Path
         assert message in done.stderr
 
 
-@pytest.mark.release
 def test_a_running_job_survives_a_kill_of_the_job_service(
     running_machine: Machine, runs_dir: Path
 ) -> None:
@@ -249,7 +247,6 @@ def test_a_function_s_job_has_the_function_s_permissions(
         funker.submit("funker.fleet", do="ls")
 
 
-@pytest.mark.release
 def test_a_job_waits_until_the_router_knows_its_submitter(
     running_machine: Machine, runs_dir: Path
 ) -> None:
@@ -272,7 +269,6 @@ def test_a_job_waits_until_the_router_knows_its_submitter(
     assert job.result(WAIT_TIMEOUT_S) == 1
 
 
-@pytest.mark.release
 def test_each_acknowledged_job_ends_once_however_often_the_job_service_is_killed(
     running_machine: Machine, runs_dir: Path
 ) -> None:

@@ -41,10 +41,8 @@ def submit(runs_dir, function, label, gate="", **options):
     )
 
 
-@pytest.mark.parametrize("backlogs", [2, pytest.param(20, marks=pytest.mark.release)])
-def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(
-    running_machine, runs_dir, backlogs
-):
+def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(running_machine, runs_dir):
+    backlogs = 8  # enough to reveal a limit on open jobs that all functions share
     names = [f"import{number}" for number in range(backlogs)]
     for name in (*names, "mail"):
         running_machine.deploy(GATED, name, isolation="none", replicas=1, timeout=600)

@@ -47,7 +47,6 @@ def second_job_service(running_machine: Machine) -> Iterator[subprocess.Popen[by
     process.wait()
 
 
-@pytest.mark.release
 def test_each_job_runs_once_and_delivers_its_result_while_job_services_are_killed(
     running_machine: Machine, runs_dir: Path, second_job_service: subprocess.Popen[bytes]
 ) -> None:
@@ -77,7 +76,6 @@ def test_each_job_runs_once_and_delivers_its_result_while_job_services_are_kille
     assert owners > 1
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("second_job_service")
 def test_a_database_outage_longer_than_a_lease_neither_loses_nor_repeats_a_job(
     running_machine: Machine, runs_dir: Path, postgres: Postgres
@@ -98,7 +96,6 @@ def test_a_database_outage_longer_than_a_lease_neither_loses_nor_repeats_a_job(
     assert run_counts(runs_dir) == {str(n): 1 for n in (*range(30), 31)}
 
 
-@pytest.mark.release
 def test_no_job_runs_twice_if_routers_restart_during_a_database_outage(
     running_machine: Machine, runs_dir: Path, postgres: Postgres
 ) -> None:

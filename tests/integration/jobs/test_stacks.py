@@ -36,7 +36,6 @@ def _job_service(
         process.terminate()
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("_job_service")
 def test_a_job_keeps_the_function_of_its_caller_s_stack(
     router: RouterProcess, start_replica: Callable[..., Any], monkeypatch: pytest.MonkeyPatch

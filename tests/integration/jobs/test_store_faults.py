@@ -92,7 +92,6 @@ def test_many_jobs_due_at_once_need_no_directory_but_the_store_s(
         store.close()
 
 
-@pytest.mark.release
 def test_a_full_disk_refuses_new_jobs_and_loses_none(
     running_machine: Machine, runs_dir: Path
 ) -> None:
@@ -113,7 +112,6 @@ def test_a_full_disk_refuses_new_jobs_and_loses_none(
     assert run_counts(runs_dir) == {"1": 1, "2": 1, "4": 1}
 
 
-@pytest.mark.release
 def test_submitting_waits_while_the_database_is_read_only(
     running_machine: Machine, runs_dir: Path
 ) -> None:
@@ -132,7 +130,6 @@ def test_submitting_waits_while_the_database_is_read_only(
     assert run_counts(runs_dir) == {"1": 1, "3": 1, "4": 1}
 
 
-@pytest.mark.release
 def test_a_torn_write_loses_no_acknowledged_job(running_machine: Machine, runs_dir: Path) -> None:
     note = funker.function("note")
     jobs = [note.later(delay=3).submit(runs_dir=str(runs_dir), n=n) for n in range(20)]
@@ -144,7 +141,6 @@ def test_a_torn_write_loses_no_acknowledged_job(running_machine: Machine, runs_d
     assert run_counts(runs_dir) == {str(n): 1 for n in range(20)}
 
 
-@pytest.mark.release
 def test_setting_the_clock_back_delays_no_job(running_machine: Machine, runs_dir: Path) -> None:
     running_machine.down()
     an_hour_later = time.time() + 3600

@@ -96,15 +96,7 @@ VICTIMS = {
 }
 
 
-@pytest.mark.parametrize(
-    "victim",
-    [
-        "router",
-        "worker",
-        pytest.param("reconciler", marks=pytest.mark.release),
-        pytest.param("main", marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("victim", ["router", "worker", "reconciler", "main"])
 def test_the_next_call_succeeds_after_a_process_is_killed(running_machine, victim: str) -> None:
     running_machine.deploy(ADD)
     for number in range(3):
@@ -114,7 +106,6 @@ def test_the_next_call_succeeds_after_a_process_is_killed(running_machine, victi
     assert running_machine.is_clean()
 
 
-@pytest.mark.release
 def test_a_result_sent_just_before_the_router_died_delays_no_later_call(running_machine) -> None:
     """The only replica can't know that the caller has received the result."""
     running_machine.deploy(ADD)
@@ -142,7 +133,6 @@ def test_after_killing_all_processes_the_next_call_succeeds(running_machine) -> 
     assert running_machine.call(x=1, y=2) == 3
 
 
-@pytest.mark.release
 def test_after_killing_all_processes_down_cleans_up(running_machine) -> None:
     running_machine.deploy(ADD)
     running_machine.kill_all()
@@ -152,7 +142,6 @@ def test_after_killing_all_processes_down_cleans_up(running_machine) -> None:
     assert running_machine.down() == []
 
 
-@pytest.mark.release
 def test_without_the_agent_idle_replicas_and_the_router_exit(running_machine) -> None:
     running_machine.deploy(ADD, replicas=3)
     _kill(running_machine, _agent)
@@ -164,7 +153,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(running_machine) ->
     )
 
 
-@pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])
+@pytest.mark.parametrize("again", ["at once", "later"])
 def test_a_call_survives_a_kill_of_the_controller_and_runs_once(
     running_machine, again: str
 ) -> None:
@@ -193,7 +182,6 @@ def test_a_call_survives_a_kill_of_the_router(running_machine) -> None:
     assert runs.read_text() == "x"
 
 
-@pytest.mark.release
 def test_processes_of_a_handler_end_with_a_killed_replica(running_machine) -> None:
     running_machine.deploy(
         """
@@ -217,7 +205,6 @@ def test_processes_of_a_handler_end_with_a_killed_replica(running_machine) -> No
     assert isinstance(wait_for_result(), ReplicaLost)
 
 
-@pytest.mark.release
 def test_down_stops_the_processes_of_a_killed_controller(running_machine) -> None:
     running_machine.deploy(COUNTED)
     runs = running_machine.sources / "runs"
@@ -266,7 +253,6 @@ def _deploy_portable(machine) -> None:
     machine.deploy_source(source, "add")
 
 
-@pytest.mark.release
 def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_parents(
     running_machine,
 ) -> None:
@@ -286,7 +272,6 @@ def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_paren
     until(lambda: not running_machine.processes(), "the end of all processes")
 
 
-@pytest.mark.release
 def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(running_machine) -> None:
     _deploy_portable(running_machine)
     pid_file = running_machine.sources / "pids"

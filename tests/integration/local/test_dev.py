@@ -51,7 +51,6 @@ def test_an_edit_is_served_and_a_broken_edit_leaves_the_last_good_version(comman
     assert not [line for line in command.stderr.splitlines() if line.startswith("warning")]
 
 
-@pytest.mark.release
 def test_changes_of_ignored_files_have_no_effect(command, source):
     process = command.start("dev", source)
 
@@ -67,7 +66,6 @@ def test_changes_of_ignored_files_have_no_effect(command, source):
     assert command.stderr.count("word is up again") == 1
 
 
-@pytest.mark.release
 def test_a_source_that_starts_out_broken_serves_once_it_is_fixed(command):
     source = command.write("def handle(:\n", "word")
     process = command.spawn("dev", source)
@@ -81,7 +79,6 @@ def test_a_source_that_starts_out_broken_serves_once_it_is_fixed(command):
     assert command.wait_for_exit(process) == 130
 
 
-@pytest.mark.release
 def test_one_file_is_watched_though_editors_replace_it(command):
     file = command.write(_handler(1), file="one.py") / "one.py"
     process = command.start("dev", file)
@@ -96,7 +93,6 @@ def test_one_file_is_watched_though_editors_replace_it(command):
     assert command.wait_for_exit(process) == 130
 
 
-@pytest.mark.release
 def test_dev_uses_a_running_controller_and_leaves_it_unchanged(command, source):
     assert command.run("up", "--backend", "local").code == 0
     try:

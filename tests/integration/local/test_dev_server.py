@@ -149,7 +149,7 @@ def test_dev_runs_beside_the_deployed_functions_and_leaves_them_alone(machine, s
     assert (machine.backend.deployed(), machine.backend.keys()) == before
 
 
-@pytest.mark.parametrize("is_noticed", [True, pytest.param(False, marks=pytest.mark.release)])
+@pytest.mark.parametrize("is_noticed", [True, False])
 def test_a_deploy_during_dev_is_neither_overwritten_nor_removed(machine, shop, dev, is_noticed):
     machine.backend.up({"FUNKER_HTTP": str(free_port())})
     shop({"handler.py": GREET})

@@ -18,7 +18,6 @@ def call_fleet(machine: Machine, do: str, **fields):
     return machine.call("funker.fleet", do=do, **fields)
 
 
-@pytest.mark.release
 def test_without_remote_deploy_functions_can_be_listed_inspected_and_scaled_only(
     running_machine: Machine,
 ) -> None:

@@ -73,7 +73,6 @@ def test_ls_reports_an_unreachable_router(
     assert "`funker up`" in running_machine.funker("inspect", "add", "--backend", "local").stderr
 
 
-@pytest.mark.release
 def test_the_router_knows_whether_there_is_a_gateway(machine: Machine) -> None:
     def gateway_age_s():
         with machine.backend.controller() as controller:

@@ -350,7 +350,6 @@ def test_all_calls_of_a_burst_succeed(running_machine) -> None:
     assert [wait() for wait in waits] == list(range(1, 21))
 
 
-@pytest.mark.release
 def test_ls_warns_when_replica_starts_limit_the_throughput(machine) -> None:
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})  # one core starts few replicas
@@ -399,7 +398,6 @@ def test_the_command_of_a_dockerfile_is_run(running_machine) -> None:
     assert running_machine.call("upper") == "TO BE\n"
 
 
-@pytest.mark.release
 def test_the_example_with_a_requirement_runs(running_machine) -> None:
     running_machine.deploy_source(EXAMPLES / "thumbnail", "thumbnail")
     png = running_machine.call("thumbnail", (EXAMPLES / "thumbnail" / "picture.jpg").read_bytes())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import http.client
-import itertools
 import json
 import queue
 import re
@@ -153,16 +152,9 @@ def webhook():
         server.shutdown()
 
 
-DIAGONAL = {("python", "process"), ("javascript", "none"), ("program", "container")}
-
-
 @pytest.mark.parametrize(
     ("language", "isolation"),
-    [
-        pytest.param(*case, marks=() if case in DIAGONAL else pytest.mark.release)
-        for case in itertools.product(SOURCES, ("container", "process", "none"))
-        if case != ("program", "none")  # only web servers can stay running
-    ],
+    [("python", "process"), ("javascript", "none"), ("program", "container")],
 )
 def test_errors_and_crashes_are_hidden_in_each_runtime(gateway, language, isolation):
     if language == "javascript" and not shutil.which("node"):

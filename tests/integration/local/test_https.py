@@ -234,7 +234,6 @@ def test_without_caddy_the_error_says_how_to_install_it(machine: Machine, tmp_pa
     assert not machine.processes()
 
 
-@pytest.mark.release
 def test_a_browser_that_trusts_caddy_s_authority_opens_a_function(
     https: Https, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -98,7 +98,6 @@ def test_commonjs_exports_a_function_or_an_object(with_node, code: str) -> None:
     assert with_node.call("one") == 1
 
 
-@pytest.mark.release
 def test_without_node_on_path_the_node_version_of_the_images_is_installed(machine) -> None:
     programs = machine.sources / "programs"
     programs.mkdir()

@@ -107,7 +107,6 @@ def test_the_history_names_which_right_a_key_lacks(running_machine, tmp_path: Pa
     assert (counted.code, counted.stderr) == (0, "")
 
 
-@pytest.mark.release
 def test_keys_survive_the_controller(running_machine, tmp_path: Path) -> None:
     running_machine.deploy(ADD)
     shop = KeyHolder(
@@ -163,9 +162,7 @@ def _may_call(running_machine, name: str) -> bool:
         return False
 
 
-@pytest.mark.parametrize(
-    "isolation", ["container", pytest.param("process", marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize("isolation", ["container", "process"])
 def test_rotating_a_functions_key_loses_no_call(running_machine, isolation: str) -> None:
     running_machine.deploy(
         "import time\ndef handle(x, seconds=0): time.sleep(seconds); return x",

@@ -1,4 +1,4 @@
-"""The same calls to a function in each language, under each isolation."""
+"""The same calls to a function in each language."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,7 +19,7 @@ from tests.ports import free_port
 from tests.waiting import until
 
 SOURCES_DIR = Path(__file__).parent / "languages"
-#: The program that each language needs. `scripts/test release` installs the programs in Debian.
+#: The program that each language needs.
 PROGRAMS = {
     "python": "python3",
     "javascript": "node",
@@ -33,17 +32,21 @@ PROGRAMS = {
     "java": "javac",
     "rust": "cargo",
 }
-#: Languages with `--isolation none`: one process handles call after call.
-LONG_LIVED_LANGUAGES = ("python", "javascript", "typescript")
-#: What every test run tries. Other programs run the same code as Bash and Go, and TypeScript the
-#: same as JavaScript.
-ALWAYS = {
+#: Other programs run the same code of Funker as Bash and Go, and TypeScript the same as JavaScript.
+#: The other interpreters and compilers get `process`, because its sandbox could break them.
+ISOLATIONS = {
     "python": ("container", "process", "none"),
     "javascript": ("container", "none"),
     "typescript": ("container",),
     "bash": ("container", "process"),
+    "perl": ("process",),
+    "php": ("process",),
+    "ruby": ("process",),
     "go": ("container",),
+    "java": ("process",),
+    "rust": ("process",),
 }
+CASES = [(language, isolation) for language in PROGRAMS for isolation in ISOLATIONS[language]]
 
 
 @pytest.fixture(scope="module")
@@ -58,15 +61,7 @@ def machine() -> Iterator[Machine]:
         yield machine
 
 
-def _cases() -> Iterator[Any]:
-    for language in PROGRAMS:
-        for isolation in ("container", "process", "none"):
-            if isolation != "none" or language in LONG_LIVED_LANGUAGES:
-                marks = () if isolation in ALWAYS.get(language, ()) else pytest.mark.release
-                yield pytest.param((language, isolation), id=f"{language}-{isolation}", marks=marks)
-
-
-@pytest.fixture(scope="module", params=_cases())
+@pytest.fixture(scope="module", params=CASES, ids="-".join)
 def function(machine: Machine, request: pytest.FixtureRequest) -> Iterator[str]:
     """The function's name. Skips languages that aren't installed, but not in CI."""
     language, isolation = request.param

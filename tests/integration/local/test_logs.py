@@ -5,8 +5,6 @@ from __future__ import annotations
 import threading
 import time
 
-import pytest
-
 from funker.backends.local import controller_log
 from tests.waiting import until
 
@@ -63,7 +61,6 @@ def test_following_shows_new_lines(running_machine) -> None:
     assert seen.index("first") < seen.index("last")
 
 
-@pytest.mark.release
 def test_a_log_is_bounded(running_machine) -> None:
     running_machine.deploy("def handle(n): print(('x' * 1000 + chr(10)) * n)")
     for _ in range(10):

@@ -56,12 +56,12 @@ def write(root: Path, files: dict[str, Any]) -> None:
     [
         ("npm", "2.1.2"),
         ("yarn", "2.1.2"),
-        pytest.param("yarn-berry", "2.1.2", marks=pytest.mark.release),
-        pytest.param("yarn-3", "2.1.2", marks=pytest.mark.release),
-        pytest.param("pnpm", "2.1.2", marks=pytest.mark.release),
+        ("yarn-berry", "2.1.2"),
+        ("yarn-3", "2.1.2"),
+        ("pnpm", "2.1.2"),
         ("uv", ["12,345", "4.9.0"]),
-        pytest.param("poetry", ["12,345", "4.9.0"], marks=pytest.mark.release),
-        pytest.param("pipenv", ["12,345", "4.9.0"], marks=pytest.mark.release),
+        ("poetry", ["12,345", "4.9.0"]),
+        ("pipenv", ["12,345", "4.9.0"]),
     ],
 )
 def test_a_function_has_the_versions_of_its_lock_file(running_machine, tool: str, expected) -> None:
@@ -137,7 +137,7 @@ explicit = true
             "uv lock",
             "UV_INDEX_ACME",
         ),
-        pytest.param(
+        (
             """pyproject.toml
 [project]
 name = "f"
@@ -155,9 +155,8 @@ priority = "explicit"
 """,
             "uvx poetry lock",
             "POETRY_HTTP_BASIC_ACME",
-            marks=pytest.mark.release,
         ),
-        pytest.param(
+        (
             """Pipfile
 [[source]]
 name = "pypi"
@@ -173,7 +172,6 @@ acme-money = {version = "*", index = "acme"}
 """,
             "uvx pipenv lock",
             "ACME",
-            marks=pytest.mark.release,
         ),
     ],
     ids=["uv", "poetry", "pipenv"],
@@ -219,23 +217,20 @@ WORKSPACE = {
     ("manifest", "version", "more"),
     [
         ({"workspaces": ["packages/*"]}, "*", {}),
-        pytest.param(
+        (
             {"workspaces": ["packages/*"], "packageManager": "yarn@1.22.22"},
             "1.0.0",
             {},
-            marks=pytest.mark.release,
         ),
-        pytest.param(
+        (
             {"workspaces": ["packages/*"], "packageManager": "yarn@4.18.1"},
             "workspace:*",
             {},
-            marks=pytest.mark.release,
         ),
-        pytest.param(
+        (
             {},
             "workspace:*",
             {"pnpm-workspace.yaml": "packages:\n  - packages/*\n"},
-            marks=pytest.mark.release,
         ),
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
@@ -288,7 +283,7 @@ name = "money"
 
 @pytest.mark.parametrize(
     "how",
-    ["requirements.txt", pytest.param("pyproject.toml", marks=pytest.mark.release), "workspace"],
+    ["requirements.txt", "pyproject.toml", "workspace"],
 )
 def test_a_python_package_beside_the_function_s_directory_belongs_to_it(
     running_machine, how: str

@@ -86,7 +86,6 @@ def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(
     assert running_machine.call(name="you")[0] == "Hello you"
 
 
-@pytest.mark.release
 def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(running_machine) -> None:
     source = _source(running_machine)
     (source / "requirements.txt").write_text("-r lists/more.txt\n")
@@ -107,7 +106,6 @@ def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(running_
     assert running_machine.call(name="you")[0] == "-e stays"
 
 
-@pytest.mark.release
 def test_missing_requirements_are_installed_again(running_machine) -> None:
     running_machine.deploy_source(_source(running_machine))
     _, prefix = running_machine.call(name="you")
@@ -119,7 +117,6 @@ def test_missing_requirements_are_installed_again(running_machine) -> None:
     ]
 
 
-@pytest.mark.release
 def test_a_changed_requirement_is_installed_again(running_machine) -> None:
     running_machine.deploy_source(_source(running_machine))
     first = running_machine.call(name="you")
@@ -129,7 +126,6 @@ def test_a_changed_requirement_is_installed_again(running_machine) -> None:
     assert second[1] != first[1]
 
 
-@pytest.mark.release
 def test_two_deploys_at_once_install_once(running_machine) -> None:
     source = _source(running_machine, "Hello both")
     errors: list[BaseException] = []
@@ -157,7 +153,6 @@ def test_the_error_of_a_failed_installation_has_pips_output(machine) -> None:
     machine.write(HANDLER, requirements_txt="")
 
 
-@pytest.mark.release
 def test_an_incomplete_environment_is_created_again(running_machine) -> None:
     source = _source(running_machine)
     running_machine.deploy_source(source)

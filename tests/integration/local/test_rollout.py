@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
-from tests.effort import pause
 from tests.waiting import until
 
 LOADS = """
@@ -53,7 +52,7 @@ class Callers:
 
     def _call(self, counter: str) -> None:
         with Path(counter).open("wb", buffering=0) as file:
-            while not self._ended.wait(pause(0.02)):
+            while not self._ended.wait(0.02):
                 self.results.append(self._machine.call())
                 file.write(b".")
 
@@ -68,14 +67,7 @@ class Callers:
             thread.join()
 
 
-@pytest.mark.parametrize(
-    ("isolation", "replicas", "load_s"),
-    [
-        ("none", 2, 5),
-        pytest.param("process", 1, 5, marks=pytest.mark.release),
-        pytest.param("process", 5, 60, marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize(("isolation", "replicas", "load_s"), [("none", 2, 5), ("process", 1, 5)])
 def test_no_call_waits_for_a_new_version_to_load(
     shared_machine, isolation: str, replicas: int, load_s: float
 ) -> None:

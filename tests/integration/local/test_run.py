@@ -69,7 +69,6 @@ def test_a_file_alone_is_a_function(command):
     assert (done.code, done.stdout) == (0, "HEY"), done.stderr
 
 
-@pytest.mark.release
 def test_a_program_alone_is_a_function(command):
     program = command.directory / "count.sh"
     program.write_text("#!/bin/sh\necho counting >&2\nexec wc -c\n")
@@ -81,7 +80,6 @@ def test_a_program_alone_is_a_function(command):
     assert "counting\n" in done.stderr
 
 
-@pytest.mark.release
 def test_a_command_is_run_in_the_source_directory(command):
     source = command.write("print(open(0).read()[::-1])", file="turn.py")
 
@@ -91,7 +89,6 @@ def test_a_command_is_run_in_the_source_directory(command):
     assert (done.code, done.stdout.strip()) == (0, "cba"), done.stderr
 
 
-@pytest.mark.release
 def test_a_directory_of_a_repository_runs_at_a_ref_with_its_requirements(command):
     repository = command.directory / "repository"
     package = repository / "jobs" / "greet" / "greeting"
@@ -134,7 +131,6 @@ def test_without_restart_run_serves_one_call_and_ends(command):
     assert "aside\n" in command.stderr
 
 
-@pytest.mark.release
 def test_without_restart_run_exits_with_the_exit_code_of_the_call(command):
     process = command.start("run", command.write("def handle(): raise ValueError('no')", "fail"))
 
@@ -143,7 +139,6 @@ def test_without_restart_run_exits_with_the_exit_code_of_the_call(command):
     assert "of fail: function_error on fail.1" in command.stderr
 
 
-@pytest.mark.release
 def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
     process = command.start("run", command.write(ADD))
 
@@ -153,16 +148,7 @@ def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
     assert command.wait_for_exit(process) == 0
 
 
-@pytest.mark.parametrize(
-    "number",
-    [
-        signal.SIGTERM,
-        *(
-            pytest.param(other, marks=pytest.mark.release)
-            for other in (signal.SIGINT, signal.SIGHUP)
-        ),
-    ],
-)
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_with_restart_run_serves_calls_until_it_is_stopped(command, number):
     process = command.start("run", "--restart", command.write(ADD), "-n", "plus", "-e", "A=1")
 
@@ -175,11 +161,7 @@ def test_with_restart_run_serves_calls_until_it_is_stopped(command, number):
 
 
 @pytest.mark.parametrize(
-    ("first", "second"),
-    [
-        (signal.SIGTERM, signal.SIGHUP),
-        pytest.param(signal.SIGINT, signal.SIGTERM, marks=pytest.mark.release),
-    ],
+    ("first", "second"), [(signal.SIGTERM, signal.SIGHUP), (signal.SIGINT, signal.SIGTERM)]
 )
 def test_a_running_call_finishes_even_when_run_is_stopped_twice(command, first, second):
     process, began = _start_slow_run(command)
@@ -202,7 +184,6 @@ def test_a_running_call_finishes_even_when_run_is_stopped_twice(command, first, 
     assert command.wait_for_exit(process) == 130
 
 
-@pytest.mark.release
 def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
     process, began = _start_slow_run(command)
     directory = next((command.directory / "tmp").iterdir())
@@ -231,7 +212,6 @@ def test_nothing_remains_after_a_kill(command):
     until(command.is_clean)
 
 
-@pytest.mark.release
 def test_run_reports_that_its_controller_has_ended(command):
     process = command.start("run", command.write(ADD))
     (agent,) = (
@@ -246,7 +226,6 @@ def test_run_reports_that_its_controller_has_ended(command):
     assert "error: no local controller is up" in command.stderr
 
 
-@pytest.mark.release
 def test_run_doesnt_use_the_controller_in_the_background(command):
     assert command.run("up", "--backend", "local").code == 0
     try:

@@ -63,7 +63,6 @@ def monitor() -> Iterator[Monitor]:
         yield Monitor(machine, port, key["token"])
 
 
-@pytest.mark.release
 def test_a_full_disk_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     machine.deploy(ADD, isolation="process")
@@ -78,7 +77,6 @@ def test_a_full_disk_is_reported(monitor: Monitor) -> None:
     assert monitor.metrics() == ""
 
 
-@pytest.mark.release
 def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_path: Path) -> None:
     if os.geteuid() != 0:
         pytest.skip("only root may mount")
@@ -104,7 +102,6 @@ def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_pa
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
-@pytest.mark.release
 def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
@@ -117,7 +114,6 @@ def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> Non
     until(lambda: message not in monitor.ls(), "the end")
 
 
-@pytest.mark.release
 def test_jobs_that_are_due_and_don_t_start_are_reported(monitor: Monitor) -> None:
     """Running jobs take all the memory that one function's jobs may have."""
     machine = monitor.machine
@@ -188,7 +184,6 @@ def test_a_deadlock_between_functions_is_reported(monitor: Monitor) -> None:
         machine.backend.remove(name)
 
 
-@pytest.mark.release
 def test_an_unresponsive_job_service_is_reported_but_a_restarted_one_is_not(
     monitor: Monitor,
 ) -> None:
@@ -207,7 +202,6 @@ def test_an_unresponsive_job_service_is_reported_but_a_restarted_one_is_not(
     until(lambda: monitor.metrics() == "", "the end")
 
 
-@pytest.mark.release
 def test_a_job_service_that_cannot_start_is_reported(monitor: Monitor) -> None:
     machine = monitor.machine
     # Also the write-ahead log, from which SQLite would restore the file's first page.

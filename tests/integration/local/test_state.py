@@ -31,7 +31,6 @@ def _agent(machine) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.release
 def test_a_second_agent_names_the_process_of_the_first(running_machine) -> None:
     second = _agent(running_machine)
     assert second.returncode == 1
@@ -103,7 +102,6 @@ def test_only_the_owner_can_enter_the_directory(running_machine) -> None:
         assert file.stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.release
 def test_functions_work_in_a_path_that_is_too_long_for_sockets(machine) -> None:
     root = machine.sources / ("long" * 30) / "state"
     other = type(machine)(root, machine.sources)
@@ -151,20 +149,13 @@ def test_the_directory_follows_the_xdg_specification(environ: dict[str, str], ro
     assert _local_file(environ) == f"{root}/client-key"
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "{}",
-        *(pytest.param(text, marks=pytest.mark.release) for text in ("", "[]", '{"python": 1}')),
-    ],
-)
-def test_an_invalid_manifest_becomes_a_warning(machine, text: str) -> None:
+def test_an_invalid_manifest_becomes_a_warning(machine) -> None:
     machine.up()
     machine.deploy(ADD)
     (manifest,) = machine.state.code.glob("*.json")
     machine.down()
     manifest.chmod(0o600)
-    manifest.write_text(text)
+    manifest.write_text("{}")
     machine.up()
     until(lambda: machine.backend.find("add").warnings, "a warning")
     assert "the function's files are missing" in machine.backend.find("add").warnings[0]

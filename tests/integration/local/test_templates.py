@@ -1,4 +1,4 @@
-"""Each template goes through the commands of a first day, alone and inside a project."""
+"""Each template goes through the commands of a first day, alone or inside a project."""
 
 import json
 import os
@@ -68,8 +68,8 @@ DEBIAN_LIBRARIES = {
 }
 #: Settings in which a temporary function differs by design.
 TEMPORARY = ("labels", "watch", "scale")
-#: The cases of every run. `scripts/test release` has the others.
-ALWAYS = {("fastapi", "alone"), ("python", "project"), ("javascript", "project")}
+#: The templates that are tried inside a project. The layout is handled alike for all languages.
+IN_A_PROJECT = ("express", "go", "javascript", "python", "ruby")
 
 
 def test_the_table_has_every_template():
@@ -78,12 +78,7 @@ def test_the_table_has_every_template():
 
 @pytest.mark.parametrize(
     ("language", "layout"),
-    [
-        pytest.param(*case, marks=() if case in ALWAYS else pytest.mark.release)
-        for case in (
-            (language, layout) for language in TEMPLATES for layout in ("alone", "project")
-        )
-    ],
+    [(language, "project" if language in IN_A_PROJECT else "alone") for language in TEMPLATES],
 )
 def test_from_a_template_to_a_second_deploy(machine, language, layout):
     template = TEMPLATES[language]

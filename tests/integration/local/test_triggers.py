@@ -136,7 +136,6 @@ def test_an_event_over_http_outlasts_a_crash_of_the_job_service(machine: Machine
     assert len(jobs_of(machine, "bill")) == 2
 
 
-@pytest.mark.release
 def test_each_schedule_tick_runs_once_across_a_kill_of_the_job_service(
     running_machine: Machine,
 ) -> None:

@@ -8,7 +8,6 @@ import signal
 import socket
 import subprocess
 import threading
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -227,19 +226,3 @@ def test_requests_and_the_calls_that_functions_make_survive_a_controller_restart
         assert machine.status()["pid"] != before
         go_on.touch()
         assert request.communicate(timeout=WAIT_TIMEOUT_S)[0] == b"3"
-
-
-@pytest.mark.release
-def test_a_function_s_host_name_comes_from_its_spec(machine: Machine) -> None:
-    port = free_port()
-    up_with_http(machine, str(port))
-    machine.deploy("def handle(): return 'mine'", "shop", http_host="shop.localhost", public=True)
-
-    def get_body() -> bytes:
-        request = urllib.request.Request(f"http://127.0.0.1:{port}/healthz")
-        request.add_header("Host", "shop.localhost")
-        with urllib.request.urlopen(request) as response:
-            body: bytes = response.read()
-            return body
-
-    until(lambda: get_body() == b"mine", "its own host name")

@@ -144,7 +144,6 @@ def test_a_paused_controller_sends_nothing(machine: Machine, server: Webhook) ->
     until(lambda: server.heartbeats, "the heartbeat")
 
 
-@pytest.mark.release
 def test_problems_are_reported_once_across_restarts_and_outages(
     machine: Machine, server: Webhook
 ) -> None:
@@ -207,7 +206,6 @@ def test_problems_are_reported_once_across_restarts_and_outages(
     assert SECRET.encode() not in machine.backend.notification_state()
 
 
-@pytest.mark.release
 def test_the_reconciler_reports_a_failed_run_although_it_is_killed(
     machine: Machine, server: Webhook
 ) -> None:

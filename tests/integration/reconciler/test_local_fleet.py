@@ -48,7 +48,6 @@ def test_a_removed_key_wakes_the_reconciler(machine: Machine) -> None:
     result_of(lambda: fleet.wait(NEVER_S))
 
 
-@pytest.mark.release
 def test_two_hundred_functions_scaled_to_zero_use_almost_no_cpu(machine: Machine) -> None:
     template = machine.state.record("add")
     assert template is not None

@@ -428,7 +428,6 @@ async def test_a_manual_replica_count_is_reverted_and_a_failure_to_scale_is_logg
     assert [replicas for _, replicas in fleet.scaled] == [2, 4]
 
 
-@pytest.mark.release
 async def test_a_dead_router_is_reported_once_and_the_next_one_gets_everything(
     reconciler_log, router, fleet
 ):
@@ -508,7 +507,6 @@ def start_reconciler(router, environment):
         process.communicate()
 
 
-@pytest.mark.release
 def test_a_missing_engine_is_reported_and_the_loop_goes_on(start_reconciler):
     process = start_reconciler()
     assert process.stderr.readline() == "funker-reconciler: started\n"

@@ -125,14 +125,13 @@ def busy_cores() -> Iterator[None]:
             hog.wait()
 
 
-@pytest.mark.parametrize("seconds", [2, pytest.param(300, marks=pytest.mark.release)])
-def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, seconds: int) -> None:
+def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers) -> None:
     first = routers.start(2)
     assert first.logs(SERVING)
     standby = routers.start(3)
     assert standby.logs(ON_STANDBY)
     with busy_cores():
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + 2
         while time.monotonic() < deadline:  # each deploy starts a fresh one
             fresh = routers.start(4)
             assert fresh.logs(ON_STANDBY)

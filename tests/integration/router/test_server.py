@@ -245,9 +245,7 @@ def test_a_call_with_the_wrong_key_ends_at_once(router, start_replicas, tmp_path
 # A router that dies
 
 
-@pytest.mark.parametrize(
-    "number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_router_restart_neither_loses_nor_repeats_a_call(
     start_replicas, router, reports, threads, monkeypatch, number
 ):
@@ -274,7 +272,6 @@ def test_a_router_restart_neither_loses_nor_repeats_a_call(
     assert run_counts(replicas) == once_each(range(12))
 
 
-@pytest.mark.release
 def test_a_router_that_dies_again_and_again_loses_no_call(start_replicas, router, threads):
     replicas = start_replicas(3)
     calls = [threads.submit(work(), n=n) for n in range(30)]
@@ -336,7 +333,7 @@ def test_many_replicas_that_are_disconnected_are_skipped(start_replicas, router)
     assert run_counts(calling) == {1: 1}
 
 
-@pytest.mark.parametrize("idempotent", [False, pytest.param(True, marks=pytest.mark.release)])
+@pytest.mark.parametrize("idempotent", [False, True])
 def test_a_replica_that_is_killed_with_its_call_is_lost(
     start_replicas, router, reports, threads, idempotent
 ):
@@ -361,7 +358,6 @@ def test_a_replica_that_is_killed_with_its_call_is_lost(
         assert run_counts(replicas) == {1: 1}
 
 
-@pytest.mark.release
 def test_replicas_that_get_sigterm_lose_no_call(start_replicas):
     replicas = start_replicas(3)
     assert call_while_signalling(replicas, signal.SIGTERM, lambda n: work()(n=n)) == list(range(40))
@@ -474,7 +470,6 @@ def test_an_invalid_message_of_a_replica_gets_an_error_and_does_not_reach_the_ca
     assert caller.receive(Accept, Result, Error) == Result(id=id, body=b"right")
 
 
-@pytest.mark.release
 def test_waiting_calls_with_large_bodies_are_limited_and_block_no_other_call(tmp_path, environment):
     number, body = 1000, os.urandom(128 << 10)
     limit = (2 * number - 1) * (len(body) + 200)  # a queue may use as much as is left
@@ -556,7 +551,6 @@ def test_a_client_acknowledges_its_result_before_closing(start_replicas, router)
         assert replica.next_exit().status == 0
 
 
-@pytest.mark.release
 def test_a_stalled_reader_blocks_no_other_caller_and_gets_its_result(
     start_replicas, router, reports, caller
 ):
@@ -575,7 +569,6 @@ def test_a_stalled_reader_blocks_no_other_caller_and_gets_its_result(
     assert run_counts(replicas) == once_each(range(1, n))
 
 
-@pytest.mark.release
 def test_a_stalled_callers_queued_call_waits_for_the_caller(
     start_replicas, router, reports, caller
 ):

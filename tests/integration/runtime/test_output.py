@@ -77,7 +77,6 @@ def test_the_error_has_the_tail_of_the_output_even_with_invalid_bytes(start_repl
     assert b"\xff\xfe\x00" in (replica.directory / "stderr").read_bytes()
 
 
-@pytest.mark.release
 def test_fifty_megabytes_of_output_are_logged_completely(start_replica):
     replica = start_replica(
         """
