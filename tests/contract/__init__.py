@@ -1,4 +1,1 @@
-"""Tests of the behaviour that all backends share.
-
-A package, so that pytest starts each backend only once for all files.
-"""
+"""Tests of the behaviour that all backends share."""

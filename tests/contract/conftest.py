@@ -1,4 +1,4 @@
-"""The backends under test. Each test runs on all backends and expects the same behaviour.
+"""The backends under test, which have the same behaviour. `tests.backend_cases` chooses them.
 
 The local backend has its own state directory. The swarm backend uses the engine of the environment,
 which scripts/test sets. Without an engine, the tests on the swarm are skipped, or fail with
@@ -32,6 +32,7 @@ from funker.images.source.reader import read_source
 from funker.protocol import errors
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
+from tests.backend_cases import local, on_backends, swarm
 from tests.swarm import kept_controller
 
 ACTS = Path(__file__).parent / "acts"
@@ -39,9 +40,12 @@ ACTS = Path(__file__).parent / "acts"
 STEP_TIMEOUT_S = 60.0
 #: Part of the name of each function in this run.
 RUN = secrets.token_hex(3)
-
-#: The swarm comes last, so that a missing engine is reported after all other tests.
-BACKENDS = ["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])]
+ISOLATIONS = ("container", "process", "none")
+#: Runs a test with the fixture `function` in each isolation locally, and in one on a swarm.
+function_on_both_backends = on_backends(
+    ["function"], [*map(local, ISOLATIONS), swarm("container")], indirect=["function"]
+)
+_numbers = itertools.count(1)
 
 
 class Platform:
@@ -52,12 +56,11 @@ class Platform:
         self.transport = transport
         #: Stays open: on a busy swarm, connecting takes longer than the calls that tests watch.
         self.controller = controller
-        self._numbers = itertools.count(1)
         self._names: list[str] = []
 
     def name(self, stem: str = "acts") -> str:
         """Return a new name for a function. `clear` removes the function."""
-        self._names.append(f"{stem}-{RUN}-{next(self._numbers):02}")
+        self._names.append(f"{stem}-{RUN}-{next(_numbers):03}")
         return self._names[-1]
 
     def deploy(self, name: str, **spec) -> Deployment:
@@ -135,9 +138,9 @@ class Function:
             threading.Event().wait(0.02)
 
 
-@pytest.fixture(scope="package", params=BACKENDS)
+@pytest.fixture(scope="module", params=["local"])
 def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
-    """Each backend in turn. Functions of this run are removed at the end."""
+    """The backend that the test has chosen. Its functions are removed at the end."""
     open_backend = {"local": _local, "swarm": _swarm}[request.param]
     with (
         open_backend() as backend,
@@ -185,20 +188,13 @@ def _swarm() -> Iterator[Backend]:
             yield backend
 
 
-@pytest.fixture(
-    scope="package",
-    params=[
-        "container",
-        pytest.param("process", marks=pytest.mark.release),
-        pytest.param("none", marks=pytest.mark.release),
-    ],
-)
+@pytest.fixture(scope="module", params=ISOLATIONS)
 def function(platform: Platform, request: pytest.FixtureRequest) -> Function:
     """A function with three replicas, shared by all tests that don't change the function."""
     return platform.deploy_new(replicas=3, isolation=request.param)
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def limited_function(platform: Platform) -> Function:
     """A function with its own limits, whose handler refuses unknown arguments."""
     return platform.deploy_new(timeout="1s", max_body="1k", handler="handler:strict")

@@ -8,6 +8,7 @@ import pytest
 
 from funker.backends.errors import AddressTaken
 from funker.deploy.deployer import Deployer
+from tests.backend_cases import on_both_backends
 from tests.waiting import until
 
 
@@ -17,7 +18,7 @@ def reported_route(platform, name: str) -> dict[str, Any]:
     return function.get("http") or {}
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_the_older_function_keeps_a_contested_host_and_path(platform) -> None:
     host = f"{platform.name('host')}.example.com"
     first = platform.deploy_new(http_host=host, http_path="/cart")

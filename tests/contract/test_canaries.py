@@ -16,18 +16,19 @@ from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionError
 from funker.spec.canary import as_canary
 from funker.spec.versions import DeployInfo
-from tests.effort import pause
+from tests.backend_cases import local, on_backends, swarm
 from tests.waiting import until
 
 
-@pytest.mark.parametrize(
+@on_backends(
     ("is_good", "isolation"),
     [
-        pytest.param(False, "process", marks=pytest.mark.release(on="swarm")),
-        pytest.param(True, "process", marks=pytest.mark.release(on="swarm")),
-        pytest.param(True, "none", marks=pytest.mark.release),
-        pytest.param(False, "none", marks=pytest.mark.release),
-        pytest.param(False, "container", marks=pytest.mark.release),
+        local(False, "process"),
+        local(True, "process", marks=[pytest.mark.promise("canary")]),
+        local(True, "none"),
+        local(False, "container"),
+        swarm(False, "process"),
+        swarm(True, "process", marks=[pytest.mark.promise("canary")]),
     ],
 )
 def test_a_canary_gets_some_calls_and_is_then_promoted_or_aborted(
@@ -42,7 +43,7 @@ def test_a_canary_gets_some_calls_and_is_then_promoted_or_aborted(
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.wait(pause(0.02)):
+        while not stop.wait(0.02):
             try:
                 content = function(act="read", variable="FILE", path="")
             except FunctionError:
@@ -76,7 +77,6 @@ def test_a_canary_gets_some_calls_and_is_then_promoted_or_aborted(
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/version"}
 
 
-@pytest.mark.release(on="swarm")
 def test_removing_a_function_also_removes_its_canary(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")

@@ -15,7 +15,8 @@ from funker.backends.errors import DeployFailed, NoPolicy
 from funker.protocol import errors
 from funker.protocol.call_record import CallRecord
 from funker.spec import CallPolicy, ScalePolicy
-from tests.effort import pause
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
+from tests.contract.conftest import ISOLATIONS
 from tests.waiting import until
 
 Background = Callable[..., Future[Any]]
@@ -28,7 +29,7 @@ def load(function, background: Background, callers: int = 3) -> Iterator[list[An
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.wait(pause(0.05)):
+        while not stop.wait(0.05):
             versions.append(function(act="variables", names=["VERSION"])["VERSION"])
 
     futures = [background(call) for _ in range(callers)]
@@ -45,7 +46,6 @@ def until_more(versions: list[Any], count: int) -> None:
     until(lambda: len(versions) >= seen + count, f"{count} more results")
 
 
-@pytest.mark.release(on="swarm")
 def test_a_deploy_reports_created_unchanged_or_updated(platform) -> None:
     name = platform.name()
     deployment = platform.deploy(name)
@@ -57,6 +57,7 @@ def test_a_deploy_reports_created_unchanged_or_updated(platform) -> None:
     assert (changed.outcome, changed.restarted) == ("updated", True)
 
 
+@on_backends(["function"], [local("container"), swarm("container")], indirect=["function"])
 def test_a_function_can_be_listed_inspected_and_found_by_name(platform, function) -> None:
     (listed,) = [item for item in platform.backend.functions() if item.name == function.name]
     assert (listed.wanted, listed.stack) == (3, "")
@@ -70,7 +71,6 @@ def test_a_function_can_be_listed_inspected_and_found_by_name(platform, function
     assert details["replicas"]["wanted"] == 3
 
 
-@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_replicas_write_to_one_log(platform) -> None:
     function = platform.deploy_new()
     for word in ("first", "second", "third"):
@@ -98,14 +98,13 @@ def test_the_controller_records_a_call_with_its_output(platform, function) -> No
     assert record.replica == caught.value.replica
 
 
-@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_concurrent_calls_queue_for_a_single_replica(platform, background: Background) -> None:
     function = platform.deploy_new()
     calls = [background(function, number=number) for number in range(5)]
     assert [call.result(timeout=60)["number"] for call in calls] == list(range(5))
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Background) -> None:
     function = platform.deploy_new(replicas=2)
     with load(function, background) as versions:
@@ -115,7 +114,7 @@ def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Back
             until_more(versions, 3)
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_a_manual_scale_pins_the_replica_count_until_an_unpin_or_a_deploy(
     platform,
 ) -> None:
@@ -165,6 +164,7 @@ def test_a_call_waits_at_zero_replicas_and_runs_after_a_scale_up(
     assert waiting.result(timeout=60) == {"number": 7}
 
 
+@on_both_backends
 def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwards(
     platform, background: Background
 ) -> None:
@@ -177,7 +177,6 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
-@pytest.mark.release(on="swarm")
 def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serves(
     platform, background: Background
 ) -> None:
@@ -197,6 +196,7 @@ def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serv
     assert platform.backend.find(function.name).warnings == ()
 
 
+@on_both_backends
 def test_a_running_call_finishes_during_a_redeploy(platform, background: Background) -> None:
     function = platform.deploy_new(env={"VERSION": "1"})
     call = background(function, act="sleep", seconds=5)
@@ -220,7 +220,6 @@ def test_a_running_call_finishes_when_its_function_is_removed(
         function(deadline=5)
 
 
-@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_a_removed_function_s_name_is_free_again(platform) -> None:
     function = platform.deploy_new(env={"VERSION": "1"})
     platform.backend.remove(function.name)
@@ -228,7 +227,6 @@ def test_a_removed_function_s_name_is_free_again(platform) -> None:
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
-@pytest.mark.release(on="swarm")
 def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
     function = platform.deploy_new(handler="handler:other")
     assert function(1) == {"other": 1}
@@ -240,15 +238,10 @@ def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
     }
 
 
-@pytest.mark.parametrize(
-    "isolation",
-    [
-        "container",
-        *(
-            pytest.param(mode, marks=pytest.mark.release(on="swarm"))
-            for mode in ("process", "none")
-        ),
-    ],
+@on_backends(
+    ("function", "isolation"),
+    [*(local("container", isolation) for isolation in ISOLATIONS), swarm("container", "container")],
+    indirect=["function"],
 )
 def test_a_function_calls_another(platform, function, isolation: str) -> None:
     caller = platform.deploy_new(isolation=isolation)
@@ -256,7 +249,6 @@ def test_a_function_calls_another(platform, function, isolation: str) -> None:
     assert caller(act="call", name=function.name, arguments=arguments) == 7
 
 
-@pytest.mark.release(on="swarm")
 def test_callers_get_the_import_error_until_a_deploy_fixes_it(platform) -> None:
     name = platform.name()
     function = platform.function(name)
@@ -274,7 +266,6 @@ def test_callers_get_the_import_error_until_a_deploy_fixes_it(platform) -> None:
     function.assert_serves()
 
 
-@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_callers_get_an_init_error_if_the_handler_is_killed_on_every_import(platform) -> None:
     name = platform.name()
     with pytest.raises(DeployFailed, match="killed by SIGKILL") as failed:

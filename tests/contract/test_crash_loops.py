@@ -19,6 +19,7 @@ from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionConfig
 from funker.spec.export import with_implied_defaults
 from funker.spec.versions import NoVersion, rollback_target
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.waiting import until
 
 #: With CRASH, each process exits after LIFETIME_S. CRASH=replica kills the whole replica.
@@ -139,23 +140,16 @@ def steady_load(app: App, background: Callable[..., Future[Any]], callers: int) 
             future.result()
 
 
-@pytest.mark.parametrize(
+@on_backends(
     ("kind", "settings", "callers"),
     [
-        ("server", {}, 2),
-        pytest.param("server", {}, 0, marks=pytest.mark.release),
-        pytest.param("server", {"scale": {"min": 0}}, 0, marks=pytest.mark.release),
-        pytest.param("server", {"isolation": "container"}, 0, marks=pytest.mark.release),
-        pytest.param(
-            "python", {"isolation": "container"}, 0, marks=pytest.mark.release(on="swarm")
-        ),
-        pytest.param("python", {"isolation": "process"}, 0, marks=pytest.mark.release),
-        pytest.param("python", {"isolation": "process"}, 2, marks=pytest.mark.release),
-        pytest.param("python", {"isolation": "none"}, 0, marks=pytest.mark.release),
-        pytest.param("python", {"isolation": "none"}, 2, marks=pytest.mark.release),
-        pytest.param("javascript", {"isolation": "container"}, 0, marks=pytest.mark.release),
-        pytest.param("javascript", {"isolation": "process"}, 0, marks=pytest.mark.release),
-        pytest.param("javascript", {"isolation": "none"}, 0, marks=pytest.mark.release),
+        local("server", {}, 2),
+        local("server", {"scale": {"min": 0}}, 0),
+        local("python", {"isolation": "container"}, 0),
+        local("python", {"isolation": "process"}, 2),
+        local("python", {"isolation": "none"}, 0),
+        local("javascript", {"isolation": "process"}, 0),
+        swarm("server", {}, 2),
     ],
     ids=str,
 )
@@ -181,7 +175,6 @@ def test_a_version_that_crash_loops_is_rolled_back(
         rollback_target(function.name, function.backend.versions(function.name))
 
 
-@pytest.mark.release(on="swarm")
 def test_without_a_watch_period_ls_keeps_showing_the_crash_loop_until_a_redeploy(
     app: Callable[..., App],
 ) -> None:
@@ -201,14 +194,7 @@ def test_without_a_watch_period_ls_keeps_showing_the_crash_loop_until_a_redeploy
     until(lambda: function.ls_status() == "ok", "the end of the crash loop", within=25)
 
 
-@pytest.mark.parametrize(
-    "isolation",
-    [
-        pytest.param("none", marks=pytest.mark.release(on="swarm")),
-        pytest.param("process", marks=pytest.mark.release),
-        pytest.param("container", marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("isolation", ["none", "process", "container"])
 def test_crashes_caused_by_calls_do_not_count_toward_a_crash_loop(
     app: Callable[..., App], isolation: str
 ) -> None:
@@ -225,7 +211,6 @@ def test_crashes_caused_by_calls_do_not_count_toward_a_crash_loop(
     assert function.status().crashes == 0
 
 
-@pytest.mark.release(on="swarm")
 def test_a_normal_exit_after_a_call_does_not_count_as_a_crash(app: Callable[..., App]) -> None:
     function = app("python", isolation="none")
     function.deploy()
@@ -235,7 +220,7 @@ def test_a_normal_exit_after_a_call_does_not_count_as_a_crash(app: Callable[...,
     assert function.status().crashes == 0
 
 
-@pytest.mark.release
+@on_both_backends
 def test_a_version_whose_replica_is_killed_repeatedly_is_rolled_back(
     app: Callable[..., App],
 ) -> None:
@@ -246,12 +231,9 @@ def test_a_version_whose_replica_is_killed_repeatedly_is_rolled_back(
     assert "crash loop: the process was killed with its replica" in function.ls_status()
 
 
-@pytest.mark.release
 def test_a_version_that_stops_loading_is_rolled_back(
-    platform, app: Callable[..., App], tmp_path_factory: pytest.TempPathFactory
+    app: Callable[..., App], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    if platform.backend.name != "local":
-        pytest.skip("replicas don't see this machine's files")
     blocker = tmp_path_factory.mktemp("blocker") / "file"
     function = app("python", isolation="container", replicas=1)
     function.deploy()

@@ -12,11 +12,11 @@ import pytest
 
 from funker.protocol import errors
 from funker.protocol.messages import BYTES, JSON, MAX_BODY, Call, Error
+from tests.contract.conftest import function_on_both_backends
 from tests.waiting import WAIT_TIMEOUT_S, result_of
 
-pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
-
+@function_on_both_backends
 def test_an_exception_is_reported_with_traceback_output_and_replica(function) -> None:
     with function.raises_and_recovers(errors.FunctionError) as caught:
         function(act="raise", mark="looking")
@@ -41,6 +41,7 @@ def test_the_traceback_has_all_exceptions_of_a_group(function) -> None:
     assert "KeyError: 'two'" in caught.value.traceback
 
 
+@function_on_both_backends
 def test_a_process_that_dies_is_a_crash_with_its_last_output(function) -> None:
     with function.raises_and_recovers(errors.FunctionCrashed) as caught:
         function(act="abort")
@@ -86,6 +87,7 @@ def test_a_caller_cannot_raise_the_function_s_timeout(limited_function) -> None:
         limited_function(act="loop", timeout=50)
 
 
+@function_on_both_backends
 def test_a_running_call_can_be_cancelled(function, background: Callable[..., Future[Any]]) -> None:
     cancel = threading.Event()
     with function.raises_and_recovers(errors.Cancelled):
@@ -162,6 +164,7 @@ def test_an_error_keeps_only_the_tail_of_very_long_output(function) -> None:
     assert len(caught.value.output_tail.encode()) < 100_000
 
 
+@function_on_both_backends
 def test_an_unknown_function_is_not_found_and_the_nearest_is_suggested(function) -> None:
     platform = function.platform
     unknown = function.name.replace("acts", "act")

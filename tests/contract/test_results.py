@@ -11,8 +11,7 @@ import pytest
 
 from funker.protocol import errors
 from funker.protocol.messages import JSON, MAX_BODY
-
-pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
+from tests.backend_cases import local, on_backends, swarm
 
 
 @pytest.mark.parametrize(
@@ -54,7 +53,15 @@ def test_a_result_at_the_size_limit_is_returned(function) -> None:
     assert len(function(act="bytes", count=MAX_BODY)) == MAX_BODY
 
 
-@pytest.mark.parametrize("isolation", ["container", "process"])
+@on_backends(
+    ["isolation"],
+    [
+        local("container", marks=[pytest.mark.promise("isolation")]),
+        local("process"),
+        swarm("container", marks=[pytest.mark.promise("isolation")]),
+        swarm("process"),
+    ],
+)
 def test_globals_files_and_variables_of_a_call_do_not_leak_into_the_next(
     platform, isolation: str
 ) -> None:

@@ -1,13 +1,12 @@
 """No change to a function lets a broken or unverified version replace a working one.
 
-The test matrix combines each kind of change, each fault, and a function that is running or scaled
-to zero. Every run tests a diagonal of the matrix, and `scripts/test release` tests all of it.
+The cases combine a kind of change, a fault, and a function that is running or scaled to zero. Each
+backend has each change, each fault and both states at least once.
 """
 
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import os
 import re
@@ -26,13 +25,13 @@ from funker.backends.local.state import StateDirectory
 from funker.progress_log import progress_handler
 from funker.protocol.errors import CallError
 from funker.spec.versions import DeployInfo
+from tests.backend_cases import local, on_backends, swarm
 from tests.command_line import Finished, Funker
 from tests.contract.conftest import Platform
 from tests.swarm.forwarder import forwarding
 from tests.waiting import until
 
 APP = Path(__file__).parent / "breakable"
-CHANGES = ("deploy", "rollback", "rebuild", "canary", "secret", "key")
 IDLE_S = 2
 LATE_CRASH, UNVERIFIABLE = "crash after 5 s", "can't be verified"
 #: By fault, a pattern for the command's error.
@@ -44,16 +43,27 @@ CAUSES = {
     # A canary needs the controller, so it fails before it changes anything.
     UNVERIFIABLE: "can't verify|no local controller|can't reach unix:",
 }
-#: What every run tries: each change, each fault and both states at least once.
-DIAGONAL = {
+#: Without `rebuild`, because local functions have no runtime of their own.
+LOCAL_CASES = (
     ("deploy", "hang", "asleep"),
+    ("deploy", LATE_CRASH, "asleep"),
     ("deploy", UNVERIFIABLE, "awake"),
     ("rollback", "crash at import", "awake"),
-    ("rebuild", "crash at import", "asleep"),
+    ("canary", "wrong port", "awake"),
+    ("canary", LATE_CRASH, "awake"),
+    ("canary", UNVERIFIABLE, "asleep"),
+    ("secret", LATE_CRASH, "awake"),
+    ("secret", UNVERIFIABLE, "asleep"),
+    ("key", "crash at import", "asleep"),
+)
+SWARM_CASES = (
+    ("deploy", UNVERIFIABLE, "awake"),
+    ("rollback", "crash at import", "awake"),
+    ("rebuild", "hang", "asleep"),
     ("canary", "wrong port", "awake"),
     ("secret", LATE_CRASH, "awake"),
     ("key", "crash at import", "asleep"),
-}
+)
 #: The command line of a later release, whose runtime has one more file.
 LATER_RELEASE = """
 from funker.images import runtime
@@ -65,9 +75,9 @@ main()
 
 
 def cases() -> Iterator[object]:
-    for case in itertools.product(CHANGES, CAUSES, ("awake", "asleep")):
-        marks = () if case in DIAGONAL else pytest.mark.release
-        yield pytest.param(*case, marks=marks, id="-".join(case).replace(" ", "_"))
+    for backend, backend_cases in ((local, LOCAL_CASES), (swarm, SWARM_CASES)):
+        for case in backend_cases:
+            yield backend(*case, id="-".join(case).replace(" ", "_"))
 
 
 class WebApp:
@@ -201,12 +211,10 @@ def app(platform: Platform, state: str) -> Iterator[WebApp]:
             app.funker.ok("secret", "rm", "-y", app.secret)
 
 
-@pytest.mark.parametrize(("change", "fault", "state"), [*cases()])
+@on_backends(("change", "fault", "state"), [*cases()])
 def test_a_broken_change_leaves_the_working_version(
     app: WebApp, change: str, fault: str, state: str
 ) -> None:
-    if change == "rebuild" and app.backend.name == "local":
-        pytest.skip("local functions have no runtime of their own")
     for version in (1, 2) if change == "rollback" else (2,):
         assert (first := app.deploy(version)).code == 0, first
     good, deployed = app.call(), app.deployed()
@@ -242,7 +250,7 @@ def test_a_broken_change_leaves_the_working_version(
     assert [app.call() for _ in range(5)] == [good] * 5
 
 
-@pytest.mark.parametrize("state", ["awake"])
+@on_backends(["state"], [local("awake"), swarm("awake")])
 def test_a_secret_that_works_reaches_new_replicas_without_a_failed_call(app: WebApp) -> None:
     assert app.deploy(1).code == 0
     with app.under_load() as outcomes:
@@ -261,7 +269,7 @@ def test_force_replaces_a_secret_although_the_preflight_would_fail(app: WebApp) 
     until(lambda: " second " in str(app.outcome()), "the new value")
 
 
-@pytest.mark.parametrize("state", ["awake"])
+@on_backends(["state"], [local("awake"), swarm("awake")])
 def test_an_update_without_replicas_is_verified_too(app: WebApp) -> None:
     assert app.deploy(1).code == 0
     app.inject_fault("crash at import", spared=app.call())

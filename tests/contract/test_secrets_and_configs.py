@@ -9,8 +9,10 @@ import pytest
 
 from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.spec.versions import DeployInfo, rollback_target
+from tests.backend_cases import on_both_backends
 
 
+@on_both_backends
 def test_a_secret_is_created_read_and_removed(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     backend.set_secret(name, b"one")
@@ -26,6 +28,7 @@ def test_a_secret_is_created_read_and_removed(platform) -> None:
     assert name not in backend.secrets()
 
 
+@on_both_backends
 def test_a_secret_is_deployer_owned_only_if_a_deployer_wrote_it_last(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     for number, is_deployer_owned in enumerate((False, True, False, True)):
@@ -38,6 +41,7 @@ def test_a_secret_is_deployer_owned_only_if_a_deployer_wrote_it_last(platform) -
     backend.remove_secret(name)
 
 
+@on_both_backends
 def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform) -> None:
     """For example, two colleagues deploy a project, whose functions share a secret."""
     base_name = f"shop_{secrets.token_hex(4)}"
@@ -50,7 +54,7 @@ def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform) -> No
     assert names == [f"{base_name}.1"] * 8
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_each_value_gets_a_numbered_secret_that_is_pruned_once_no_version_uses_it(platform) -> None:
     backend, base_name = platform.backend, f"shop_{secrets.token_hex(4)}"
 
@@ -107,6 +111,7 @@ def test_each_value_gets_a_numbered_secret_that_is_pruned_once_no_version_uses_i
     )
 
 
+@on_both_backends
 def test_a_preview_reports_the_missing_secret_of_a_new_function(platform) -> None:
     backend, function = platform.backend, platform.deploy_new()
     new = backend.deployed()[function.name].changed(name=platform.name())
@@ -115,6 +120,7 @@ def test_a_preview_reports_the_missing_secret_of_a_new_function(platform) -> Non
         backend.preview(new.changed(secrets=["nowhere"]))
 
 
+@on_both_backends
 def test_a_pending_deploy_marker_is_stored_replaced_and_cleared(platform) -> None:
     backend, name = platform.backend, platform.name()
     for note in ("first", "second"):

@@ -15,6 +15,8 @@ from funker.backends.models import ExpectedState
 from funker.progress_log import progress_handler
 from funker.protocol.errors import FunctionNotFound
 from funker.spec.versions import DeployInfo, is_same, rollback_target
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
+from tests.contract.conftest import ISOLATIONS
 from tests.contract.test_changes import load, until_more
 from tests.waiting import until
 
@@ -29,6 +31,7 @@ SETTINGS: dict[str, Any] = {
 }
 
 
+@on_both_backends
 def test_the_deployed_spec_can_be_read_back(platform) -> None:
     name = platform.name()
     platform.deploy(name, **SETTINGS)
@@ -43,7 +46,7 @@ def test_the_deployed_spec_can_be_read_back(platform) -> None:
     assert platform.backend.preview(spec.changed(name="nobody"))[0] is None
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_a_deploy_fails_if_the_function_changed_since_it_was_read(platform) -> None:
     name = platform.name()
     platform.deploy(name)
@@ -62,6 +65,7 @@ def test_a_deploy_fails_if_the_function_changed_since_it_was_read(platform) -> N
     assert platform.backend.deployed()[name].timeout == 7
 
 
+@on_both_backends
 def test_a_removal_during_a_deploy_is_an_error(platform) -> None:
     """The function is removed while its replicas start, like a canary that fails at once."""
     name = platform.name()
@@ -79,6 +83,7 @@ def test_a_removal_during_a_deploy_is_an_error(platform) -> None:
     assert spec.name not in platform.backend.deployed()
 
 
+@on_both_backends
 def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name)
@@ -100,7 +105,7 @@ def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     assert name not in backend.deployed()
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_versions_are_stored_until_the_function_is_removed(platform) -> None:
     name = platform.name()
     platform.deploy(name)
@@ -135,6 +140,7 @@ def until_version(function, version: str) -> None:
     until(lambda: function(act="variables", names=["VERSION"])["VERSION"] == version)
 
 
+@on_both_backends
 def test_a_version_is_recorded_although_its_deploy_was_killed(platform) -> None:
     function, backend = platform.deploy_new(env={"VERSION": "1"}), platform.backend
     spec = backend.deployed()[function.name]
@@ -159,6 +165,7 @@ def test_a_version_is_recorded_although_its_deploy_was_killed(platform) -> None:
     assert rollback_target(function.name, versions).number == 1
 
 
+@on_both_backends
 def test_no_rollback_chooses_a_version_that_never_worked(platform) -> None:
     name, backend = platform.name(), platform.backend
     with pytest.raises(DeployFailed):
@@ -167,15 +174,7 @@ def test_no_rollback_chooses_a_version_that_never_worked(platform) -> None:
     assert [version.number for version in backend.versions(name)] == [2]
 
 
-@pytest.mark.release(on="swarm")
-@pytest.mark.parametrize(
-    "isolation",
-    [
-        "process",
-        pytest.param("container", marks=pytest.mark.release),
-        pytest.param("none", marks=pytest.mark.release),
-    ],
-)
+@on_backends(["isolation"], [*map(local, ISOLATIONS), swarm("process")])
 def test_after_a_rollback_no_call_starts_on_the_rolled_back_version(
     platform, background: Callable[..., Future[Any]], isolation: str
 ) -> None:
