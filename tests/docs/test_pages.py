@@ -88,7 +88,6 @@ def test_the_examples_of_a_manual_page_run_and_print_what_it_shows(
         reader.follow(name_of(page), steps)
 
 
-@pytest.mark.release
 def test_the_streams_guide_s_example_shows_events_in_a_browser(
     machine: Machine, page_dir: Path, page: Page
 ) -> None:

@@ -30,9 +30,8 @@ def _swarm_sections() -> Iterator[object]:
         files: list[Step] = []
         for section in sections(page.read_text("utf-8")):
             if section.swarm and any(isinstance(step, Type) for step in section.steps):
-                marks = [] if page.stem == "quickstart" else [pytest.mark.release]
                 name = f"{name_of(page)}: {section.title}"
-                yield pytest.param(page, section, files.copy(), id=name, marks=marks)
+                yield pytest.param(page, section, files.copy(), id=name)
             files += [step for step in section.steps if isinstance(step, Write)]
 
 
