@@ -63,12 +63,9 @@ def local_platform() -> Iterator[LocalPlatform]:
         yield platform
 
 
-@pytest.fixture(
-    scope="module",
-    params=["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])],
-)
+@pytest.fixture(scope="module", params=["local"])
 def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
-    """Each backend in turn."""
+    """The backend that the test has chosen with `tests.backend_cases`."""
     with {"local": _local, "swarm": _swarm}[request.param]() as platform:
         yield platform
 

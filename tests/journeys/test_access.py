@@ -1,8 +1,7 @@
 """No response ever comes from a version whose own settings forbid it.
 
-The table combines each way to change a function, each access setting, both directions, and a
-reconciler that is up or down. Every run tests a diagonal, with one setting in each case.
-`scripts/test release` tests all of it, with one app for each setting at the same time.
+The table has each way to change a function in both directions. The access setting varies, and so
+does whether the reconciler is up or down.
 """
 
 from __future__ import annotations
@@ -11,29 +10,16 @@ import contextlib
 import itertools
 import json
 import signal
-import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from funker.names.canaries import canary_of
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.access import APP, SETTINGS, TRUSTED_PROXIES, App, Reconciler
 from tests.waiting import WAIT_TIMEOUT_S, until
 
-DIAGONAL = {
-    ("deploy", "widened", "up"): "public",
-    ("deploy", "narrowed", "down"): "path",
-    ("failed_deploy", "widened", "up"): "path",
-    ("canary", "narrowed", "up"): "identity",
-    ("promotion", "widened", "down"): "origin",
-    ("abort", "narrowed", "up"): "public",
-    ("rollback", "narrowed", "up"): "origin",
-    ("automatic_rollback", "widened", "up"): "public",
-    ("project_deploy", "narrowed", "up"): "identity",
-}
-#: The cases of the diagonal that every run also tests on a swarm.
-ON_A_SWARM = {("deploy", "widened", "up"), ("rollback", "narrowed", "up")}
 _numbers = itertools.count(1)
 
 
@@ -69,26 +55,23 @@ def new_app(platform, token, reconciler):
 
 
 class Change:
-    """One app's way through a case. The apps of a case pause and resume the reconciler together."""
+    """One app's way through a case."""
 
-    def __init__(self, platform, app, direction, barriers):
+    def __init__(self, platform, app, direction, pause_reconciler=None):
         self.platform, self.app = platform, app
         self.old, self.new = ("narrow", "wide") if direction == "widened" else ("wide", "narrow")
-        #: Empty if the reconciler stays up.
-        self._barriers = barriers
+        #: Returns a context manager. None if the reconciler stays up.
+        self._pause_reconciler = pause_reconciler
 
     @contextlib.contextmanager
     def reconciler_paused_if_down(self):
-        for barrier in self._barriers[:1]:
-            barrier.wait(2 * WAIT_TIMEOUT_S)
-        yield
-        self.app.until_more_requests(5)
-        for barrier in self._barriers[1:]:
-            barrier.wait(2 * WAIT_TIMEOUT_S)
+        with (self._pause_reconciler or contextlib.nullcontext)():
+            yield
+            self.app.until_more_requests(5)
 
     @property
     def is_refused(self):
-        return bool(self._barriers) and self.new == "narrow"
+        return bool(self._pause_reconciler) and self.new == "narrow"
 
     def start_with(self, *accesses, **variables):
         for version, access in enumerate(accesses, start=1):
@@ -106,7 +89,7 @@ class Change:
                 assert app.request().is_wide
             else:
                 assert done.code == 0, done
-                is_enforced = self.new == "wide" and not self._barriers
+                is_enforced = self.new == "wide" and not self._pause_reconciler
                 assert app.request().is_wide == is_enforced, "the change applies at once"
         if self.is_refused:
             assert {response.version for response in [*app.authorized]} == {before}
@@ -244,47 +227,50 @@ def abort(change):
     assert [version.number for version in change.platform.backend.versions(app.name)] == [3, 2, 1]
 
 
-CHANGES = (
-    deploy, failed_deploy, canary, promotion, abort, rollback, automatic_rollback, project_deploy
-)  # fmt: skip
+LOCAL_CASES = (
+    (deploy, "widened", "up", "public"),
+    (deploy, "narrowed", "down", "path"),
+    (failed_deploy, "widened", "up", "path"),
+    (failed_deploy, "narrowed", "up", "origin"),
+    (failed_deploy, "narrowed", "down", "public"),
+    (canary, "widened", "down", "path"),
+    (canary, "narrowed", "up", "identity"),
+    (promotion, "widened", "down", "origin"),
+    (promotion, "narrowed", "up", "path"),
+    (abort, "widened", "down", "identity"),
+    (abort, "narrowed", "up", "public"),
+    (rollback, "widened", "down", "identity"),
+    (rollback, "narrowed", "up", "origin"),
+    (automatic_rollback, "widened", "up", "public"),
+    (automatic_rollback, "narrowed", "down", "path"),
+    (project_deploy, "widened", "up", "origin"),
+    (project_deploy, "narrowed", "up", "identity"),
+)
+SWARM_CASES = ((deploy, "widened", "up", "public"), (rollback, "narrowed", "up", "origin"))
 #: In these changes, the reconciler that was down is replaced by a new one.
 WITH_RESTART = (promotion, abort, automatic_rollback)
 
 
 def cases():
-    for change, *rest in itertools.product(CHANGES, ("widened", "narrowed"), ("up", "down")):
-        case = (change.__name__, *rest)
-        if setting := DIAGONAL.get(case):
-            marks = () if case in ON_A_SWARM else pytest.mark.release(on="swarm")
-            yield pytest.param(change, *rest, [setting], marks=marks, id="-".join((*case, setting)))
-        name = "-".join((*case, "all"))
-        yield pytest.param(change, *rest, [*SETTINGS], marks=pytest.mark.release, id=name)
+    for backend, backend_cases in ((local, LOCAL_CASES), (swarm, SWARM_CASES)):
+        for change, *rest in backend_cases:
+            yield backend(change, *rest, id="-".join((change.__name__, *rest)))
 
 
-@pytest.mark.parametrize(("change", "direction", "state", "settings"), [*cases()])
+@on_backends(("change", "direction", "state", "setting"), [*cases()])
 def test_no_version_is_served_with_wider_access_than_its_settings_allow(
-    platform, new_app, reconciler, change, direction, state, settings
+    platform, new_app, reconciler, change, direction, state, setting
 ):
-    how = signal.SIGKILL if change in WITH_RESTART else signal.SIGCONT
-    actions = (reconciler.pause, lambda: reconciler.resume(how)) if state == "down" else ()
-    barriers = [threading.Barrier(len(settings), action) for action in actions]
+    @contextlib.contextmanager
+    def pause_reconciler():
+        reconciler.pause()
+        yield
+        reconciler.resume(signal.SIGKILL if change in WITH_RESTART else signal.SIGCONT)
 
-    def run(app):
-        try:
-            change(Change(platform, app, direction, barriers))
-        except threading.BrokenBarrierError:
-            pass  # another app has failed
-        except BaseException:
-            for barrier in barriers:
-                barrier.abort()
-            raise
-
-    with ThreadPoolExecutor(len(settings)) as threads:
-        list(threads.map(run, [new_app(setting) for setting in settings]))
-    assert not any(barrier.broken for barrier in barriers)
+    pause = pause_reconciler if state == "down" else None
+    change(Change(platform, new_app(setting), direction, pause))
 
 
-@pytest.mark.release(on="swarm")
 def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_gets_it(
     platform, new_app
 ):
@@ -309,7 +295,7 @@ def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_
     ]
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "narrow").code == 0
@@ -321,7 +307,6 @@ def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(platform, 
     assert RESTRICTED_ACCESS not in platform.backend.find(app.name).labels
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize(
     ("interruption", "stays_closed"), [(signal.SIGKILL, True), (signal.SIGINT, False)]
 )
@@ -345,7 +330,6 @@ def test_narrowed_access_stays_after_a_killed_deploy_and_is_undone_after_ctrl_c(
     assert [version.number for version in platform.backend.versions(app.name)] == [1]
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("options", [("--check", "x=1"), ("--canary", "10%")], ids=str)
 def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
     platform, new_app, reconciler, options
@@ -360,11 +344,10 @@ def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
     assert canary_of(app.name) not in platform.backend.deployed()
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("command", ["rollback {app} 1", "rm -y {app}--next"])
 def test_removing_a_private_canary_warns_that_the_app_becomes_public(platform, new_app, command):
     app = new_app()
-    change = Change(platform, app, "narrowed", barriers=())
+    change = Change(platform, app, "narrowed")
     change.start_with("wide", "wide")
     with app.funker.started(*app.deploy_command(3, "narrow", "--canary", "10%")) as canary:
         until(lambda: not app.request().is_wide, "narrower access")
@@ -374,7 +357,6 @@ def test_removing_a_private_canary_warns_that_the_app_becomes_public(platform, n
     until(lambda: app.request().is_wide, "wider access")
 
 
-@pytest.mark.release(on="swarm")
 def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_app):
     apps = [new_app(setting) for setting in SETTINGS]
 
@@ -398,7 +380,6 @@ def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_a
     assert responses == [(401, False), (401, False), (200, False), (200, False)]
 
 
-@pytest.mark.release(on="swarm")
 def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
@@ -413,7 +394,6 @@ def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(pla
         app.until_settled(3, is_wide=False)
 
 
-@pytest.mark.release(on="swarm")
 def test_a_project_deploy_that_skips_a_private_version_warns_that_the_app_is_public(
     new_app, tmp_path
 ):

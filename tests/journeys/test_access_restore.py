@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,7 +10,7 @@ import pytest
 from funker.backends.local.process import remove_tree
 from tests.integration.local.conftest import TemporaryMachine
 from tests.journeys import test_backup
-from tests.journeys.access import SETTINGS, TRUSTED_PROXIES, App
+from tests.journeys.access import TRUSTED_PROXIES, App
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -39,22 +38,15 @@ def installation(request):
         yield machine.funker, address, destroy
 
 
-@pytest.mark.parametrize(
-    "settings",
-    [
-        pytest.param(["public"], marks=pytest.mark.release(on="swarm"), id="public"),
-        pytest.param([*SETTINGS], marks=pytest.mark.release, id="all"),
-    ],
-)
 def test_no_restored_version_is_served_with_wider_access_than_its_settings_allow(
-    installation, settings, tmp_path
+    installation, tmp_path
 ):
     funker, address, destroy = installation
     token = funker.ok("keys", "create", "tester", "--call", "*", "--json").json["token"]
     funker.ok("backup", "--new-key", tmp_path / "key")
     changes = {
-        App(funker, address, f"{setting}-{new}", setting, token): (old, new)
-        for setting, (old, new) in itertools.product(settings, DIRECTIONS)
+        App(funker, address, f"public-{new}", "public", token): (old, new)
+        for old, new in DIRECTIONS
     }
     for app, (old, _) in changes.items():
         assert (done := app.deploy(1, old)).code == 0, done

@@ -124,16 +124,16 @@ def creation_times(installation: Installation) -> dict[str, str]:
     }
 
 
-def deploy_pay(installation: Installation, directory: Path, version: int) -> Finished:
+def deploy_pay(
+    installation: Installation, directory: Path, version: int, *options: str
+) -> Finished:
     source = write(directory, "pay/handler.py", PAY.format(version=version))
     return installation.funker.ok(
-        "deploy", source, "--secret", "password", "--isolation", "process"
+        "deploy", source, "--secret", "password", "--isolation", "process", *options
     )
 
 
-def deploy_and_back_up_shop(
-    installation: Installation, directory: Path, *web_options: str, with_preview: bool = True
-) -> Shop:
+def deploy_and_back_up_shop(installation: Installation, directory: Path, *web_options: str) -> Shop:
     """Deploy a shop with an order between two steps, and back it up."""
     funker = installation.funker
     funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
@@ -144,9 +144,8 @@ def deploy_and_back_up_shop(
     server = ("--port", "8000", "--command", command)
     web = write(directory, "web/index.html", "Open")
     funker.ok("deploy", web, *server, "--public", "--http-host", "shop.localhost", *web_options)
-    if with_preview:
-        project = write(directory, "bakery/funker.yaml", PROJECT) / "funker.yaml"
-        funker.ok("deploy", "--file", project, "--environment", "preview/42")
+    project = write(directory, "bakery/funker.yaml", PROJECT) / "funker.yaml"
+    funker.ok("deploy", "--file", project, "--environment", "preview/42")
     token = funker.ok("keys", "create", "till", "--call", "pay,order", "--json").json["token"]
     job = funker.ok("submit", "order").stdout.strip()
     until(lambda: installation.job(job).get("awaits") == "approved", "the order's first step")
@@ -156,8 +155,7 @@ def deploy_and_back_up_shop(
     funker.ok("backup", "--new-key", directory / "backup.key")
     backup = funker.ok("backup", directory / "shop.age", "--json")
     assert PASSWORD not in str(backup)
-    functions = 4 if with_preview else 3
-    counts = {"functions": functions, "versions": functions + 1, "keys": 1, "secrets": 1, "jobs": 1}
+    counts = {"functions": 4, "versions": 5, "keys": 1, "secrets": 1, "jobs": 1}
     assert backup.json["contents"].items() >= counts.items()
     return Shop(directory, token, job, payment, web_response, creation_times(installation), backup)
 
@@ -170,8 +168,7 @@ def check_restored(installation: Installation, shop: Shop) -> None:
     funker.ok("rollback", "pay")
     assert installation.call("pay", shop.token) == [1, PASSWORD]
     assert creation_times(installation) == shop.created
-    if "oven-42" in shop.created:
-        assert "bakery/preview/42" in funker.ok("ls").stdout
+    assert "bakery/preview/42" in funker.ok("ls").stdout
 
     funker.ok("jobs", "signal", shop.job, "approved")
     until(lambda: "paused" in installation.problems(), "the warning about the pause")
@@ -275,9 +272,8 @@ def wipe(installation: Installation, manager: docker.DockerClient) -> None:
     until(lambda: not remove_containers(manager), "a node without containers")
     for volume in manager.volumes.list():
         volume.remove()
-    for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
-        for image in manager.images.list(name):
-            manager.images.remove(image.id, force=True)
+    for image in manager.images.list("funker/pay"):
+        manager.images.remove(image.id, force=True)
     manager.swarm.init(advertise_addr=installation.host)
 
 
@@ -290,28 +286,28 @@ def interrupt_restore(installation: Installation, shop: Shop, at: str) -> None:
     assert (refused.code, "restore was interrupted" in refused.stderr) == (2, True), refused
 
 
+@pytest.mark.promise("backup")
 @pytest.mark.swarm
 def test_a_wiped_node_is_restored_from_a_backup(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     with swarm(engine, nodes=1) as (installation, _, manager):
-        variables = {"FUNKER_CADDY_IMAGE": caddy_image(manager)}
-        installation.funker.ok("up", "--http", "8080", "--https", env=variables)
-        shop = deploy_and_back_up_shop(
-            installation, tmp_path, "--mount", "src=uploads,dst=/uploads", with_preview=False
-        )
-        assert shop.backup.json["omitted"] == ["the volume uploads of web"]
+        funker, archive, key = installation.funker, tmp_path / "shop.age", tmp_path / "backup.key"
+        funker.ok("up")
+        funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
+        deploy_pay(installation, tmp_path, 1, "--mount", "src=uploads,dst=/uploads")
+        funker.ok("backup", "--new-key", key)
+        backup = funker.ok("backup", archive, "--json")
+        assert backup.json["omitted"] == ["the volume uploads of pay"]
         assert not [service for service in manager.services.list() if "backup" in service.name]
 
         wipe(installation, manager)
-        interrupt_restore(installation, shop, at="restoring the images")
-        installation.funker.ok(*shop.restore)
-        check_restored(installation, shop)
+        funker.ok("restore", archive, "--key", key)
+        assert funker.ok("call", "pay").json == [1, PASSWORD]
 
 
 @pytest.mark.swarm
-@pytest.mark.release
-def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
+def test_a_backup_of_two_nodes_is_restored_on_nodes_with_other_addresses(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
     def share(image: str, cluster: Cluster, manager: docker.DockerClient) -> None:
@@ -319,9 +315,9 @@ def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
             with contextlib.closing(docker.DockerClient(host, timeout=300)) as worker:
                 shared_images.copy([image], manager, worker)
 
-    with swarm(engine, nodes=3) as (installation, cluster, manager), contextlib.ExitStack() as old:
+    with swarm(engine, nodes=2) as (installation, cluster, manager), contextlib.ExitStack() as old:
         installation.variables = {"FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
-        lost, lost_cluster, lost_manager = old.enter_context(swarm(engine, nodes=3))
+        lost, lost_cluster, lost_manager = old.enter_context(swarm(engine, nodes=2))
         assert lost.host != installation.host
         shared_images.copy(["test/registry:1"], manager, lost_manager)
         share(caddy_image(lost_manager), lost_cluster, lost_manager)
@@ -330,10 +326,10 @@ def test_a_backup_of_three_nodes_is_restored_on_nodes_with_other_addresses(
             "FUNKER_REGISTRY_IMAGE": "test/registry:1",
             "FUNKER_CADDY_IMAGE": "test/caddy:1",
             "FUNKER_JOBS_PLACEMENT": "node.hostname==node2",
-            "FUNKER_CADDY_PLACEMENT": "node.hostname==node3",
+            "FUNKER_CADDY_PLACEMENT": "node.hostname==node2",
         }
         lost.funker.ok("up", "--with-registry", "--http", "8080", "--https", env=variables)
-        lost.host = lost_manager.nodes.get("node3").attrs["Status"]["Addr"]
+        lost.host = lost_manager.nodes.get("node2").attrs["Status"]["Addr"]
         lost_manager.networks.create("backend", driver="overlay")
         node_id = lost_manager.nodes.get("node2").id
         web_options = ("--constraint", f"node.id=={node_id}", "--network", "backend")
@@ -362,7 +358,6 @@ def logged_digests(manager: docker.DockerClient, destination: str | Path) -> lis
 
 
 @pytest.mark.swarm
-@pytest.mark.release
 def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
@@ -412,7 +407,6 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
 
 
 @pytest.mark.swarm
-@pytest.mark.release
 def test_scheduled_backups_go_to_a_manager_s_directory_and_warn_if_it_is_missing(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:

@@ -93,7 +93,7 @@ ROWS = [
 
 @pytest.fixture(scope="module")
 def platform(local_platform: Platform) -> Platform:
-    """The local backend. The tests in `tests/contract` run on all backends."""
+    """The local backend."""
     return local_platform
 
 
@@ -155,18 +155,13 @@ NUMBERS = iter(range(10**9))
 WAYS = (by_python, by_command, by_http, by_job, by_event)
 
 
-#: What every test run tries: all ways with one function, and all functions in one way.
-ALWAYS = {("python-process", way) for way in WAYS} | {*zip(ROWS, WAYS * 2, strict=False)}
-
-
-@pytest.mark.parametrize(
-    ("row", "way"),
-    [
-        pytest.param(row, way, marks=() if (row, way) in ALWAYS else pytest.mark.release)
-        for row in ROWS
-        for way in WAYS
-    ],
+#: All ways with one function, and each function in one way.
+CASES = dict.fromkeys(
+    [*(("python-process", way) for way in WAYS), *zip(ROWS, WAYS * 2, strict=False)]
 )
+
+
+@pytest.mark.parametrize(("row", "way"), [*CASES])
 def test_each_language_and_isolation_works_with_each_way_of_calling(
     platform: Platform, row: str, way: Callable[..., Any]
 ) -> None:

@@ -10,10 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import Platform
 from tests.waiting import until
-
-pytestmark = pytest.mark.release(on="swarm")
 
 WHERE = "import os\ndef handle(**_): return os.environ['WHERE']\n"
 CART = """
@@ -118,6 +117,7 @@ def deploy(platform: Platform, file: Path, *names: str) -> None:
     platform.funker.ok("deploy", "-f", file, *names, "--environment", "staging")
 
 
+@on_both_backends
 @pytest.mark.usefixtures("shop")
 def test_a_name_resolves_within_the_caller_s_environment_for_each_way_of_calling(
     platform: Platform,
@@ -126,8 +126,6 @@ def test_a_name_resolves_within_the_caller_s_environment_for_each_way_of_calling
         assert {way: call(platform, name, way) for way in WAYS} == dict.fromkeys(WAYS, where)
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("platform", ["local"], indirect=True)
 def test_a_name_resolves_within_the_environment_in_each_isolation_and_language(
     platform: Platform, shop: Path
 ) -> None:

@@ -7,7 +7,11 @@ import re
 
 import pytest
 
+from funker.protocol.call_record import CallRecord
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import Platform
+from tests.journeys.echo_app import EchoApp, continuous_requests
+from tests.waiting import until
 
 ADD = """
 import os
@@ -17,7 +21,6 @@ def handle(x, y):
 """
 
 
-@pytest.mark.release(on="swarm")
 def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Platform) -> None:
     source = platform.write(ADD)
     options = (
@@ -51,7 +54,6 @@ def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Plat
     assert platform.request(*add_request)[0] == 401
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.smoke
 def test_queries_forms_json_and_uploads_become_the_handler_s_arguments(platform: Platform) -> None:
     hello = 'def handle(name="world"): return f"Hello, {name}!"'
@@ -80,7 +82,6 @@ def handle(net):
 """
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.smoke
 def test_a_public_function_makes_nested_calls_and_waits_for_a_job(platform: Platform) -> None:
     functions = {
@@ -102,7 +103,8 @@ def test_a_public_function_makes_nested_calls_and_waits_for_a_job(platform: Plat
     assert {listed[name]["recent"]["errors"] for name in functions} == {0}
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
+@pytest.mark.promise("fail-closed")
 @pytest.mark.smoke
 def test_ls_shows_a_failing_version_and_a_version_that_cannot_load_never_serves(
     platform: Platform,
@@ -119,7 +121,8 @@ def test_ls_shows_a_failing_version_and_a_version_that_cannot_load_never_serves(
     assert re.search(pattern, platform.funker.ok("ls").stdout)
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
+@pytest.mark.promise("private")
 @pytest.mark.smoke
 def test_a_key_grants_access_to_one_function_until_it_is_removed(platform: Platform) -> None:
     for name in ("invoice", "salary"):
@@ -132,7 +135,6 @@ def test_a_key_grants_access_to_one_function_until_it_is_removed(platform: Platf
     assert platform.request("/function/invoice", token=key["token"])[0] == 403
 
 
-@pytest.mark.release
 def test_each_function_gets_the_package_versions_of_its_own_requirements(
     platform: Platform,
 ) -> None:
@@ -143,3 +145,100 @@ def test_each_function_gets_the_package_versions_of_its_own_requirements(
         platform.funker.ok("deploy", "--public", source)
     found = {name: platform.request(f"/function/{name}") for name in versions}
     assert found == {name: (200, version) for name, version in versions.items()}
+
+
+@on_both_backends
+@pytest.mark.promise("call")
+@pytest.mark.promise("monitoring")
+def test_a_call_returns_its_result_and_is_listed_with_its_latency_and_log(
+    platform: Platform,
+) -> None:
+    code = "import time\ndef handle(item): print('baking', item); time.sleep(0.6); return 'done'"
+    platform.funker.ok("deploy", platform.write(code, "bake"))
+    assert platform.funker.ok("call", "bake", "item=bread").stdout == "done"
+    (listed,) = until(lambda: platform.funker.ok("calls", "bake", "--json").json, "the record")
+    call = CallRecord.from_json(listed)
+    assert (call.outcome, call.took_ms > 500) == ("ok", True), call
+    until(lambda: "baking bread" in platform.funker.ok("logs", "bake", "--call", call.id).stdout)
+
+
+@on_both_backends
+@pytest.mark.promise("languages")
+def test_a_shell_script_is_a_function(platform: Platform) -> None:
+    (source := platform.sources / "shout").mkdir()
+    (source / "handler.sh").write_text("tr a-z A-Z\n")
+    platform.funker.ok("deploy", source, "--isolation", "process")
+    assert platform.funker.ok("call", "shout", "word=hi").json == {"WORD": "HI"}
+
+
+@on_both_backends
+@pytest.mark.promise("mcp")
+def test_an_mcp_client_lists_and_calls_a_function_as_a_tool(platform: Platform) -> None:
+    code = "def handle(city: str): return {'city': city, 'degrees': 21}"
+    platform.funker.ok("deploy", platform.write(code, "weather"), "--isolation", "process")
+    access = platform.funker.ok("mcp", "weather", "--json").json
+
+    def mcp_request(method: str, **params: object):
+        message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+        status, text = platform.request("/mcp", message, "application/json", token=access["token"])
+        return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
+
+    (tool,) = until(lambda: mcp_request("tools/list"), "the tools")["tools"]
+    assert (tool["name"], tool["inputSchema"]["required"]) == ("weather", ["city"])
+    result = mcp_request("tools/call", name="weather", arguments={"city": "Oslo"})
+    assert result["structuredContent"] == {"city": "Oslo", "degrees": 21}
+    platform.funker.ok("keys", "rm", access["name"])
+
+
+@on_both_backends
+@pytest.mark.promise("scale-to-zero")
+def test_an_idle_web_app_scales_to_zero_and_a_request_wakes_it(platform: Platform) -> None:
+    app = EchoApp(platform, "wiki")
+    app.deploy("--public", "--min", "0", "--idle", "1s")
+
+    def is_asleep() -> bool:
+        function = platform.backend.find(app.name)
+        return not (function.wanted or function.running)
+
+    until(is_asleep, "the app's sleep")
+    starts = len(app.events())
+    assert app.echo()["version"] == "1"
+    assert len(app.events()) > starts
+
+
+@on_both_backends
+@pytest.mark.promise("zero-downtime")
+def test_a_deploy_of_a_web_app_under_load_loses_no_request(platform: Platform) -> None:
+    app = EchoApp(platform, "store")
+    app.deploy("--public")
+    with continuous_requests(app):
+        app.deploy("--public", "-e", "VERSION=2")
+        assert app.echo()["version"] == "2"
+
+
+BAKERY = """
+name: bakery
+functions:
+  oven: {source: oven, public: true, isolation: process, env: {SCHEMA: production}}
+environments:
+  preview:
+    functions: {oven: {env: {SCHEMA: "bakery_${FUNKER_PREVIEW}"}}}
+"""
+
+
+@on_both_backends
+@pytest.mark.promise("projects")
+@pytest.mark.promise("previews")
+def test_a_project_s_preview_has_its_own_url_and_settings_until_it_is_removed(
+    platform: Platform,
+) -> None:
+    platform.write("import os\ndef handle(): return os.environ['SCHEMA']", "oven")
+    (file := platform.sources / "bakery.yaml").write_text(BAKERY)
+    platform.funker.ok("deploy", "--file", file)
+    platform.funker.ok("deploy", "--file", file, "--environment", "preview/42")
+    assert platform.request("/function/oven-42") == (200, "bakery_42")
+    assert platform.backend.find("oven-42").spec.scale.min == 0
+
+    platform.funker.ok("rm", "-y", "--environment", "bakery/preview/42")
+    assert "oven-42" not in platform.backend.deployed()
+    assert platform.request("/function/oven") == (200, "production")

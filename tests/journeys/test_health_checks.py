@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.echo_app import EchoApp, continuous_requests
 from tests.waiting import until
-
-pytestmark = pytest.mark.release(on="swarm")
 
 CHECKED = ("--public", "--health-path", "/healthz", "--health-interval", "500ms")
 
@@ -19,10 +18,7 @@ def app(platform):
     platform.funker("rm", "-y", app.name)
 
 
-@pytest.mark.parametrize(
-    "replicas",
-    [pytest.param(2, marks=pytest.mark.smoke), pytest.param(1, marks=pytest.mark.release)],
-)
+@on_backends(["replicas"], [local(2, marks=[pytest.mark.smoke]), local(1), swarm(2)])
 def test_an_unhealthy_replica_is_replaced_without_a_failed_request(app, replicas):
     app.deploy(*CHECKED, "--replicas", str(replicas))
     with continuous_requests(app):
@@ -38,7 +34,6 @@ def test_an_unhealthy_replica_is_replaced_without_a_failed_request(app, replicas
     assert len(app.events()) == 3  # the only replica is replaced after a preflight
 
 
-@pytest.mark.release
 def test_all_replicas_keep_serving_while_their_database_is_down(platform, app):
     app.deploy(*CHECKED, "--replicas", "2", "-e", "STOP_S=0")
     with continuous_requests(app):
@@ -55,7 +50,7 @@ def test_all_replicas_keep_serving_while_their_database_is_down(platform, app):
     assert app.events().count("serve 1") == 3
 
 
-@pytest.mark.release
+@on_both_backends
 def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(platform, app):
     options = ("--public", "--health-path", "/healthz", "-e", "STOP_S=0")
     for version in (1, 2):
@@ -71,7 +66,6 @@ def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(platf
     assert app.servers().isdisjoint(old)
 
 
-@pytest.mark.release
 def test_an_automatic_rollback_leaves_the_replicas_alone_while_their_database_is_down(
     platform, app
 ):

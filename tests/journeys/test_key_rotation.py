@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.backend_cases import on_both_backends
 from tests.command_line import FUNKER
 from tests.journeys.conftest import Platform
 from tests.journeys.test_steps import call_jobs_api, result, until_job
@@ -59,7 +60,7 @@ def approve(platform: Platform, job: str) -> str:
     return call_jobs_api(platform, do="steps", id=job)[0]["value"]
 
 
-@pytest.mark.release(on="swarm")
+@on_both_backends
 def test_waiting_jobs_continue_after_their_key_is_replaced(shop: Platform) -> None:
     old = token_of(shop, "till")
     job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
@@ -84,7 +85,6 @@ def test_waiting_jobs_continue_after_their_key_is_replaced(shop: Platform) -> No
     assert [call_jobs_api_as(shop, token, do="ls")[0] for token in (old, new)] == [403, 403]
 
 
-@pytest.mark.release(on="swarm")
 def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform) -> None:
     removed, successor = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
     retried, transferred = (waiting_order(shop, removed) for _ in range(2))
@@ -114,7 +114,6 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform
     assert call_jobs_api_as(shop, successor, do="status", id=transferred)[1]["state"] == "done"
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("stdout", ["full disk", "closed pipe"])
 def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Platform, stdout: str) -> None:
     old = token_of(shop, "till-2")

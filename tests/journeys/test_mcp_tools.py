@@ -60,7 +60,7 @@ def mcp_config(local_platform: LocalPlatform) -> dict:
     return local_platform.funker.ok("mcp", "weather", "mirror", "c*", "slow", "--json").json
 
 
-@pytest.fixture(scope="module", params=["2", pytest.param("1", marks=pytest.mark.release)])
+@pytest.fixture(scope="module", params=["2"])
 def client(request, tmp_path_factory) -> dict[str, str]:
     """The variables with which Python finds the official package."""
     directory = tmp_path_factory.mktemp("mcp")
@@ -98,6 +98,7 @@ def image(data: bytes) -> dict:
 
 
 @pytest.mark.parametrize("transport", ["http", "stdio"])
+@pytest.mark.parametrize("client", ["2", "1"], indirect=True)
 def test_the_official_client_lists_and_calls_tools(local_platform, mcp_config, client, transport):
     results = run_client(
         client,
@@ -509,7 +510,6 @@ SCENARIOS = """server-initialize ping tools-list tools-call-simple-text tools-ca
     tools-call-audio tools-call-error tools-call-with-progress dns-rebinding-protection"""
 
 
-@pytest.mark.release
 def test_the_official_mcp_conformance_scenarios_for_tools_pass(
     local_platform, mcp_config, tmp_path
 ):

@@ -127,7 +127,6 @@ def test_a_job_that_runs_during_a_move_runs_once_and_ends_in_the_new_store(
     assert (tmp_path / "runs").read_text() == "run\n"
 
 
-@pytest.mark.release
 def test_a_new_url_in_the_file_is_a_change_of_the_store(machine, postgres, tmp_path):
     file = tmp_path / "url"
     file.write_text(postgres.database())
@@ -170,7 +169,6 @@ def test_an_interrupted_move_is_reported_and_can_be_repeated(machine, database):
         assert "was moved to another job store" in refused.stderr
 
 
-@pytest.mark.release
 def test_a_database_dump_loaded_before_a_restore_brings_back_the_jobs(machine, database, tmp_path):
     funker = machine.funker.ok
     funker(*UP, env={"FUNKER_STORE": database})
@@ -192,7 +190,6 @@ def test_a_database_dump_loaded_before_a_restore_brings_back_the_jobs(machine, d
     order.finish(funker)
 
 
-@pytest.mark.release  # a second lab
 @pytest.mark.swarm
 def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
     run = Funker(swarm)

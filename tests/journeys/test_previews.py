@@ -24,6 +24,7 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
 from funker.spec.environments import EnvironmentLabel
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import Platform
 from tests.ports import free_port
 from tests.waiting import until
@@ -115,7 +116,7 @@ class Shop:
             return response.read().decode()
 
     def shell(self, script: str, cwd: Path, **variables: str) -> str:
-        environ = {**getattr(self.platform, "environ", os.environ), **self.builder, **variables}
+        environ = {**self.platform.environ, **self.builder, **variables}
         environ["PATH"] = f"{Path(sys.executable).parent}:{environ['PATH']}"
         done = subprocess.run(
             ["bash", "-ec", script], cwd=cwd, env=environ, capture_output=True, text=True
@@ -163,6 +164,7 @@ def shop(empty_shop: Shop) -> Shop:
     return empty_shop
 
 
+@on_both_backends
 @pytest.mark.smoke
 def test_a_preview_has_its_own_host_name_and_secret_until_ci_removes_it(empty_shop: Shop):
     shop, before = empty_shop, empty_shop.names()
@@ -177,7 +179,6 @@ def test_a_preview_has_its_own_host_name_and_secret_until_ci_removes_it(empty_sh
     assert "shop_5" not in shop.run("call", "database").json
 
 
-@pytest.mark.release(on="swarm")
 def test_previews_are_deployed_isolated_removed_and_expired_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
@@ -262,9 +263,8 @@ def of_branch(branch):
     return {"project": f"shop/preview/{branch}", "own": own}
 
 
-@pytest.mark.release(on="swarm")
 def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
-    environ = getattr(shop.platform, "environ", os.environ)
+    environ = shop.platform.environ
     ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
     refused = [
         (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),
@@ -297,15 +297,7 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
     assert shop.names() == before
 
 
-@pytest.mark.release(on="swarm")
-@pytest.mark.parametrize(
-    "forge",
-    [
-        "github",
-        pytest.param("forgejo", marks=pytest.mark.release),
-        pytest.param("gitlab", marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("forge", ["github", "forgejo", "gitlab"])
 def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
     """Runs the lines that need no forge."""
     jobs = YAML(typ="safe", pure=True).load(CI / f"{forge}-previews.yml")
@@ -331,7 +323,6 @@ def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path
         assert ("one-7" in shop.names()) == is_there
 
 
-@pytest.mark.release(on="swarm")
 def test_a_push_to_a_bare_repository_deploys_its_branch(shop: Shop, tmp_path):
     script = f"""
         export GIT_CONFIG_GLOBAL=$PWD/gitconfig

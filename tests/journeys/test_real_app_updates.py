@@ -1,7 +1,4 @@
-"""Well-known apps that need more than a port: locks, migrations and sticky sessions.
-
-Installing them takes minutes, so these tests run only for a release.
-"""
+"""Well-known apps that need more than a port: locks, migrations and sticky sessions."""
 
 from __future__ import annotations
 
@@ -16,13 +13,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from funker.backends.local.backend import Local
 from tests.conda_forge import conda_program
 from tests.journeys.website import Website
 from tests.ports import free_port
 from tests.waiting import until
-
-pytestmark = pytest.mark.release
 
 APPS = Path(__file__).parent / "real_apps"
 GITEA = "gitea=1.25.5"
@@ -113,10 +107,7 @@ def test_django_migrates_before_it_serves_and_a_failed_migration_stops_the_deplo
     for package in (migrations, migrations.parent):
         (package / "__init__.py").touch()
     data.mkdir()
-    data.chmod(0o777)
-    storage = ("-e", "DATA=/data", "--mount", f"type=bind,source={data},target=/data")
-    if isinstance(platform.backend, Local):
-        storage = ("-e", f"DATA={data}")
+    storage = ("-e", f"DATA={data}")
 
     def deploy(version: int, sql: str):
         dependencies = [("books", f"{version - 1:04}")] if version > 1 else []

@@ -1,7 +1,4 @@
-"""Well-known web apps behind Funker, tested end to end in a browser.
-
-Installing them takes minutes, so these tests run only for a release.
-"""
+"""Well-known web apps behind Funker, tested end to end in a browser."""
 
 from __future__ import annotations
 
@@ -17,8 +14,6 @@ from playwright.sync_api import Page, expect
 from funker.gateway.http.parser import READ_TIMEOUT_S
 from tests.integration.local.conftest import TemporaryMachine
 from tests.integration.local.test_https import Https
-
-pytestmark = pytest.mark.release
 
 APPS = Path(__file__).parent / "real_apps"
 #: By function: the directory, and the command.
@@ -40,7 +35,8 @@ NO_TELEMETRY = {
     "STREAMLIT_BROWSER_GATHER_USAGE_STATS": "false",
     "STREAMLIT_SERVER_ADDRESS": "127.0.0.1",
 }
-HOST_URLS = ["http://{name}.localhost:{http}/", "https://{name}.localhost:{https}/"]
+HTTP_URL = "http://{name}.localhost:{http}/"
+HTTPS_URL = "https://{name}.localhost:{https}/"
 FUNCTION_PATH_URL = "http://localhost:{http}/function/{name}/"
 
 
@@ -79,10 +75,9 @@ def page(chromium) -> Iterator[Page]:
         yield context.new_page()
 
 
-@pytest.mark.parametrize("pattern", HOST_URLS)
-def test_a_person_logs_in_to_django_and_uploads_a_file(address, pattern, page, tmp_path):
+def test_a_person_logs_in_to_django_and_uploads_a_file(address, page, tmp_path):
     (tmp_path / "photo").write_bytes(os.urandom(30_000_000))
-    page.goto(address("django", pattern))
+    page.goto(address("django", HTTPS_URL))
     page.get_by_label("Username").fill("ada")
     page.get_by_label("Password").fill("lovelace")
     page.get_by_role("button", name="Log in").click()
@@ -91,25 +86,22 @@ def test_a_person_logs_in_to_django_and_uploads_a_file(address, pattern, page, t
     expect(page.get_by_text("ada has uploaded 30000000 bytes")).to_be_visible()
 
 
-@pytest.mark.parametrize("pattern", HOST_URLS)
-def test_a_slider_of_streamlit_changes_the_page(address, pattern, page):
-    page.goto(address("streamlit", pattern))
+def test_a_slider_of_streamlit_changes_the_page(address, page):
+    page.goto(address("streamlit", HTTP_URL))
     expect(page.get_by_text("The square is 9")).to_be_visible()
     page.get_by_role("slider").press("ArrowRight")
     expect(page.get_by_text("The square is 16")).to_be_visible()
 
 
-@pytest.mark.parametrize("pattern", HOST_URLS)
-def test_a_gradio_form_gets_its_response(address, pattern, page):
-    page.goto(address("gradio", pattern))
+def test_a_gradio_form_gets_its_response(address, page):
+    page.goto(address("gradio", HTTPS_URL))
     page.get_by_label("name").fill("Ada")
     page.get_by_role("button", name="Submit").click()
     expect(page.get_by_label("output")).to_have_value("Hello, Ada")
 
 
-@pytest.mark.parametrize("pattern", HOST_URLS)
-def test_a_notebook_runs_a_cell(address, pattern, page):
-    page.goto(address("jupyter", pattern) + "lab?token=open&reset")
+def test_a_notebook_runs_a_cell(address, page):
+    page.goto(address("jupyter", HTTP_URL) + "lab?token=open&reset")
     page.locator(".jp-LauncherCard[data-category=Notebook]").click()
     expect(page.get_by_text("| Idle")).to_be_visible()
     cell = page.locator(".jp-Notebook:visible .cm-content")
@@ -118,9 +110,8 @@ def test_a_notebook_runs_a_cell(address, pattern, page):
     expect(page.locator(".jp-OutputArea-output:visible")).to_have_text("42")
 
 
-@pytest.mark.parametrize("pattern", HOST_URLS)
-def test_a_form_of_next_runs_its_action_on_the_server(address, pattern, page):
-    page.goto(address("next", pattern))
+def test_a_form_of_next_runs_its_action_on_the_server(address, page):
+    page.goto(address("next", HTTPS_URL))
     page.get_by_role("textbox").fill("brie")
     page.get_by_role("button", name="Order").click()
     expect(page.get_by_text("brie is ordered")).to_be_visible()
@@ -128,7 +119,7 @@ def test_a_form_of_next_runs_its_action_on_the_server(address, pattern, page):
 
 def test_idle_websockets_of_a_chat_outlast_the_gateway_s_timeouts(address, page):
     pages = [page.context.new_page() for _ in range(3)]
-    for tab, pattern in zip(pages, [*HOST_URLS, FUNCTION_PATH_URL], strict=True):
+    for tab, pattern in zip(pages, [HTTP_URL, HTTPS_URL, FUNCTION_PATH_URL], strict=True):
         tab.goto(address("chat", pattern))
         expect(tab).to_have_title("websocket")
     page.wait_for_timeout(

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.local.backend import Local
+from tests.backend_cases import on_both_backends
 from tests.journeys.echo_app import EchoApp, continuous_requests
-
-pytestmark = pytest.mark.release(on="swarm")
 
 
 @pytest.fixture
@@ -17,6 +15,7 @@ def app(platform):
     platform.funker("rm", "-y", app.name)
 
 
+@on_both_backends
 def test_a_restart_replaces_all_replicas_or_none(platform, app):
     app.deploy("--public", "--replicas", "2")
     with continuous_requests(app):
@@ -47,8 +46,6 @@ def test_a_restart_needs_replicas_and_known_names(platform, app):
 
 
 def test_only_a_key_for_the_admin_api_may_restart(platform, app):
-    if not isinstance(platform.backend, Local):
-        pytest.skip("the swarm's router has no published port here")
     app.deploy("--public", "--update-order", "stop-first")
     keys = {}
     for name, scope in {"ci": "funker.fleet:deploy", "admin": "funker.fleet"}.items():

@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import Sandbox
-
-pytestmark = pytest.mark.release(on="swarm")
 
 #: Code that is forbidden or exceeds a limit, and a part of its error.
 ATTEMPTS = {
@@ -46,6 +45,14 @@ ATTEMPTS = {
     "import os\nopen('/proc/self/environ')": "PermissionError",
     "import os\nfor n in range(9999): os.mkdir(str(n))": "2000 files and directories",
 }
+#: The attempts that depend on the container's user, /proc, seccomp profile or limits.
+SWARM_ATTEMPTS = (
+    "open('/etc/passwd')",
+    "import os\nopen(f'/proc/{os.getppid()}/environ')",
+    "import socket\nsocket.socket(socket.AF_INET)",
+    "import os\nfor _ in range(8): os.fork()",
+    "bytearray(2 << 30)",
+)
 #: Code, and a part of each field of its result.
 SCRIPTS = {
     "unittest": (
@@ -134,6 +141,7 @@ def run(sandbox: Sandbox) -> Callable[..., dict]:
     return lambda code, **files: sandbox.run(code, files=files)
 
 
+@on_both_backends
 @pytest.mark.smoke
 def test_code_reads_input_files_and_returns_output_a_value_and_files(run):
     code = (
@@ -216,13 +224,17 @@ def test_sessions_need_a_directory(platform: Platform, run):
     assert "deployed without SESSION_DIRECTORY" in result["error"]
 
 
-@pytest.mark.parametrize("code", ATTEMPTS, ids=lambda code: code.splitlines()[-1][:40])
+@on_backends(
+    ["code"],
+    [*map(local, ATTEMPTS), *map(swarm, SWARM_ATTEMPTS)],
+    ids=lambda value: value.splitlines()[-1][:40],
+)
 def test_forbidden_or_excessive_code_ends_with_a_clear_error(run, code):
     assert ATTEMPTS[code] in run(code)["error"]
     assert run("print(1)") == {"output": "1\n"}
 
 
-@pytest.mark.parametrize("isolation", ["process", "container"])
+@on_backends(["isolation"], [local("process"), local("container"), swarm("container")])
 def test_a_function_without_internet_has_no_socket_token_or_key(platform: Platform, isolation):
     for file, code in OFFLINE.items():
         source = platform.sources / f"{isolation}-{file.partition('.')[2]}"

@@ -19,9 +19,6 @@ import pytest
 from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import EXAMPLE, Sandbox, send
 
-# Beside all other tests, installing pandas and matplotlib takes over 5 minutes.
-pytestmark = pytest.mark.release
-
 HERE = Path(__file__).parent
 REGIONS = ("Köln", "Oslo", "Porto", "Zürich")
 PNG = b"\x89PNG"

@@ -11,8 +11,6 @@ import pytest
 from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import Sandbox, send
 
-pytestmark = pytest.mark.release(on="swarm")
-
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/sandbox.md"
 MIB = 1 << 20
 #: The limits in the guide's tables, in their base units, by the beginning of the row's text.
@@ -105,7 +103,6 @@ def test_the_code_can_use_the_full_memory_limit(sandbox):
     assert "MemoryError" in sandbox.run(f"len(bytes({LIMITS['memory'] + 4 * MIB}))")["error"]
 
 
-@pytest.mark.release
 def test_code_is_stopped_at_the_default_time_limit(sandbox):
     seconds = LIMITS["run time"]
     code = f"import time\ntime.sleep({seconds - 2}); print('alive'); time.sleep(4)"

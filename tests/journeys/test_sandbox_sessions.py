@@ -12,11 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import LocalPlatform, Platform
 from tests.journeys.hosting import until_status
 from tests.journeys.sandbox import Sandbox, send
-
-pytestmark = pytest.mark.release(on="swarm")
 
 LIST = "import os\nsorted(os.listdir())"
 DAY_S = 24 * 3600
@@ -198,6 +197,7 @@ def test_a_download_cant_become_a_call_through_the_callback_of_a_job(sandbox, pl
         assert response.status in (401, 403)
 
 
+@on_both_backends
 def test_a_session_outlives_a_deploy_and_scaling_to_zero(platform: Platform):
     with Sandbox(platform, "sleeper", with_sessions=True) as sandbox:
         url = sandbox.run("open('a', 'w').write('kept')", session="new")["downloads"]["a"]

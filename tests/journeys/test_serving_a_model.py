@@ -11,8 +11,6 @@ import funker
 from tests.command_line import COMMAND_TIMEOUT_S
 from tests.docs import pages
 
-pytestmark = pytest.mark.release
-
 GUIDE = (pages.ROOT / "docs/guides/models.md").read_text("utf-8")
 #: The guide with the blocks that the tests of the manual leave out.
 (SECTION,) = pages.sections(re.sub(r" needs=index\n", "\n", GUIDE))

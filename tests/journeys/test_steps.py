@@ -14,6 +14,7 @@ from funker.client.call_encoding import decode_result, encode_value
 from funker.client.jobs import decode_job_result
 from funker.client.transport.base import invoke
 from funker.jobs.queue.store import Store
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import LocalPlatform, Platform
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -168,6 +169,9 @@ def effects(platform: Platform, job: str) -> Counter[str]:
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
 
+@on_both_backends
+@pytest.mark.promise("jobs")
+@pytest.mark.promise("workflows")
 @pytest.mark.smoke
 def test_a_job_waits_for_a_signal_and_resumes_in_the_next_version(platform: Platform) -> None:
     deploy(platform, "order")
@@ -238,7 +242,7 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalP
     [
         ("threads", "process", [0, 1, 2, 3]),
         ("gathered", "process", [0, 1, 2, 3, "early"]),
-        pytest.param("gathered", "none", [0, 1, 2, 3, "early"], marks=pytest.mark.release),
+        ("gathered", "none", [0, 1, 2, 3, "early"]),
     ],
 )
 def test_other_branches_continue_while_one_sleeps(
@@ -279,12 +283,12 @@ def test_steps_work_in_javascript(shop: LocalPlatform) -> None:
     [
         ("careless", "--isolation none"),
         ("javascript", "--isolation none"),
-        pytest.param("careless", "--isolation process", marks=pytest.mark.release),
-        pytest.param("careless", "--isolation container", marks=pytest.mark.release),
-        pytest.param("careless_in_turn", "--isolation none", marks=pytest.mark.release),
-        pytest.param("careless_in_turn", "--isolation none --slots 2", marks=pytest.mark.release),
-        pytest.param("javascript", "--isolation process", marks=pytest.mark.release),
-        pytest.param("javascript", "--isolation container", marks=pytest.mark.release),
+        ("careless", "--isolation process"),
+        ("careless", "--isolation container"),
+        ("careless_in_turn", "--isolation none"),
+        ("careless_in_turn", "--isolation none --slots 2"),
+        ("javascript", "--isolation process"),
+        ("javascript", "--isolation container"),
     ],
 )
 def test_a_handler_that_catches_everything_waits_for_each_approval(

@@ -5,15 +5,13 @@ from __future__ import annotations
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
+from tests.backend_cases import on_a_swarm
 from tests.journeys.echo_app import EchoApp
 from tests.journeys.test_stopping import download
 from tests.waiting import until
 
-pytestmark = pytest.mark.release
-
-OPTIONS = ("--public", "--update-order", "stop-first", "-e", "STOP_S=0")
+STOP_FIRST = ("--public", "--update-order", "stop-first")
+OPTIONS = (*STOP_FIRST, "-e", "STOP_S=0")
 #: Outlasts the minute that a swarm waits, even if the change takes 35 s to begin. The default drain
 #: time is 120 s.
 DOWNLOAD_S = 110
@@ -86,16 +84,25 @@ def change_during_a_download(app, occasion):
     assert not app.platform.backend.find(app.name).pinned
 
 
-@pytest.mark.swarm
-@pytest.mark.controller
-@pytest.mark.parametrize("platform", ["swarm"], indirect=True)
-def test_no_replica_starts_while_the_old_one_finishes_a_request_of_over_a_minute(platform):
+def deploy_over_a_slow_server(app):
+    """The old replica has no request, but its server needs more than a minute to stop."""
+    app.deploy(*STOP_FIRST, "--stop-timeout", "90s", "-e", "STOP_S=70")
+    run(deploy_version(2))(app)
+    assert app.events() == ["serve 1", "saved 1", "serve 2"]
+    assert app.request("GET", "/").status == 200
+
+
+@on_a_swarm
+def test_no_replica_starts_while_the_old_one_needs_over_a_minute_to_drain_or_stop(platform):
     apps = {occasion: EchoApp(platform, f"first-{occasion}") for occasion in OCCASIONS}
+    slow_app = EchoApp(platform, "first-slow")
     with contextlib.ExitStack() as cleanup:
         platform.funker.ok("secret", "create", "first-secret", "-", stdin=b"old")
         cleanup.callback(platform.funker, "secret", "rm", "-y", "first-secret")
-        for app in apps.values():
+        for app in (*apps.values(), slow_app):
             cleanup.callback(platform.funker, "rm", "-y", app.name)
-        with ThreadPoolExecutor(len(apps)) as threads:
+        with ThreadPoolExecutor(len(apps) + 1) as threads:
             list(threads.map(deploy_versions, apps.values(), OCCASIONS))
+            slow_deploy = threads.submit(deploy_over_a_slow_server, slow_app)
             list(threads.map(change_during_a_download, apps.values(), OCCASIONS))
+            slow_deploy.result()

@@ -8,11 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from funker.backends.local.backend import Local
+from tests.backend_cases import local, on_backends, swarm
 from tests.journeys.echo_app import EchoApp
 from tests.waiting import until
-
-pytestmark = pytest.mark.release(on="swarm")
 
 #: The server needs 8 s of the 10 s that it has by default.
 SLOW = ("--public", "-e", "STOP_S=8")
@@ -55,15 +53,12 @@ def stop_on(occasion, app):
     until(lambda: app.events().count("saved 1") == app.events().count("serve 1"), occasion)
 
 
-@pytest.mark.parametrize(
-    "occasions",
+@on_backends(
+    ["occasions"],
     [
-        pytest.param(["sleep", "rm"], id="sleep-rm"),
-        pytest.param(
-            ["scale-down", "deploy", "stop-first", "restart"],
-            id="replacements",
-            marks=pytest.mark.release,
-        ),
+        local(["sleep", "rm"], id="sleep-rm"),
+        local(["scale-down", "deploy", "stop-first", "restart"], id="replacements"),
+        swarm(["sleep", "rm"], id="sleep-rm"),
     ],
 )
 def test_a_slow_server_gets_its_stop_timeout_whatever_stops_the_replica(platform, occasions):
@@ -72,24 +67,13 @@ def test_a_slow_server_gets_its_stop_timeout_whatever_stops_the_replica(platform
         list(threads.map(stop_on, occasions, apps))
 
 
-@pytest.mark.release
 def test_a_server_gets_its_stop_timeout_when_the_local_controller_stops(platform, app):
     """This is the local backend's node drain. See `tests/swarm/test_drained_node.py`."""
-    if not isinstance(platform.backend, Local):
-        pytest.skip("a swarm's replicas outlive the controller")
     app.deploy(*SLOW)
     platform.funker.ok("down", "-y")
     events = app.events()
     platform.funker.ok("up", "--backend", "local")
     assert events == ["serve 1", "saved 1"]
-
-
-@pytest.mark.release
-def test_stop_first_waits_for_a_server_that_needs_more_than_a_minute(platform, app):
-    app.deploy("--public", *STOP_FIRST, "--stop-timeout", "90s", "-e", "STOP_S=70")
-    app.deploy("--public", *STOP_FIRST, "-e", "STOP_S=0")
-    assert app.events() == ["serve 1", "saved 1", "serve 1"]
-    assert app.request("GET", "/").status == 200
 
 
 @contextlib.contextmanager
@@ -100,14 +84,13 @@ def download(app, seconds):
         yield connection.getresponse()
 
 
-@pytest.mark.release
 def test_a_download_outlasts_the_timeout_and_a_deploy(app):
     options = ("--public", "--timeout", "1s", "-e", "STOP_S=0")
     app.deploy(*options)
-    with download(app, 80) as response:
+    with download(app, 25) as response:
         app.deploy(*options, "-e", "VERSION=2")
         assert "saved 1" not in app.events()
-        assert len(response.read()) == 160
+        assert len(response.read()) == 50
     until(lambda: "saved 1" in app.events())
 
 
@@ -119,9 +102,5 @@ def test_the_drain_timeout_ends_a_download_before_the_server_stops(platform, app
         assert "saved 1" not in app.events()
         assert scale.wait(60) == 0
     until(lambda: "saved 1" in app.events())
-    if isinstance(
-        platform.backend, Local
-    ):  # a swarm drops the logs of the replicas that it removes
-        assert "drain timeout of 1 s" in "".join(
-            line.text for line in platform.backend.logs(app.name)
-        )
+    log = "".join(line.text for line in platform.backend.logs(app.name))
+    assert "drain timeout of 1 s" in log

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.backend_cases import on_both_backends
 from tests.waiting import until
 
 MODELS = """
@@ -69,6 +70,7 @@ def failures_of(platform, name):
     return [problem for problem in function["troubles"] if problem["kind"] == "errors"]
 
 
+@on_both_backends
 def test_calls_requests_and_jobs_get_the_same_values(platform, remind):
     assert platform.funker.ok("call", remind, *WORDS).json == RESULT
     assert (
@@ -86,6 +88,7 @@ def test_a_subscriber_gets_the_same_values(platform, remind):
     until(lambda: expected in str(platform.funker.ok("logs", remind)))
 
 
+@on_both_backends
 def test_a_tool_has_the_schema_of_an_imported_model(tools):
     (tool,) = tools("tools/list")["tools"]
     fields = tool["inputSchema"]["properties"]
@@ -110,12 +113,7 @@ def test_invalid_arguments_are_no_failure_of_a_typed_function(platform, remind):
 
 
 @pytest.mark.parametrize(
-    "isolation",
-    [
-        pytest.param("process", marks=pytest.mark.smoke),
-        pytest.param("none", marks=pytest.mark.release(on="swarm")),
-        pytest.param("container", marks=pytest.mark.release(on="swarm")),
-    ],
+    "isolation", [pytest.param("process", marks=pytest.mark.smoke), "none", "container"]
 )
 def test_a_missing_argument_of_an_untyped_handler_is_a_400_and_no_failure(platform, isolation):
     code = (
@@ -145,7 +143,6 @@ def test_a_missing_argument_of_an_untyped_handler_is_a_400_and_no_failure(platfo
         platform.funker.ok("rm", "-y", "plain")
 
 
-@pytest.mark.parametrize("platform", ["local"], indirect=True)
 def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one(platform):
     code = """
         import os

@@ -10,11 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.protocol.status import RouterStatus
+from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import Platform
 from tests.journeys.echo_app import EchoApp
 from tests.waiting import until
-
-pytestmark = pytest.mark.release(on="swarm")
 
 MONITOR = {"User_Agent": "Uptime-Kuma/2.0"}
 
@@ -46,6 +45,7 @@ def app(platform: Platform) -> Iterator[EchoApp]:
     platform.funker("rm", "-y", app.name)
 
 
+@on_both_backends
 @pytest.mark.smoke
 def test_a_public_path_needs_no_token_and_has_no_user(private, bearer):
     assert private.echo("/hooks/push", "POST", Authorization="Own 1")["headers"]["authorization"]
@@ -80,6 +80,7 @@ def test_other_host_names_redirect_to_the_first(platform, private):
     assert (rival.code, "belongs to tool" in rival.stderr) == (2, True), rival
 
 
+@on_both_backends
 def test_a_sticky_session_stays_on_its_replica_until_that_is_gone(platform, private):
     def new_session() -> tuple[str, str]:
         response = private.request("GET", "/hooks")

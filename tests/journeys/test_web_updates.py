@@ -8,13 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from funker.backends.local.backend import Local
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.conftest import Platform
 from tests.journeys.echo_app import EchoApp, continuous_requests
 from tests.ports import free_port
 from tests.waiting import until
-
-pytestmark = pytest.mark.release(on="swarm")
 
 LOCKING = ("--public", "-e", "LOCK=1")
 STOP_FIRST = (*LOCKING, "--update-order", "stop-first")
@@ -41,6 +39,7 @@ def test_an_app_with_a_lock_fails_with_a_hint_and_then_updates_with_stop_first(p
     assert app.events() == ["serve 1", "serve 2", "serve 1"]
 
 
+@on_both_backends
 def test_requests_wait_for_the_old_version_if_the_new_one_fails(platform, app):
     app.deploy(*STOP_FIRST)
     assert platform.backend.find(app.name).spec.scale.max == 1
@@ -82,7 +81,14 @@ def test_a_release_command_runs_once_for_each_image_before_it_serves(platform, a
     assert events.index("migrate 3") < events.index("serve 3")
 
 
-@pytest.mark.parametrize("options", [("--public",), STOP_FIRST], ids=["start-first", "stop-first"])
+@on_backends(
+    ["options"],
+    [
+        local(("--public",), id="start-first"),
+        local(STOP_FIRST, id="stop-first"),
+        swarm(STOP_FIRST, id="stop-first"),
+    ],
+)
 def test_a_failed_release_command_leaves_the_old_version_serving(platform, app, options):
     app.deploy(*options, *MIGRATE)
     app.edit()
@@ -108,9 +114,6 @@ def test_sigterm_during_a_stop_first_release_command_lets_the_deploy_finish(plat
             "env": env,
         }
         settings |= {"update_order": "stop-first", "release_command": MIGRATE[1]}
-        if not isinstance(platform.backend, Local):
-            env["DATA"] = "/data"
-            settings["mounts"] = [f"type=bind,source={app.data},target=/data"]
         file.write_text(json.dumps({"name": app.name, "functions": {app.name: settings}}))
 
     file = platform.sources / f"{app.name}.yaml"

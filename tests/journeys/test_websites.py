@@ -10,11 +10,11 @@ import ipaddress
 
 import pytest
 
+from tests.backend_cases import local, on_backends, swarm
 from tests.journeys.conftest import Platform
 from tests.journeys.hosting import CATALOGUE, COMMANDS, deploy, hosting
 from tests.journeys.website import STEP_TIMEOUT_S, Website
 
-pytestmark = pytest.mark.release(on="swarm")
 all_apps = pytest.mark.parametrize("site", COMMANDS, indirect=True)
 #: The apps with a program of their own.
 shops = pytest.mark.parametrize("site", ["python", "node"], indirect=True)
@@ -87,7 +87,7 @@ def test_an_offered_h2c_upgrade_is_ignored(site: Website) -> None:
     assert response.body.decode() == hashlib.sha256(b"apples").hexdigest()
 
 
-@all_apps
+@on_backends(["site"], [*map(local, COMMANDS), swarm("nginx")], indirect=["site"])
 def test_a_download_can_be_resumed_with_a_range_request(site: Website) -> None:
     assert site.request("GET", "/catalogue.bin").body == CATALOGUE
     rest = site.request("GET", "/catalogue.bin", Range="bytes=1000000-")

@@ -7,15 +7,15 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.backend_cases import local, on_backends, swarm
 from tests.journeys.conftest import Platform
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
 from tests.journeys.website import STEP_TIMEOUT_S, Clients, Website
 from tests.waiting import until
 
-pytestmark = pytest.mark.release(on="swarm")
-
 #: Requests that a replica has at once.
 SLOTS = 8
+site_on_both_backends = on_backends(["site"], [local("python"), swarm("python")], indirect=["site"])
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +23,7 @@ def host(platform: Platform) -> Hosting:
     return hosting(platform)
 
 
-@pytest.fixture(scope="module", params=["python", pytest.param("node", marks=pytest.mark.release)])
+@pytest.fixture(scope="module", params=["python"])
 def site(host: Hosting, request: pytest.FixtureRequest) -> Iterator[Website]:
     yield release(host, request.param, 1)
     host.platform.funker.ok("rm", "-y", request.param)
@@ -65,6 +65,7 @@ def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(idle_app: We
             time.sleep(3)  # longer than --timeout and --idle
 
 
+@site_on_both_backends
 def test_scaling_loses_no_request(host: Hosting, site: Website) -> None:
     with site.under_load() as clients:
         for replicas in (3, 1, 0, 2):
@@ -82,6 +83,7 @@ def test_more_open_requests_get_more_replicas(host: Hosting, site: Website) -> N
     assert {order.result()[1] for order in orders} == {"200"}
 
 
+@on_backends(["site"], [local("python"), local("node")], indirect=["site"])
 def test_a_new_version_replaces_the_old_one_without_a_lost_request(
     host: Hosting, site: Website
 ) -> None:
@@ -92,12 +94,14 @@ def test_a_new_version_replaces_the_old_one_without_a_lost_request(
     assert_served_once(site, clients)
 
 
+@site_on_both_backends
 def test_a_router_that_dies_loses_no_request(host: Hosting, site: Website) -> None:
     with site.under_load() as clients:
         host.kill_router()
     assert_served_once(site, clients)
 
 
+@site_on_both_backends
 def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: Website) -> None:
     host.platform.funker.ok("scale", f"{site.name}=2")
 

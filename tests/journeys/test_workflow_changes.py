@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from tests.backend_cases import on_both_backends
 from tests.journeys.test_steps import call_jobs_api, result, until_job
 
 #: The handlers take the items of PLAN in turn. Each step is appended to the file LEDGER, if set.
@@ -290,6 +291,7 @@ def waiting(local_platform):
     return local_platform
 
 
+@on_both_backends
 def test_the_replay_check_has_secrets_and_precedes_the_release_command(platform):
     name = "secret-py"
     succeeds_quietly(deploy(platform, name, OLD))

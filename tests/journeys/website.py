@@ -15,14 +15,13 @@ from typing import IO
 
 from websockets.sync.client import ClientConnection, connect
 
-from tests.effort import pause
 from tests.waiting import until
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 STEP_TIMEOUT_S = 60.0
 CLIENT_COUNT = 8
 #: Seconds between two orders of a client. Without a pause, the clients take both cores.
-PAUSE_S = pause(0.05)
+PAUSE_S = 0.05
 
 
 @dataclass(frozen=True)
