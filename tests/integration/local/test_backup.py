@@ -71,6 +71,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
 
 
 @pytest.mark.smoke
+@pytest.mark.promise("backup")
 def test_a_restore_brings_functions_and_jobs_back(backup: Backup, machine: Machine) -> None:
     assert "paused" in ok(machine, *backup.restore).stdout
     assert machine.call("add", x=2, y=3) == 5
