@@ -18,7 +18,9 @@ engine = test_backup.engine
 DIRECTIONS = (("narrow", "wide"), ("wide", "narrow"))
 
 
-@pytest.fixture(params=["local", pytest.param("swarm", marks=pytest.mark.swarm)])
+@pytest.fixture(
+    params=["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.nodes])]
+)
 def installation(request):
     """Yields the command, the gateway's address, and a function that destroys everything."""
     if request.param == "swarm":

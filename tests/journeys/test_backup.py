@@ -288,6 +288,7 @@ def interrupt_restore(installation: Installation, shop: Shop, at: str) -> None:
 
 @pytest.mark.promise("backup")
 @pytest.mark.swarm
+@pytest.mark.nodes
 def test_a_wiped_node_is_restored_from_a_backup(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
@@ -307,6 +308,7 @@ def test_a_wiped_node_is_restored_from_a_backup(
 
 
 @pytest.mark.swarm
+@pytest.mark.nodes
 def test_a_backup_of_two_nodes_is_restored_on_nodes_with_other_addresses(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
@@ -358,6 +360,7 @@ def logged_digests(manager: docker.DockerClient, destination: str | Path) -> lis
 
 
 @pytest.mark.swarm
+@pytest.mark.nodes
 def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:
@@ -407,6 +410,7 @@ def test_a_wiped_node_is_restored_from_a_scheduled_backup_in_a_bucket(
 
 
 @pytest.mark.swarm
+@pytest.mark.nodes
 def test_scheduled_backups_go_to_a_manager_s_directory_and_warn_if_it_is_missing(
     engine: docker.DockerClient, tmp_path: Path
 ) -> None:

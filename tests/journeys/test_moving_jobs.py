@@ -191,6 +191,7 @@ def test_a_database_dump_loaded_before_a_restore_brings_back_the_jobs(machine, d
 
 
 @pytest.mark.swarm
+@pytest.mark.nodes
 def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
     run = Funker(swarm)
     funker = partial(run.ok, timeout=600)
