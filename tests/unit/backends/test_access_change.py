@@ -15,6 +15,7 @@ from funker.backends.access_change import (
 )
 from funker.backends.errors import AccessNotEnforced, DeployFailed, EngineUnavailable, Overtaken
 from funker.backends.models import Deployment, OldReplicas
+from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec
 from funker.spec.access import Access, AccessState
 
@@ -335,3 +336,35 @@ def test_only_the_restriction_for_the_given_version_is_released(backend, upcomin
     backend.state = PENDING
     access_change.release(backend, "add", upcoming)
     assert backend.state == expected
+
+
+def test_a_restriction_that_another_deploy_has_just_replaced_is_not_released(backend):
+    backend.state = PENDING
+    latest = AccessState(HOOK, PRIVATE, is_pending=True)
+    written = []
+    backend.update_access = lambda _, change: written.append(change(latest))
+    access_change.release(backend, "add", PRIVATE)
+    assert written == [latest]
+
+
+def test_a_new_function_needs_no_confirmation(backend):
+    backend.router_starts_at = float("inf")
+    access_change.require_enforceable(backend, version(PRIVATE))
+    assert (deploy(backend, PRIVATE, lambda: DEPLOYED), backend.now) == (DEPLOYED, 0)
+
+
+def test_a_function_that_the_router_does_not_serve_over_http_counts_as_closed(backend):
+    backend.start_with(PUBLIC)
+    backend.query = lambda _: {"functions": {}}
+    assert (deploy(backend, Access(hides_errors=True)), backend.now) == (DEPLOYED, 0)
+
+
+def test_a_deploy_says_what_it_waits_for(backend):
+    backend.start_with(HOOK)
+    backend.old, messages = ALIVE, []
+    with progress_handler(messages.append):
+        deploy(backend, Access(forwards_identity=True))
+    assert messages == [
+        "add: narrowing its access first",
+        "add: waiting for old replicas, before its access widens",
+    ]

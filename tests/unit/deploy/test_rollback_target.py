@@ -63,3 +63,22 @@ def test_an_access_limit_also_updates_the_last_applied_options():
         "public_paths": ["/hook"],
         "timeout": "5s",
     }
+
+
+@pytest.mark.parametrize(("back_to", "after_s"), [(0, DEFAULT_WATCH_S), (1, 0)])
+def test_replicas_that_have_outlasted_their_watch_or_were_restored_count_as_stable(
+    back_to, after_s
+):
+    history = History()
+    history.deploy("other")
+    at = history.deploy("good", back_to=back_to)
+    history.deploy("good", public=True)
+    with pytest.raises(NoVersion, match="version 3 of add runs the same replicas"):
+        automatic_target("add", history.versions, at + after_s)
+
+
+def test_several_versions_that_differ_only_in_labels_or_replica_counts_are_skipped():
+    history = History()
+    for fields in ({}, {"replicas": 2}, {"labels": {"team": "blue"}}):
+        at = history.deploy("bad", **fields)
+    assert automatic_target("add", history.versions, at).number == 1

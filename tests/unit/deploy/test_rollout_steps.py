@@ -8,20 +8,21 @@ from types import SimpleNamespace
 import pytest
 
 from funker.backends.errors import DeployFailed, EngineUnavailable, Overtaken, Unverified
-from funker.deploy.rollout_steps import restore_stack, run_step
+from funker.deploy.rollout_steps import advance, restore_stack, run_step
 from funker.names.canaries import canary_of
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id, version_id
-from funker.spec.versions import find_rolled_back
+from funker.spec.versions import DeployInfo, find_rolled_back
 from tests.simulation.rollout_world import Backend, Faults
 
 NOW = time.time()
 CANARY = canary_of("add")
+ANN = DeployInfo(by="ann@laptop", message="faster")
 
 
-def version(image):
-    return FunctionSpec(name="add", image=f"sha256:{image}")
+def version(image, name="add", **settings):
+    return FunctionSpec(name=name, image=f"sha256:{image}", **settings)
 
 
 def images(backend):
@@ -42,8 +43,8 @@ def backend():
     return backend
 
 
-def decide_promotion(backend):
-    backend.deploy(as_canary(version("new"), 0.5))
+def decide_promotion(backend, **settings):
+    backend.deploy(as_canary(version("new", **settings), 0.5, ANN))
     id = canary_id(backend.specs[CANARY].labels)
     record = RolloutRecord(
         function="add", kind="canary", id=id, phase="watching", started=NOW, previous=1
@@ -165,3 +166,111 @@ def test_a_user_s_change_during_a_rollback_withdraws_it(backend, monkeypatch, ch
     monkeypatch.setattr(backend, "roll_back", overtaken)
     assert run_step(backend, record, NOW).outcome == "withdrawn"
     assert images(backend) == expected
+
+
+def test_a_step_runs_only_for_the_stored_revision_of_its_record(backend):
+    record, step = decide_rollback(backend), raising(AssertionError("the step has run"))
+    assert advance(backend, record, step) is None
+    stored = backend.save_rollout(record)
+    assert advance(backend, record, step) == stored
+
+
+def test_a_promoted_version_keeps_its_author_and_says_why_it_was_promoted(backend):
+    assert finish(backend, decide_promotion(backend)).outcome == "promoted"
+    assert images(backend) == {"add": "new"}
+    about = replace(ANN, message="faster; promoted: 0 of 100 calls failed")
+    assert backend.versions("add")[0].about == about
+
+
+@pytest.mark.parametrize(("image", "outcome"), [("fix", "withdrawn"), ("new", "promoted")])
+def test_a_promotion_replaces_no_version_that_was_deployed_after_the_decision(
+    backend, image, outcome
+):
+    record = decide_promotion(backend)
+    backend.deploy(version(image))
+    assert (finish(backend, record).outcome, images(backend)) == (outcome, {"add": image})
+
+
+def test_a_promotion_replaces_no_version_that_is_deployed_during_its_step(backend, monkeypatch):
+    def functions():
+        backend.deploy(version("fix"))
+        return []
+
+    record = decide_promotion(backend)
+    monkeypatch.setattr(backend, "functions", functions)
+    with pytest.raises(Overtaken):
+        run_step(backend, record, NOW)
+    assert images(backend)["add"] == "fix"
+
+
+def test_a_canary_whose_address_was_taken_meanwhile_is_aborted(backend):
+    record = decide_promotion(backend, http_host="shop.example")
+    backend.deploy(version("shop", "shop", http_host="shop.example"))
+    assert finish(backend, record).outcome == "aborted"
+    assert images(backend) == {"add": "old", "shop": "shop"}
+
+
+def test_a_promotion_that_ends_releases_the_restriction_of_an_interrupted_attempt(backend):
+    backend.deploy(version("old", public=True))
+    record = decide_promotion(backend)
+    backend.update_access("add", lambda state: state.prepared_for(record.access))
+    assert finish(backend, record).outcome == "withdrawn"
+    assert not backend.access("add").is_pending
+
+
+@pytest.mark.parametrize(
+    ("decided_by", "about"),
+    [
+        ("", replace(ANN, message="faster; canary aborted: too slow")),
+        ("bob@desk", DeployInfo(by="bob@desk", message="too slow")),
+    ],
+)
+def test_an_aborted_version_is_stored_with_the_reason(backend, decided_by, about):
+    record = decide_promotion(backend).decide("aborting", "too slow", NOW)
+    finish(backend, replace(record, decided_by=decided_by))
+    assert [each.about for each in backend.versions("add")[:2]] == [about, about]
+
+
+def test_an_abort_does_not_mark_the_running_version_as_rolled_back(backend):
+    record = decide_promotion(backend).decide("aborting", "too slow", NOW)
+    backend.deploy(version("new"))
+    assert (finish(backend, record).outcome, len(backend.versions("add"))) == ("aborted", 2)
+
+
+def test_an_abort_says_if_the_function_is_more_open_than_its_canary_was(backend):
+    backend.deploy(version("old", public=True))
+    record = decide_promotion(backend).decide("aborting", "too slow", NOW)
+    assert finish(backend, record).reason.startswith("too slow. add keeps its wider access: it is")
+
+
+def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend):
+    backend.deploy(version("open", public=True))
+    record = decide_rollback(backend)
+    ended = finish(backend, record)
+    assert (images(backend), backend.specs["add"].public) == ({"add": "open"}, False)
+    assert (ended.outcome, ended.id) == ("rolled_back", version_id(backend.specs["add"].labels))
+    assert ended.reason == "the narrower access stays, without `--public`; crash loop"
+
+
+@pytest.mark.parametrize("error", [DeployFailed("no database"), Overtaken("a deploy has started")])
+def test_a_repeated_rollback_verifies_the_version_that_it_has_written(backend, monkeypatch, error):
+    record = decide_rollback(backend)
+    ended = finish(backend, record)
+    assert (finish(backend, record), len(backend.versions("add"))) == (ended, 3)
+    monkeypatch.setattr(backend, "deploy", raising(error))
+    assert finish(backend, record).outcome == "failed"
+
+
+def test_a_rollback_does_not_take_an_address_that_another_function_has_now(backend):
+    backend.deploy(version("hosted", http_host="shop.example"))
+    record = decide_rollback(backend)
+    backend.deploy(version("shop", "shop", http_host="shop.example"))
+    assert (finish(backend, record).outcome, images(backend)["add"]) == ("failed", "new")
+
+
+def test_the_rollback_of_a_stack_replaces_only_the_judged_version():
+    def restore_version(name, version, *, replacing):
+        return [] if (name, version, replacing) == ("shop_add", "old", "new") else None
+
+    fleet = SimpleNamespace(restore_version=restore_version)
+    assert restore_stack(fleet, STACK_ROLLBACK, NOW).outcome == "rolled_back"

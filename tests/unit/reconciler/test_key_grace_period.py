@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from funker.protocol.key_permissions import Key, function_key
 from funker.reconciler.key_grace_period import KEY_RETENTION_S, RECONNECT_WINDOW_S, KeyGracePeriod
 
@@ -37,8 +39,9 @@ def test_a_replaced_key_is_refused_at_once() -> None:
     assert keys.with_retained_keys([ADD], 3.0) == [ADD], "the function is back"
 
 
-def test_the_key_of_a_person_is_refused_at_once() -> None:
+@pytest.mark.parametrize("key", [ADA, Key("bob", "bob's public half", call=("*",))])
+def test_the_key_of_a_person_is_refused_at_once(key: Key) -> None:
     keys = KeyGracePeriod()
     keys.on_new_router(0.0)
-    keys.with_retained_keys([ADA], 0.0)
+    keys.with_retained_keys([key], 0.0)
     assert keys.with_retained_keys([], 1.0) == []

@@ -7,7 +7,19 @@ from funker.protocol.messages import Call
 from funker.service.tickets import TicketIssuer, earns_ticket
 
 ISSUER = TicketIssuer(b"secret")
-CALL = Call(id="1d" * 16, function="funker.jobs", idempotent=True, body=b"{}")
+CALL = Call(
+    id="1d" * 16,
+    function="funker.jobs",
+    idempotent=True,
+    body=b"{}",
+    timeout_ms=1,
+    deadline_ms=2,
+    max_answer=3,
+    content_type="text/plain",
+    traceparent="00-ab",
+    parent="2d" * 16,
+    service="shop_web",
+)
 HTTP = {"method": "POST", "path": "/", "query": "", "headers": []}
 
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from funker.gateway.request.public_paths import is_public_path
 from funker.spec import FunctionSpec
-from funker.spec.access import LABEL, Access, AccessState, with_own_access
+from funker.spec.access import LABEL, Access, AccessState, effects_of, options_of, with_own_access
 from funker.spec.labels import write_policies
 
 PATHS = ("/a", "/a/b", "/ab", "/c")
@@ -86,3 +86,52 @@ def test_a_restriction_stays_pending_until_another_version_is_written():
     prepared = AccessState(PUBLIC, PUBLIC).prepared_for(PRIVATE)
     assert prepared.with_version(PUBLIC).is_pending
     assert prepared.with_version(PRIVATE) == AccessState(PRIVATE, PRIVATE)
+
+
+def test_each_setting_of_a_spec_is_part_of_its_access():
+    origins = ("*",)
+    http = {"public": True, "public_paths": ["/a"], "forward_identity": True, "hide_errors": True}
+    spec = FunctionSpec(name="add", image="sha256:1", allow_origins=origins, **http)
+    access = Access.of(spec)
+    assert access == Access(
+        public=True, paths=("/a",), origins=origins, forwards_identity=True, hides_errors=True
+    )
+    assert access.to_json() == http | {"origins": ["*"]}
+    assert PRIVATE.replacing(http | {"host": "a.example"}) == {"host": "a.example"}
+    assert PUBLIC.replacing({"public_paths": ["/a"]}) == {"public": True}
+
+
+def test_what_an_access_allows_beyond_another_is_named_by_its_options():
+    access = Access(paths=("/a",), origins=ORIGINS[:2], forwards_identity=True)
+    grants = access.beyond(Access(hides_errors=True))
+    assert options_of(grants) == (
+        "`--public-path /a`, `--allow-origin *`, `--allow-origin https://a.example`, "
+        "`--forward-identity`, `--no-hide-errors`"
+    )
+    assert "scripts of any site can read its responses; scripts of https://a." in effects_of(grants)
+    assert access.beyond(access) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "shared"),
+    [
+        (ORIGINS[:1], ORIGINS[1:], ORIGINS[1:]),
+        (ORIGINS[1:], ORIGINS[2:], ORIGINS[2:]),
+        (ORIGINS, (), ()),
+        ((), ORIGINS, ()),
+    ],
+)
+def test_a_limited_access_has_the_origins_that_both_allow(first, second, shared):
+    assert Access(public=True, origins=first).limited_to(Access(origins=second)).origins == shared
+
+
+def test_a_restriction_that_an_earlier_process_has_stored_is_read():
+    labels = {"io.funker.access": '{"format":1,"own":{"public":true},"pending":true}'}
+    state = AccessState(PUBLIC, PRIVATE, is_pending=True)
+    assert (AccessState.from_labels(labels), state.to_labels({})) == (state, labels)
+
+
+def test_a_label_is_ignored_once_the_settings_have_been_widened_by_hand():
+    spec = FunctionSpec(name="add", image="sha256:1")
+    stored = AccessState(Access(paths=("/a",)), PRIVATE).to_stored(spec).changed(public=True)
+    assert AccessState.from_stored(stored) == AccessState(PUBLIC, PUBLIC)

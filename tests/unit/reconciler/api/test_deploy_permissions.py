@@ -101,3 +101,19 @@ def test_a_deployer_stores_no_option_that_only_an_operator_may_set(
     """An operator's next `funker deploy --keep` repeats the stored options."""
     config = deploy({"secrets": ["db", "old"]}, secrets=["new"])
     assert last_applied_settings(requested, before, config) == stored
+
+
+@pytest.mark.parametrize(
+    ("fields", "hint"),
+    [
+        ({"user": "root"}, "An operator can change it"),
+        ({"calls": {"record": True}}, "An operator can change it"),
+        ({"labels": {"team": "blue"}}, "An operator can change it"),
+        ({"secrets": ["stripe"]}, "If an operator has made the secret"),
+    ],
+    ids=str,
+)
+def test_a_refusal_says_what_an_operator_can_do(fields: dict[str, object], hint: str) -> None:
+    with pytest.raises(SpecError) as refused:
+        deploy({}, **fields)
+    assert refused.value.hint.startswith(hint)

@@ -82,6 +82,7 @@ def test_a_branch_with_slashes_may_live_for_90_days():
         ({"may_call": ("funker.fleet",)}, "may-call", "not funker.fleet"),
         ({"http_host": "shop.example.com"}, "http-host", "the operator chooses"),
         ({"http_host": "web-43.localhost"}, "http-host", "the operator chooses"),
+        ({"http_host": "web-42.localhost,shop.example.com"}, "http-host", "the operator chooses"),
         ({"user": "root"}, "user", "only an operator"),
         ({"mounts": ["source=orders,target=/data"]}, "mounts", "only an operator"),
         ({"triggers": {"schedule": "@every 1m"}}, "triggers", "only an operator"),
@@ -95,6 +96,7 @@ def test_a_preview_gets_nothing_of_production(fields, field, problem):
     with pytest.raises(SpecError, match=problem) as refused:
         authorize(preview_config(**fields))
     assert refused.value.field == field
+    assert refused.value.hint or field == "name"
 
 
 @pytest.mark.parametrize(
@@ -118,6 +120,7 @@ def test_the_label_has_to_describe_a_preview_that_expires(name, changes, field):
     with pytest.raises(SpecError) as refused:
         authorize(preview_config(label, name=name), preview=label.qualified_name)
     assert refused.value.field == field
+    assert refused.value.hint or field == "name"
 
 
 @pytest.mark.parametrize("preview", ["blog/preview/42", "shop/preview/43", "shop"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -12,7 +13,9 @@ from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.rollout.judge import Observation, judge
 from funker.spec import FunctionSpec
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, as_canary
+from funker.spec.labels import write_policies
 from funker.spec.rollout import RolloutRecord
+from tests.unit.version_history import History
 
 ADD = FunctionSpec(name="add", image="sha256:1")
 
@@ -56,6 +59,7 @@ def started():
             (5, 0),
             "watching",
         ),  # too few calls to compare with, so no release either
+        ((PROMOTION_CALLS, 30), (6, 1), "watching"),  # over twice the rate, but of few calls
         ((40, 3), (10, 5), "watching"),  # the present version fails as well
         ((PROMOTION_CALLS, 2), (0, 0), "promoting"),
         ((PROMOTION_CALLS, 3), (100, 50), "promoting"),
@@ -140,3 +144,29 @@ def test_a_canary_without_traffic_is_withdrawn_and_gets_no_new_record(canary):
 def test_the_canary_of_a_removed_function_is_removed():
     record = judged(started(), (PROMOTION_CALLS, 0), (0, 0), function=None)
     assert (record.phase, record.outcome) == ("removing", "withdrawn")
+
+
+def test_a_canary_needs_fifty_calls_within_ten_minutes():
+    assert [judged(started(), (n, 0), (0, 0)).phase for n in (49, 50)] == ["watching", "promoting"]
+    assert started().deadline == 600
+
+
+def test_the_counts_of_both_versions_are_reset_once_by_a_new_router():
+    record = judged(started(), (10, 0), (100, 0))
+    for _ in range(2):
+        record = judged(record, (11, 0), (101, 0), router_epoch="new")
+    assert (record.new.calls, record.old.calls) == (21, 201)
+
+
+def test_an_outcome_stays_when_its_canary_is_gone():
+    promoted = started().end("promoted")
+    assert judged(promoted, (0, 0), (0, 0), canary=None) == promoted
+
+
+def test_a_canary_that_is_still_there_after_its_record_has_ended_gets_the_next_record():
+    public = observed(as_canary(ADD, 0.1, at=1))
+    public = replace(public, labels={**public.labels, **write_policies(ADD.changed(public=True))})
+    ended = replace(started().end("withdrawn"), revision=4)
+    record = judged(ended, (0, 0), (0, 0), canary=public, function=History().seen())
+    assert (record.is_canary, record.phase, record.revision) == (True, "watching", 4)
+    assert (record.access.public, record.previous) == (True, 1)

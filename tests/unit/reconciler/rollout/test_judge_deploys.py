@@ -10,6 +10,7 @@ from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.rollout.judge import RELOAD_GRACE_S, UPDATE_TIMEOUT_S, Observation, judge
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import DEFAULT_WATCH_S
+from funker.spec.labels import write_policies
 from funker.spec.rollout import AUTHOR
 from funker.spec.versions import DeployInfo
 from tests.unit.version_history import ANN, History
@@ -154,3 +155,48 @@ def test_an_automatic_rollback_by_an_earlier_release_gets_its_record(by, summary
     history.deploy("bad")
     at = history.deploy("good", DeployInfo(by=by, message=REASON), back_to=1)
     assert judged(None, history.seen(), HEALTHY, at).summary == summary
+
+
+def test_a_removed_function_keeps_its_record():
+    history = History()
+    at = history.deploy("new")
+    record = judged(None, history.seen(), HEALTHY, at)
+    assert judged(record, None, LOOPING, at) == record
+
+
+def test_a_record_has_the_access_of_its_version():
+    history = History()
+    at = history.deploy("new", public=True)
+    function = history.seen(labels=history.spec.labels | write_policies(history.spec))
+    record = judged(None, function, HEALTHY, at)
+    assert (record.kind, record.access.public) == ("deploy", True)
+
+
+def test_a_version_that_is_not_watched_gets_a_record_only_in_place_of_an_earlier_one():
+    history = History()
+    assert judged(None, history.seen(), LOOPING, history.versions[0].at) is None, "the first"
+    at = history.deploy("watched")
+    assert judged(None, history.seen(), HEALTHY, at + DEFAULT_WATCH_S) is None
+    earlier = judged(None, history.seen(), HEALTHY, at)
+    history.deploy("unwatched", watch="off")
+    record = judged(earlier, history.seen(), LOOPING, at)
+    assert (record.version, record.outcome) == (3, "kept")
+
+
+def test_an_update_has_an_hour_and_is_followed_by_a_whole_watch_period():
+    history = History()
+    at = history.deploy("slow")
+    record = judged(None, history.seen(), FAILING, at)
+    record = judged(record, history.seen(updating=True), FAILING, at + 1)
+    assert (record.phase, record.deadline) == ("updating", at + 3600)
+    record = judged(record, history.seen(), FAILING, at + 1000)
+    assert (record.phase, record.deadline) == ("watching", at + 1000 + DEFAULT_WATCH_S)
+    phases = [judged(record, history.seen(), FAILING, at + now).phase for now in (1014.5, 1015)]
+    assert phases == ["watching", "rolling_back"], "only the new replicas' failures count"
+
+
+def test_an_update_after_the_first_hour_does_not_prolong_a_watch_period():
+    history = History()
+    at = history.deploy("new", watch="2h")
+    record = judged(None, history.seen(), HEALTHY, at)
+    assert judged(record, history.seen(updating=True), LOOPING, at + UPDATE_TIMEOUT_S) == record

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -22,9 +23,11 @@ def failing(error):
     return FunctionStatus(failing=error)
 
 
-def judged(record, version, now, status):
-    spec = FunctionSettings(name="shop_add")
-    function = DeployedFunction(spec=spec, stack="shop", version=version, wanted=1, running=1)
+def judged(record, version, now, status, *, updating=False, **settings):
+    spec = FunctionSettings(name="shop_add", **settings)
+    function = DeployedFunction(
+        spec=spec, stack="shop", version=version, wanted=1, running=1, updating=updating
+    )
     seen = Observation(name="shop_add", function=function, status=status)
     return judge(record, seen, now, of_canary=False)
 
@@ -118,3 +121,78 @@ def test_a_rollback_is_retried_until_its_deadline():
     with pytest.raises(EngineUnavailable):
         restore_stack(fleet, record, record.deadline - 1)
     assert restore_stack(fleet, record, record.deadline).outcome == "failed"
+
+
+@pytest.mark.parametrize(
+    ("status", "now", "updating", "last_good"),
+    [
+        (SERVING, 25, False, "two"),
+        (FunctionStatus(busy=1), 25, False, "two"),
+        (SERVING, 24.5, False, "one"),
+        (SERVING, 25, True, "one"),
+        (FunctionStatus(calls=3, errors=3), 25, False, "one"),
+        (failing("no database"), 25, False, "one"),
+        (replace(LOOPING, free=1), 400, False, "one"),
+    ],
+)
+def test_a_version_is_good_once_its_own_replicas_have_served_after_five_seconds(
+    status, now, updating, last_good
+):
+    record = judged(with_stable_version("one"), "two", 20, FunctionStatus())
+    record = judged(record, "two", now, status, updating=updating)
+    assert record.last_good == last_good
+    assert record.phase == ("watching" if last_good == "two" else "updating")
+
+
+@pytest.mark.parametrize(("status", "updating"), [(SERVING, True), (failing("no"), False)])
+def test_calls_from_before_an_update_or_a_failure_do_not_make_a_version_good(status, updating):
+    record = with_stable_version("one")
+    for calls in (0, 5):
+        record = judged(record, "two", 20, FunctionStatus(calls=calls))
+    record = judged(record, "two", 21, status, updating=updating)
+    assert judged(record, "two", 30, FunctionStatus(calls=9)).last_good == "one"
+
+
+def test_a_good_version_that_crash_loops_is_no_fallback_any_more():
+    record = judged(
+        with_stable_version("two", with_stable_version("one"), at=20), "two", 400, LOOPING
+    )
+    assert (record.outcome, record.last_good) == ("kept", "one")
+
+
+def test_a_version_is_kept_when_its_watch_period_ends():
+    record = with_stable_version("two", with_stable_version("one"), at=20)
+    assert [judged(record, "two", now, SERVING).outcome for now in (319, 320)] == ["", "kept"]
+
+
+@pytest.mark.parametrize(
+    ("options", "outcome"), [({"updating": True}, ""), ({"watch": "off"}, "kept")]
+)
+def test_a_crash_loop_during_an_update_or_without_a_watch_period_is_not_rolled_back(
+    options, outcome
+):
+    record = judged(with_stable_version("one"), "two", 20, LOOPING, **options)
+    assert (rollback_target(record), record.outcome) == ("", outcome)
+
+
+def test_a_return_to_the_last_good_version_has_no_fallback():
+    record = replace(judged(with_stable_version("one"), "two", 20, SERVING), revision=4)
+    record = judged(record, "one", 21, SERVING, public=True)
+    assert (record.kind, record.outcome, record.fallback) == ("stack", "kept", "")
+    assert (record.revision, record.access.public) == (4, True)
+
+
+def test_a_rollback_allows_no_more_than_the_latest_labels_of_the_new_version():
+    record = judged(with_stable_version("one"), "two", 20, SERVING, public=True)
+    assert judged(record, "two", 21, LOOPING).access == Access()
+
+
+def test_a_restored_version_has_to_prove_itself_again():
+    record = restored(judged(with_stable_version("one"), "two", 20, LOOPING), 30)
+    assert (record.id, record.started, record.fallback, record.last_good) == ("one", 30, "", "")
+
+
+def test_a_version_that_does_not_load_gets_thirty_seconds_unless_its_code_is_broken():
+    record = judged(with_stable_version("one"), "two", 20, FunctionStatus())
+    for error, now in [("OSError: x", 50), ("Error [ERR_MODULE_NOT_FOUND]: x", 21)]:
+        assert rollback_target(judged(record, "two", now, failing(error))) == "one"

@@ -81,3 +81,15 @@ def test_a_lease_is_recalled_when_its_tag_is_outdated(router):
     router.receive(REPLICA_1, Part(id=ID, replica="add.one", body=b"address"))
     assert set_http_settings(router, WITH_PUBLIC_PATH)[1] == []
     assert set_http_settings(router, {})[1] == [(CALLER, Cancel(id=ID))]
+
+
+def test_a_tag_is_not_outdated_before_the_first_catalogue(router):
+    assert router.submit_call(access_tag="of the previous router") == []
+
+
+def test_a_call_that_was_admitted_between_two_changes_is_checked_again(router):
+    for http in ({}, WITH_PUBLIC_PATH):
+        tag, _ = set_http_settings(router, http)
+    router.submit_call(access_tag=tag)
+    set_http_settings(router, {})
+    assert errors(router.join_replica(REPLICA_1)) == [(CALLER, STALE_ACCESS, True)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL, PUBLIC_PATH_CREDENTIAL
 from funker.protocol.key_permissions import (
     ANONYMOUS_OWNER,
     ASYNC,
@@ -31,7 +32,7 @@ CONTROL_KEY = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
 @pytest.fixture
 def access() -> Access:
     access = Access([CONTROL_KEY, Key("", "shared", call=DEFAULT_CALL_GRANTS, serve=("*",))])
-    access.update(KEYS, {"open"})
+    access.update(KEYS, {"open"}, {"hook"})
     return access
 
 
@@ -41,14 +42,16 @@ def access() -> Access:
         ("gateway", "", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION}),
+        ("gateway", PUBLIC_PATH_CREDENTIAL, "", {"open", "hook", ASYNC, SIGN_IN}),
+        ("gateway", PROXY_PORT_CREDENTIAL, "", set()),
         # A job has the rights of its submitter, and may send its callback.
         ("jobs", "", ANONYMOUS_OWNER, {"open", ASYNC, SIGN_IN, CALLBACK}),
         ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION, CALLBACK}),
         ("jobs", "", "gone", {"open", ASYNC, SIGN_IN}),
         # Other callers can't choose a name.
         ("shop", "", ANONYMOUS_OWNER, {"bill", DASHBOARD_FUNCTION}),
-        ("web", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
-        ("shared", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
+        ("web", "", "shop", {"open", "hook", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
+        ("shared", "", "shop", {"open", "hook", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
         ("nobody", "", "shop", set()),
     ],
 )
@@ -57,6 +60,7 @@ def test_a_key_may_call_only_its_grants(
 ) -> None:
     all_functions = (
         "open",
+        "hook",
         "bill",
         "add",
         JOBS,
@@ -196,6 +200,8 @@ def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[
         ("gateway", "shop's", "", "shop"),
         ("gateway", "a guess", "", ""),
         ("gateway", "", "shop", ""),
+        ("gateway", PUBLIC_PATH_CREDENTIAL, "", ""),
+        ("jobs", "", CONTROL, CONTROL),
         ("jobs", "", "shop", "shop"),
         ("jobs", "", "", CONTROL),
         ("web", "shop's", "shop", "web"),
@@ -217,6 +223,8 @@ def test_a_router_without_keys_allows_everything() -> None:
     access, peer = Access(), fingerprint("nobody")
     assert access.check_call(peer, "", "funker.fleet") is None
     assert access.may_see(peer, "", "add")
+    assert access.may_know_of(peer, "", "", "add")
+    assert access.acts_as_gateway(peer)
     assert access.may_serve(peer, "add")
     assert access.is_same_owner(peer, fingerprint("shop"))
     assert access.grants(peer, "") == ("*", "funker.*")
@@ -247,7 +255,54 @@ def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> 
     access.update(KEYS, (), is_cached=True)
     access.update(KEYS, ())
     assert access.check_call(gateway, "shop's", "add").code == "unauthorized"
+    assert access.check_call(fingerprint("nobody"), "", "add").code == "unauthorized"
     tokens = ("", "shop's", "web's")
     assert [token for token in tokens if access.may_become_known(gateway, token)] == ["web's"]
     access.has_all_tokens = True
     assert not access.may_become_known(gateway, "web's")
+
+
+def test_a_function_is_private_unless_it_is_public_or_has_public_paths(access: Access) -> None:
+    assert [name for name in ("open", "hook", "bill") if access.is_private(name)] == ["bill"]
+
+
+@pytest.mark.parametrize(
+    ("credential", "known"),
+    [("shop's", {"open", "hook", "bill"}), ("a guess", {"open", "hook"}), ("", {"open", "hook"})],
+)
+def test_a_hint_names_only_functions_that_the_caller_can_reach(
+    access: Access, credential: str, known: set[str]
+) -> None:
+    gateway, names = fingerprint("gateway"), ("open", "hook", "bill", "add")
+    assert {name for name in names if access.may_know_of(gateway, credential, "", name)} == known
+
+
+def test_a_replica_s_new_token_replaces_only_its_own_previous_one(access: Access) -> None:
+    def owners(*tokens: str) -> list[str]:
+        return [access.caller(fingerprint("gateway"), token) for token in tokens]
+
+    for token in ("shop's", "first", "second"):
+        access.add_token(fingerprint("web"), token)
+    assert owners("shop's", "first", "second") == ["shop", "", "web"]
+    for token in ("shop's", "another"):
+        access.add_token(fingerprint("shop"), token)
+    assert owners("shop's", "another") == ["shop", "shop"], "a stored token stays valid"
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "is_told"),
+    [
+        ("web", "", True),
+        ("web", PROXY_PORT_CREDENTIAL, False),
+        ("shop", "", False),
+        ("nobody", "", False),
+    ],
+)
+def test_an_adopted_service_is_called_only_from_a_gateway_s_proxy_port(
+    access: Access, peer: str, credential: str, is_told: bool
+) -> None:
+    access.adopted = {"wiki"}
+    assert access.check_call(fingerprint("gateway"), PROXY_PORT_CREDENTIAL, "wiki") is None
+    error = access.check_call(fingerprint(peer), credential, "wiki")
+    assert (error.code, error.function, error.retry_safe) == ("function_not_found", "wiki", True)
+    assert ("adopted service" in error.message, "proxy" in error.hint) == (is_told, is_told)

@@ -7,7 +7,7 @@ import pytest
 from funker.protocol.messages import Crashed
 from funker.protocol.status import CrashLoop
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.state.crash_history import RESET_AFTER_S, RESTART_MARGIN_S
+from funker.router.core.state.crash_history import RESET_AFTER_S, RESTART_MARGIN_S, CrashHistory
 from funker.router.core.state.liveness import LOST_AFTER_S
 from tests.unit.router.core.harness import (
     CALLER,
@@ -108,3 +108,32 @@ def test_a_replica_that_dies_with_a_call_has_not_crashed() -> None:
     router.join_replica(REPLICA_2, node="node1")
     router.advance_with_pings(LOST_AFTER_S, CALLER, replicas=[REPLICA_2])
     assert (router.last_record.outcome, router.status().crashes) == ("replica_lost", 0)
+
+
+@pytest.mark.parametrize(
+    ("at", "uptime_s", "is_counted"),
+    [
+        (10.25, 0.5, True),
+        (10.2, 0.1, False),
+        (11, 1.25, True),
+        (11, 1.3, False),
+        (609, 1, True),
+        (610, 1, False),
+    ],
+)
+def test_a_crash_continues_a_series_if_its_process_started_after_the_last_crash(
+    at, uptime_s, is_counted
+):
+    history = CrashHistory()
+    history.add(EXIT_REASON, at=10, uptime_s=1, count=2)
+    history.add(EXIT_REASON, at=at, uptime_s=uptime_s)
+    assert (history.loop(at) is not None) == is_counted
+
+
+def test_a_series_after_a_deploy_is_timed_by_its_own_crashes():
+    history = CrashHistory()
+    history.add(EXIT_REASON, at=10, uptime_s=1)
+    history.reset()
+    history.add(EXIT_REASON, at=10, uptime_s=5.04, count=3)
+    assert history.loop(50) == CrashLoop(crashes=3, how=EXIT_REASON, uptime_s=5.0)
+    assert history.loop(50.1) is None

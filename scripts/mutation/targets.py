@@ -1,0 +1,136 @@
+"""The modules to mutate, by the kind of decision that they make, and the tests of each.
+
+A module's own test file runs first, if it has one. The tests of its group follow, quickest first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parents[2]
+RUNTIME = "runtime/python/funker_runtime"
+
+
+class Group(NamedTuple):
+    directory: str
+    #: The names of modules in the directory, without `.py`, separated by spaces.
+    modules: str
+    #: Files and directories in `tests/`, separated by spaces.
+    tests: str
+
+
+class Target(NamedTuple):
+    area: str
+    path: str
+    tests: tuple[str, ...]
+
+
+_ROUTER = "unit/router/core simulation/test_router.py"
+_LEASES = "simulation/test_leased_calls_in_any_order.py simulation/test_call_leases.py"
+_ROLLOUTS = "unit/reconciler/rollout unit/deploy/test_rollout_steps.py simulation/test_rollouts.py"
+_REPLICA = (
+    "unit/runtime/test_slot.py unit/runtime/test_replica.py unit/runtime/test_leased_calls.py "
+    "unit/runtime/test_prefetch.py unit/runtime/test_router_heartbeat.py "
+    "unit/runtime/test_unhealthy_and_draining.py simulation/test_replica_in_any_order.py "
+    "simulation/test_leased_calls_in_any_order.py simulation/test_direct_calls.py "
+    "simulation/test_router.py"
+)
+
+AREAS: dict[str, list[Group]] = {
+    "access": [
+        Group("funker/spec", "access", f"unit/backends/test_access_change.py {_ROLLOUTS}"),
+        Group("funker/backends", "access_change", _ROLLOUTS),
+        Group("funker/protocol", "key_permissions", "unit/router/core/functions"),
+        Group("funker/router/core/functions", "access function_lookup grants", "unit/router/core"),
+        Group("funker/service", "tickets", "unit/service/test_ticket_server.py"),
+        Group("funker/gateway/request", "public_paths sessions", ""),
+        Group("funker/reconciler", "key_grace_period", ""),
+        Group("funker/reconciler/api", "deploy_permissions preview_permissions", ""),
+    ],
+    "at-most-once": [
+        Group("funker/router/core", "call_state recovery leases takeover", _ROUTER),
+        Group("funker/router/core", "call_leases", _LEASES),
+        Group("funker/protocol", "retry_policy", "unit/router/core"),
+        Group("funker/protocol", "call_ledger", _REPLICA),
+        Group(
+            "funker/client/transport",
+            "router_session",
+            "unit/client/transport simulation/test_router.py",
+        ),
+        Group(
+            "funker/client/transport",
+            "direct_call",
+            "simulation/test_direct_call_in_any_order.py simulation/test_direct_calls.py",
+        ),
+        Group("funker/client/transport", "ticket_policy", ""),
+        Group(RUNTIME, "replica slot leases/lease_table", _REPLICA),
+    ],
+    "scheduling": [
+        Group(
+            "funker/router/core",
+            "scheduling/scheduler scheduling/prefetch scheduling/load_shedding "
+            "scheduling/job_capacity state/queue state/job_load",
+            "unit/router/core simulation/test_job_scheduling.py",
+        ),
+        Group("funker/router/core/scheduling", "deadlocks", "simulation/test_deadlocks.py"),
+        Group("funker/jobs/queue/scheduling", "selection", "simulation/test_job_scheduling.py"),
+    ],
+    "rollouts": [
+        Group("funker/reconciler/rollout", "judge tracker regression", _ROLLOUTS),
+        Group("funker/deploy", "rollout_steps rollback_target", _ROLLOUTS),
+        Group("funker/spec", "rollout", _ROLLOUTS),
+        Group("funker/router/core/state", "crash_history", "unit/router/core"),
+    ],
+    "adoption": [
+        Group(
+            "funker/spec/adoption",
+            "settings labels dependencies traefik/routing traefik/obstacles traefik/priorities",
+            "unit/spec/adoption",
+        ),
+        Group("funker/reconciler/adopted", "supervisor drain", "unit/reconciler/adopted"),
+        Group("funker/router/core/adopted", "stand_ins providers", "unit/router/core/adopted"),
+        Group("funker/gateway/adopted", "directory", ""),
+    ],
+    "replay": [
+        Group(
+            "funker/jobs/queue",
+            "steps journal retries waiting_places children/child_waits",
+            "unit/jobs/queue unit/jobs/api simulation/test_steps.py simulation/test_replay.py",
+        ),
+        Group(
+            f"{RUNTIME}/workflow",
+            "replay patches",
+            "unit/runtime/sdk/test_steps.py unit/runtime/sdk/test_patching.py "
+            "simulation/test_replay.py",
+        ),
+        Group(f"{RUNTIME}/replay_check", "verdicts", ""),
+        Group("funker/deploy", "replay_check", ""),
+    ],
+}
+
+
+def select(names: Sequence[str] = ()) -> list[Target]:
+    """Return the modules of the named areas, and those whose path ends with a name, or else all."""
+    targets = [
+        _target(area, group, module)
+        for area, groups in AREAS.items()
+        for group in groups
+        for module in group.modules.split()
+    ]
+    endings = tuple(f"/{name.removesuffix('.py')}.py" for name in names if name not in AREAS)
+    return [
+        target
+        for target in targets
+        if not names or target.area in names or f"/{target.path}".endswith(endings)
+    ]
+
+
+def _target(area: str, group: Group, module: str) -> Target:
+    path = f"{group.directory}/{module}.py"
+    mirrored = Path("tests/unit", path.replace(RUNTIME, "runtime").removeprefix("funker/"))
+    own = mirrored.with_name(f"test_{mirrored.name}")
+    tests = [str(own)] if (ROOT / own).exists() else []
+    tests += [f"tests/{name}" for name in group.tests.split()]
+    return Target(area, path, tuple(dict.fromkeys(tests)))
