@@ -18,6 +18,7 @@ RELEASES = {
     "0.2.0-2": "94728cd",
     "0.2.0-3": "4a63c2d",
     "0.2.0-4": "711148d",
+    "0.2.0-5": "18e26e0",
 }
 #: The first release has no jobs, no projects and no gateway.
 FIRST = RELEASES["0.1.0-1"]
