@@ -7,6 +7,7 @@ doesn't send that response, the proxy reports an error instead.
 from __future__ import annotations
 
 import base64
+import contextlib
 import functools
 import json
 import secrets
@@ -14,12 +15,15 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from http.client import HTTPException, HTTPResponse
-from typing import Any
+from typing import Any, NamedTuple
+from urllib.error import URLError
 from urllib.request import HTTPErrorProcessor, Request, build_opener
 
 from funker.cli.exit_codes import UsageError
 from funker.mcp import messages
+from funker.mcp.error_codes import error_details
 from funker.mcp.messages import Message, Refused
+from funker.protocol.errors import ProtocolError, RouterUnavailable
 
 #: How long the server may send nothing. The gateway sends a heartbeat every 5 seconds, but a web
 #: app may not.
@@ -27,9 +31,24 @@ READ_TIMEOUT_S = 600
 _SESSION_HEADER = "mcp-session-id"
 #: How much of an unexpected response an error quotes.
 _MAX_QUOTED_CHARS = 200
+#: The statuses with which a proxy reports that it got no response from the server.
+_UNREACHABLE_STATUSES = (502, 503, 504)
 
 #: Passes a response on to the client.
 Deliver = Callable[[dict[str, Any]], None]
+
+
+class _Problem(NamedTuple):
+    """Why a request has no response."""
+
+    message: str
+    #: Funker's error code.
+    code: str
+    retry_safe: bool = False
+
+    def as_error(self) -> dict[str, Any]:
+        data = error_details(self.code, retry_safe=self.retry_safe)
+        return {"code": messages.INTERNAL_ERROR, "message": self.message, "data": data}
 
 
 def proxy_stdio(environ: Mapping[str, str]) -> None:
@@ -103,18 +122,19 @@ class _Bridge:
         try:
             problem = self._post(line, Message() if is_batch else sent[0], deliver)
         except (OSError, HTTPException, ValueError, RecursionError) as error:
-            problem = (
+            reason = (
                 f"can't forward the message to {self._url}: {error}. `funker up` starts the gateway"
             )
-        error_fields = {"code": messages.INTERNAL_ERROR, "message": problem}
+            is_unsent = isinstance(error, URLError)  # urllib wraps only the errors of sending
+            problem = _Problem(reason, RouterUnavailable.code, retry_safe=is_unsent)
         for message in sent:
             if message.is_request and self._take_pending(message.id):
-                print(f"funker mcp: {message.method}: {problem}", file=sys.stderr)
-                deliver(message.response(error=error_fields))
+                print(f"funker mcp: {message.method}: {problem.message}", file=sys.stderr)
+                deliver(message.response(error=problem.as_error()))
         if batch_responses:
             self._write(batch_responses)
 
-    def _post(self, line: bytes, message: Message, deliver: Deliver) -> str:
+    def _post(self, line: bytes, message: Message, deliver: Deliver) -> _Problem:
         """Send a message, and relay what returns. Return the error for unanswered requests."""
         is_handshake = message.method == "initialize"
         mirrored = messages.headers_for(message)
@@ -131,13 +151,16 @@ class _Bridge:
             if response.headers.get_content_type() == "text/event-stream":
                 for data in _event_data(response):
                     self._relay(data, message, deliver)
-                return f"the event stream from {self._url} ended without a response"
+                reason = f"the event stream from {self._url} ended without a response"
+                return _Problem(reason, RouterUnavailable.code)
             body = response.read()
             self._relay(body, message, deliver)
             if location := response.headers.get("location"):
-                return f"{self._url} redirects to {location}. Put that URL in FUNKER_MCP_URL"
+                reason = f"{self._url} redirects to {location}. Put that URL in FUNKER_MCP_URL"
+                return _Problem(reason, ProtocolError.code)
             quoted = " ".join(body.decode(errors="replace").split())[:_MAX_QUOTED_CHARS]
-            return f"{self._url} responded with status {response.status}: {quoted or 'no body'}"
+            reason = f"{self._url} responded with status {response.status}: {quoted or 'no body'}"
+            return _Problem(reason, _code_of(response.status, body))
 
     def _relay(self, data: bytes, request: Message, deliver: Deliver) -> None:
         """Pass the JSON-RPC messages in `data` to the client, and ignore anything else."""
@@ -174,6 +197,15 @@ class _Bridge:
         with self._lock:
             sys.stdout.buffer.write(line)
             sys.stdout.buffer.flush()
+
+
+def _code_of(status: int, body: bytes) -> str:
+    """Return the error code for a response that isn't JSON-RPC, such as a gateway's HTTP error."""
+    with contextlib.suppress(Refused):
+        match messages.parse(body):
+            case {"error": str(code), "message": _, "hint": _}:
+                return code
+    return RouterUnavailable.code if status in _UNREACHABLE_STATUSES else ProtocolError.code
 
 
 def _event_data(lines: Iterable[bytes]) -> Iterator[bytes]:

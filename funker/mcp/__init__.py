@@ -1,6 +1,7 @@
 """The Model Context Protocol: messages, tool schemas and tool calls. Pure.
 
 messages            parses and builds JSON-RPC messages
+error_codes         adds Funker's error code to tool results and JSON-RPC errors
 tool_schema         describes a function as a tool
 tool_output         describes a typed result, and builds its structured content
 subschemas          visits the schemas within a JSON schema

@@ -14,6 +14,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from funker import __version__
+from funker.mcp.error_codes import error_details
+from funker.protocol.errors import BadRequest
 
 #: Protocol versions without a handshake.
 MODERN_VERSIONS = ("2026-07-28",)
@@ -45,12 +47,24 @@ _SERVER = {"name": "funker", "version": __version__}
 
 
 class Refused(Exception):
-    """Raised to respond with a JSON-RPC error. `status` is the HTTP status."""
+    """Raised to respond with a JSON-RPC error, before any tool has started.
 
-    def __init__(self, code: int, message: str, status: int = 200, **data: Any) -> None:
+    `code` is JSON-RPC's code, `funker_code` Funker's, and `status` the HTTP status.
+    """
+
+    def __init__(
+        self,
+        code: int,
+        message: str,
+        status: int = 200,
+        *,
+        funker_code: str = BadRequest.code,
+        **data: Any,
+    ) -> None:
         super().__init__(message)
         self.status = status
-        self.error = {"code": code, "message": message, **({"data": data} if data else {})}
+        data |= error_details(funker_code, retry_safe=True)
+        self.error = {"code": code, "message": message, "data": data}
 
 
 class Message(NamedTuple):
@@ -77,8 +91,10 @@ class Message(NamedTuple):
         return value if isinstance(value, str) and _TRACEPARENT.fullmatch(value) else ""
 
     def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        metadata = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
-        return self.response(result={**(metadata if self.version else {}), **fields})
+        if not self.version:
+            return self.response(result=dict(fields))
+        meta = {f"{_META}serverInfo": _SERVER, **fields.get("_meta", {})}
+        return self.response(result={"resultType": "complete", **fields, "_meta": meta})
 
     def response(self, **fields: Any) -> dict[str, Any]:
         return {"jsonrpc": "2.0", **({} if self.id is None else {"id": self.id}), **fields}

@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from funker.mcp.error_codes import error_details
 from funker.mcp.result_content import (
     DATA_URL,
     MAX_ATTACHED_BYTES,
@@ -17,6 +18,7 @@ from funker.mcp.result_content import (
 )
 from funker.mcp.tool_output import ToolOutput
 from funker.mcp.tool_schema import is_file
+from funker.protocol.errors import CALLER_STATUSES, BadRequest, FunctionError
 from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 from funker.spec.signature import Signature
 
@@ -79,9 +81,9 @@ def _bytes_of(text: object) -> tuple[str, bytes]:
     return BYTES, text.encode()
 
 
-def failure(*lines: str) -> dict[str, Any]:
-    """Return an error result that a model can act on. Clients show only the text of errors."""
-    return {"content": [text_content("\n".join(filter(None, lines)))], "isError": True}
+def invalid_arguments(*lines: str) -> dict[str, Any]:
+    """Return the error result for arguments with which the handler hasn't run."""
+    return _failure(_text(*lines), BadRequest.code, retry_safe=True)
 
 
 def tool_result(
@@ -91,23 +93,41 @@ def tool_result(
     max_attached_bytes: int = MAX_ATTACHED_BYTES,
 ) -> dict[str, Any]:
     if isinstance(outcome, Error):
-        if outcome.status:  # the handler has run, and its message is meant for the caller
-            return failure(outcome.message or f"The call has failed with status {outcome.status}.")
-        if outcome.invalid_arguments:
-            return failure(outcome.message, CORRECT_ARGUMENTS_ADVICE)
-        advice = _ADVICE.get(
-            outcome.code, _RETRY_SAFE_ADVICE if outcome.retry_safe else _RETRY_UNSAFE_ADVICE
-        )
-        return failure(outcome.message, advice)
-    if outcome.http and outcome.http["status"] >= 400:
+        return _error_result(outcome)
+    if outcome.http and (status := outcome.http["status"]) >= 400:
         content = result_content(outcome, max_attached_bytes=max_attached_bytes)
         if output:  # some clients check even an error against the schema
             content.pop("structuredContent", None)
-        return {**content, "isError": True}
+        code = BadRequest.code if status in CALLER_STATUSES else FunctionError.code
+        return _failure(content, code, retry_safe=False, status=status)
     content = result_content(outcome, output=output, max_attached_bytes=max_attached_bytes)
     if output and "structuredContent" not in content:  # clients would discard the whole result
-        return {"content": [text_content(_NOT_STRUCTURED), *content["content"]], "isError": True}
+        explained = {"content": [text_content(_NOT_STRUCTURED), *content["content"]]}
+        return _failure(explained, FunctionError.code, retry_safe=False)
     return {**content, "isError": False}
+
+
+def _error_result(error: Error) -> dict[str, Any]:
+    if error.status:  # the handler has run, and its message is meant for the caller
+        message = error.message or f"The call has failed with status {error.status}."
+        return _failure(_text(message), error.code, retry_safe=False, status=error.status)
+    if error.invalid_arguments:
+        return invalid_arguments(error.message, CORRECT_ARGUMENTS_ADVICE)
+    default_advice = _RETRY_SAFE_ADVICE if error.retry_safe else _RETRY_UNSAFE_ADVICE
+    advice = _ADVICE.get(error.code, default_advice)
+    return _failure(_text(error.message, advice), error.code, retry_safe=error.retry_safe)
+
+
+def _text(*lines: str) -> dict[str, Any]:
+    return {"content": [text_content("\n".join(filter(None, lines)))]}
+
+
+def _failure(
+    content: Mapping[str, Any], code: str, *, retry_safe: bool, status: int = 0
+) -> dict[str, Any]:
+    """Return an error result. A model sees only its content, and a program reads the code."""
+    details = error_details(code, retry_safe=retry_safe, status=status)
+    return {**content, "isError": True, "_meta": details}
 
 
 def is_cancelled_by_client(outcome: Result | Error) -> bool:

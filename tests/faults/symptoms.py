@@ -96,10 +96,10 @@ def of_response(status: int, body: str) -> str:
         return DISCONNECTED
     if status == 404 and _NO_RECONCILER in body:
         return NOT_YET_KNOWN
-    if status == 503 and '"jsonrpc"' in body and "no router at" in body:  # MCP has no such code
-        return NO_ROUTER
     with contextlib.suppress(ValueError, KeyError, TypeError):
         fields = json.loads(body)
+        if "jsonrpc" in fields:
+            return of_mcp_error(fields)
         return _of_code(fields["error"], fields["message"])
     return REPLICA_LOST if _LOST_HINT in body else f"HTTP {status}"
 
@@ -120,10 +120,10 @@ def of_failed_change(message: str) -> str:
     return UNVERIFIED if _NO_PINGS in message else FAILED_CHANGE
 
 
-def of_tool_error(text: str) -> str:
-    """Return the symptom of an MCP result with `isError`, which has a message but no code."""
-    is_lost = "The function may have run" in text and re.search("replica|router", text)
-    return REPLICA_LOST if is_lost else "tool error"
+def of_mcp_error(response: dict) -> str:
+    """Return the code of a JSON-RPC error, or of a tool result with `isError`."""
+    details = response["error"]["data"] if "error" in response else response["result"]["_meta"]
+    return details["io.funker/error"]["code"]
 
 
 def _of_code(code: str, message: str) -> str:

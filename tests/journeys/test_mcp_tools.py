@@ -119,6 +119,7 @@ def test_the_official_client_lists_and_calls_tools(local_platform, mcp_config, c
     }
     assert results["right"]["structuredContent"] == {"city": "Oslo", "degrees": 21}
     assert results["wrong"]["isError"]
+    assert results["wrong"]["_meta"]["io.funker/error"]["code"] == "bad_request"
     assert results["wrong"]["content"][0]["text"].splitlines()[:3] == [
         "city is missing",
         'unit has to be one of "C", "F"',
@@ -324,6 +325,7 @@ def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_p
     assert "secret" not in json.dumps(results)
     assert results["missing"]["isError"]
     assert results["missing"]["content"] == [{"type": "text", "text": "no such account"}]
+    assert results["missing"]["_meta"]["io.funker/error"]["status"] == 404
 
 
 def post(mcp_config: dict, body: object, **headers: str) -> tuple[int, str]:

@@ -28,7 +28,7 @@ from funker.mcp.messages import Message, Refused
 from funker.mcp.progress import Progress
 from funker.mcp.result_content import MAX_ATTACHED_BYTES
 from funker.mcp.tool_arguments import TOO_DEEP, checked_arguments
-from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
+from funker.protocol.errors import CallError, FunctionNotFound, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import BYTES, JSON, Call, Cancel, Error, Result
@@ -44,6 +44,11 @@ _SMALL_EVENT_USER_AGENT = b"python-httpx2/"
 _SESSION_HEADER = b"mcp-session-id"
 _EVENT_STREAM = "text/event-stream"
 _UNBUFFERED_HEADERS = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
+#: By HTTP status. The challenge has no `resource_metadata`, because there is no OAuth.
+_REFUSAL_HEADERS = {
+    401: [(b"www-authenticate", b'Bearer realm="funker"')],
+    405: [(b"allow", b"POST")],
+}
 _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."  # noqa: S105
 
 
@@ -151,9 +156,8 @@ class Mcp:
         if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
             if not host or not self._cache.hosts.is_dashboard(host):  # `null` has no host
-                raise Refused(
-                    messages.INVALID_REQUEST, "cross-origin requests are not allowed", 403
-                )
+                reason = "cross-origin requests are not allowed"
+                raise Refused(messages.INVALID_REQUEST, reason, 403, funker_code=Unauthorized.code)
 
     async def _reply(self, fields: Any, exchange: _Exchange) -> _Reply | None:
         """Handle a message. Return None for a notification, and for a cancelled request."""
@@ -193,16 +197,17 @@ class Mcp:
             # The cached tool may predate a deploy.
             tool = (await self._tools.get(credential, bypass_cache=True)).get(name)
             if tool is None:
-                raise Refused(messages.INVALID_PARAMS, f"Unknown tool: {name}")
+                reason = f"Unknown tool: {name}"
+                raise Refused(messages.INVALID_PARAMS, reason, funker_code=FunctionNotFound.code)
             arguments, errors = _checked_arguments(message, tool)
             if errors:
-                return tool_calls.failure(*errors, tool_calls.CORRECT_ARGUMENTS_ADVICE)
+                return tool_calls.invalid_arguments(*errors, tool_calls.CORRECT_ARGUMENTS_ADVICE)
         try:
             content_type, body = tool_calls.body_for(arguments, tool.signature)
         except ValueError as error:
-            return tool_calls.failure(f"a text or data URL can't be read: {error}")
+            return tool_calls.invalid_arguments(f"a text or data URL can't be read: {error}")
         except RecursionError:
-            return tool_calls.failure(TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
+            return tool_calls.invalid_arguments(TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
         call = request(tool.function, body, content_type, deadline=self._timeout_s).replace(
             id=exchange.call_id(message.id),
             credential=credential,
@@ -289,14 +294,17 @@ def _checked_arguments(message: Message, tool: Tool) -> tuple[dict[str, Any], li
 
 
 def _error_reply(message: Message, error: Refused | CallError) -> _Reply:
-    if isinstance(error, Refused):
-        headers = [(b"allow", b"POST")] if error.status == 405 else []
-        return _Reply(message.response(error=error.error), error.status, headers)
-    if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
-        payload = message.response(error={"code": messages.INTERNAL_ERROR, "message": _NO_TOKEN})
-        return _Reply(payload, 401, [(b"www-authenticate", b'Bearer realm="funker"')])
-    fields = {"code": messages.INTERNAL_ERROR, "message": f"{error.message}. {error.hint}"}
-    return _Reply(message.response(error=fields), error.status)
+    refused = error if isinstance(error, Refused) else _as_refusal(error)
+    headers = _REFUSAL_HEADERS.get(refused.status, ())
+    return _Reply(message.response(error=refused.error), refused.status, headers)
+
+
+def _as_refusal(error: CallError) -> Refused:
+    """Convert an error from reading the request or the list of tools."""
+    if isinstance(error, Unauthorized):
+        return Refused(messages.INTERNAL_ERROR, _NO_TOKEN, 401, funker_code=error.code)
+    reason = f"{error.message}. {error.hint}"
+    return Refused(messages.INTERNAL_ERROR, reason, error.status, funker_code=error.code)
 
 
 async def _body(cycle: RequestCycle) -> bytes:

@@ -314,4 +314,6 @@ def test_tool_calls_need_a_valid_token(gateway):
     token = create_key(gateway.machine.backend, "bob", call=["shop"], serve=[]).token
     assert SECRET in call(token)
     gateway.machine.funker.ok("keys", "rm", "bob")
-    assert SECRET not in call(token)  # the gateway may still have the key's list of tools
+    response = call(token)  # the gateway may still have the key's list of tools
+    assert SECRET not in response
+    assert '{"io.funker/error": {"code": "unauthorized", "retry_safe": true}}' in response

@@ -9,6 +9,7 @@ import pytest
 from websockets import Headers, InvalidStatus, Response
 
 from funker.gateway.response.from_outcome import hint_for
+from funker.mcp.messages import INTERNAL_ERROR, Message, Refused
 from funker.mcp.tool_calls import tool_result
 from funker.protocol.messages import Error
 from funker.router.core.functions.catalogue import _OVERDUE_HINT
@@ -47,6 +48,11 @@ def error_body(code, message=""):
     return json.dumps({"error": code, "message": message})
 
 
+def mcp_error_body(code):
+    refused = Refused(INTERNAL_ERROR, "no router at x", funker_code=code)
+    return json.dumps(Message(1).response(error=refused.error))
+
+
 @pytest.mark.parametrize(
     ("status", "body", "symptom"),
     [
@@ -59,7 +65,8 @@ def error_body(code, message=""):
         (503, error_body("router_unavailable", "no router answers"), "router_unavailable"),
         (500, error_body("function_error", f"QueueFull: {DEADLOCK_MESSAGE}"), symptoms.DEADLOCK),
         (503, error_body("queue_full", "1000 calls wait"), "queue_full"),
-        (503, '{"jsonrpc": "2.0", "error": {"message": "no router at x"}}', symptoms.NO_ROUTER),
+        (503, mcp_error_body("router_unavailable"), symptoms.NO_ROUTER),
+        (504, mcp_error_body("deadline_exceeded"), "deadline_exceeded"),
         (404, error_body("function_not_found", "no function 'shop'"), "function_not_found"),
         (404, error_body("function_not_found", _OVERDUE_HINT), symptoms.NOT_YET_KNOWN),
         (502, "Bad Gateway", "HTTP 502"),
@@ -85,13 +92,7 @@ def test_the_symptom_of_an_unexpected_exit_code(exit_code, output, symptom) -> N
     assert symptoms.of_command(exit_code, output) == symptom
 
 
-@pytest.mark.parametrize(
-    ("code", "message", "symptom"),
-    [
-        ("replica_lost", "the replica is gone", REPLICA_LOST),
-        ("function_error", "KeyError: 'replica'", "tool error"),
-    ],
-)
-def test_the_symptom_of_a_failed_tool(code, message, symptom) -> None:
-    result = json.dumps(tool_result(Error(code=code, message=message)))
-    assert symptoms.of_tool_error(result) == symptom
+@pytest.mark.parametrize("code", [REPLICA_LOST, "function_error", "deadline_exceeded"])
+def test_the_symptom_of_a_failed_tool_is_its_code_whatever_its_text(code) -> None:
+    result = tool_result(Error(code=code, message="the replica is gone"))
+    assert symptoms.of_mcp_error(Message(1).result(result)) == code

@@ -40,3 +40,17 @@ def test_a_notification_or_a_response_may_have_the_id_null(fields):
 def test_only_a_valid_trace_context_counts(value):
     message = messages.read({"id": 1, "method": "a", "params": {"_meta": {"traceparent": value}}})
     assert message.traceparent == (TRACEPARENT if value == TRACEPARENT else "")
+
+
+def test_the_server_s_metadata_is_added_to_that_of_a_result():
+    message = messages.Message(1, meta={"io.modelcontextprotocol/protocolVersion": "2026-07-28"})
+    meta = message.result({"_meta": {"io.funker/error": {}}})["result"]["_meta"]
+    assert {*meta} == {"io.funker/error", "io.modelcontextprotocol/serverInfo"}
+
+
+def test_the_error_for_an_unsupported_version_has_mcp_s_data_beside_funker_s_code():
+    with pytest.raises(messages.Refused) as refused:
+        messages.check_version(messages.Message(1, "ping"), {b"mcp-protocol-version": b"1999"})
+    data = refused.value.error["data"]
+    assert (data["requested"], "2025-11-25" in data["supported"]) == ("1999", True)
+    assert data["io.funker/error"] == {"code": "bad_request", "retry_safe": True}

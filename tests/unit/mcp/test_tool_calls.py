@@ -111,19 +111,33 @@ def test_an_error_has_advice_on_whether_to_retry(code, retry_safe, advice):
     (content,) = result["content"]
     assert result["isError"] is True
     assert content["text"].startswith(f"it failed\n{advice}")
+    assert result["_meta"] == {"io.funker/error": {"code": code, "retry_safe": retry_safe}}
+
+
+@pytest.mark.parametrize("code", ["function_error", "bad_request"])
+def test_arguments_that_the_replica_refuses_are_a_bad_request(code):
+    result = tool_result(Error(code=code, message="x is missing", invalid_arguments=True))
+    assert result["_meta"] == {"io.funker/error": {"code": "bad_request", "retry_safe": True}}
 
 
 def test_a_cancelled_call_gets_no_advice():
     result = tool_result(Error(code="cancelled", message="cancelled"))
-    assert result == {"content": [text("cancelled")], "isError": True}
+    assert (result["content"], result["isError"]) == ([text("cancelled")], True)
+
+
+@pytest.mark.parametrize("status", [200, 399])
+def test_an_http_status_below_400_is_a_success(status):
+    result = result_of(b"why", "text/plain", http={"status": status, "headers": []})
+    assert result == {"content": [text("why")], "isError": False}
 
 
 @pytest.mark.parametrize(
-    ("status", "is_error"), [(200, False), (399, False), (400, True), (404, True), (500, True)]
+    ("status", "code"), [(400, "bad_request"), (499, "bad_request"), (500, "function_error")]
 )
-def test_an_http_status_from_400_is_an_error(status, is_error):
+def test_an_http_status_from_400_is_an_error(status, code):
     result = result_of(b"why", "text/plain", http={"status": status, "headers": []})
-    assert result == {"content": [text("why")], "isError": is_error}
+    meta = {"io.funker/error": {"code": code, "retry_safe": False, "status": status}}
+    assert result == {"content": [text("why")], "isError": True, "_meta": meta}
 
 
 @pytest.mark.parametrize(

@@ -80,6 +80,7 @@ def test_a_result_that_cannot_be_structured_is_an_error_with_its_text():
         explanation, text = result["content"]
         assert (result["isError"], "structuredContent" in result) == (True, False)
         assert ("has succeeded" in explanation["text"], "done" in text["text"]) == (True, True)
+        assert result["_meta"]["io.funker/error"] == {"code": "function_error", "retry_safe": False}
 
 
 def test_an_error_page_is_no_structured_content():
@@ -90,4 +91,5 @@ def test_an_error_page_is_no_structured_content():
 def test_an_error_of_the_caller_has_only_its_message():
     error = Error(**CallerError("no such customer", status=404).fields())
     content = [{"type": "text", "text": "no such customer"}]
-    assert tool_result(error) == {"content": content, "isError": True}
+    meta = {"io.funker/error": {"code": "bad_request", "retry_safe": False, "status": 404}}
+    assert tool_result(error) == {"content": content, "isError": True, "_meta": meta}

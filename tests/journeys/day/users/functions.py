@@ -7,6 +7,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.faults import symptoms
+from tests.faults.ledger import Operation
 from tests.journeys.day.user import User
 
 #: `order` calls `price`. For members, `price` asks `order` for the last order.
@@ -47,6 +48,16 @@ class Buyer(User):
             assert result == ("95" if member else "99"), result
 
 
+def call_tool(user: User, operation: Operation, name: str, **arguments) -> list[dict]:
+    """Call a tool with the operation's key, and return the content of its result."""
+    params = {"name": name, "arguments": {"key": operation.key, **arguments}}
+    text = user.post("/mcp", {"id": 1, "method": "tools/call", "params": params}, timeout=120)
+    response = json.loads(text.strip().splitlines()[-1].removeprefix("data: "))
+    if "error" in response or response["result"]["isError"]:
+        raise symptoms.Failure(symptoms.of_mcp_error(response), text, operation.at)
+    return response["result"]["content"]
+
+
 class McpClient(User):
     """Calls tools over MCP: quick ones, and one that takes longer than clients wait in silence."""
 
@@ -62,16 +73,8 @@ class McpClient(User):
     def step(self) -> None:
         for seconds in (0, 0, 65 if self.soak.plan.seconds >= 600 else 6):
             with self.operation() as operation:
-                params = {
-                    "name": "research",
-                    "arguments": {"key": operation.key, "seconds": seconds},
-                }
-                request = {"id": 1, "method": "tools/call", "params": params}
-                response = self.post("/mcp", request, timeout=120)
-                if '"isError": true' in response:
-                    raise symptoms.Failure(symptoms.of_tool_error(response), response, operation.at)
-                assert '"isError": false' in response, response
-                assert '"text": "ok"' in response, response
+                content = call_tool(self, operation, "research", seconds=seconds)
+                assert content == [{"type": "text", "text": "ok"}], content
 
 
 #: Returns a file, and what it has received.
@@ -97,11 +100,6 @@ class StrictMcpClient(User):
     def step(self) -> None:
         for rows, size in ((None, 300_000), (1.0, 100_000)):
             with self.operation() as operation:
-                params = {"name": "tool-report", "arguments": {"key": operation.key, "rows": rows}}
-                response = self.post("/mcp", {"id": 1, "method": "tools/call", "params": params})
-                if '"isError": true' in response:
-                    raise symptoms.Failure(symptoms.of_tool_error(response), response, operation.at)
-                message = response.strip().splitlines()[-1].removeprefix("data: ")
-                text, file = json.loads(message)["result"]["content"]
+                text, file = call_tool(self, operation, "tool-report", rows=rows)
                 assert '"title":"Größe","has_caller":true' in text["text"], text
                 assert base64.b64decode(file["resource"]["blob"]) == b"\xff" * size
