@@ -1,0 +1,23 @@
+"""The answers of `funker.patched` in one run of a handler."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.protocol.errors import FunkerError
+from funker_runtime.workflow.patches import Patches
+
+
+def test_the_first_answer_for_a_name_stays_and_is_recorded_once():
+    patches = Patches({"recorded": False})
+    first = {"recorded": True, "passed": False, "reached": True}
+    for is_live in (first, {name: not value for name, value in first.items()}):
+        answers = [patches.answer(name, is_live=is_live[name]) for name in first]
+        assert answers == [False, False, True]
+    assert patches.take_unrecorded() == {"passed": False, "reached": True}
+    assert patches.take_unrecorded() == {}
+
+
+def test_there_is_no_answer_if_the_job_service_cannot_store_it():
+    with pytest.raises(FunkerError, match="needs a later release"):
+        Patches(None).answer("vat", is_live=True)
