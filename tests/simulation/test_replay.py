@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from funker.jobs.queue.store import State, Store
+from tests.effort import case_count
 from tests.simulation.workflows import model
 from tests.simulation.workflows.harness import Execution, Interpreter, InterruptedExecution
 
@@ -26,10 +27,7 @@ COMMANDS = {
     "python": [sys.executable, DIRECTORY / "interpreter.py"],
     "javascript": [NODE, DIRECTORY / "interpreter.mjs"],
 }
-SEEDS = [
-    *range(24),
-    *(pytest.param(seed, marks=pytest.mark.release) for seed in range(24, 400)),
-]
+SEEDS = range(case_count(240))
 
 
 @pytest.fixture(scope="module", params=COMMANDS)

@@ -28,7 +28,7 @@ from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 from funker.router.core.router import Router
 from funker.spec import CallPolicy, ScalePolicy
 from tests.deployed import deployed
-from tests.effort import by_tier
+from tests.effort import case_count
 
 ASLEEP = deployed(wanted=0, running=0, isolation="none", scale=ScalePolicy(min=0, idle=6))
 CALLER, GATEWAY = b"caller", b"gateway"
@@ -211,7 +211,7 @@ def costs(sleeping: int) -> dict[str, tuple[int, int]]:
     return measured
 
 
-@pytest.mark.parametrize("sleeping", [1000, pytest.param(10_000, marks=pytest.mark.release)])
+@pytest.mark.parametrize("sleeping", [case_count(10_000)])
 def test_the_work_for_a_change_does_not_grow_with_the_sleeping_functions(sleeping: int) -> None:
     costs(1)  # fills caches
     few = costs(10)
@@ -248,7 +248,7 @@ def apply(controller: Controller, kind: str, argument) -> None:
             controller.change(argument, problem="" if function.problem else "no suitable node")
 
 
-@settings(max_examples=by_tier(40, release=400))
+@settings(max_examples=case_count(400))
 @given(st.lists(EVENTS, min_size=5, max_size=20))
 def test_incremental_snapshots_have_the_same_effect_as_full_ones(
     events: list[tuple[str, Any]],

@@ -1,11 +1,22 @@
-"""Hypothesis settings for the unit tests.
-
-There is no per-example deadline, because CI machines sometimes stall. Examples are deterministic.
-"""
+"""Settings for the unit tests."""
 
 from __future__ import annotations
 
+import functools
+import sys
+
+import pytest
 from hypothesis import settings
 
+# No per-example deadline, because CI machines sometimes stall. Examples are deterministic.
 settings.register_profile("steady", deadline=None, derandomize=True)
 settings.load_profile("steady")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _cached_command_tree():
+    """Build each command once. Building it takes a third of the time of a command in a test."""
+    with pytest.MonkeyPatch.context() as patch:
+        if main := sys.modules.get("funker.cli.main"):
+            patch.setattr(main, "root_command", functools.cache(main.root_command))
+        yield

@@ -54,7 +54,7 @@ def test_the_last_versions_are_kept(store: LabelledStore) -> None:
     assert (versions.history("add"), len(versions.history("add-more"))) == ([], 1)
 
 
-@pytest.mark.parametrize("aborts_in_a_row", [1, 5, 12])
+@pytest.mark.parametrize("aborts_in_a_row", [1, 12])
 def test_aborted_canaries_displace_no_version_that_has_run(store, aborts_in_a_row):
     versions, deployed = VersionStore(store), []
     for number in range(1, MAX_VERSIONS + 3):

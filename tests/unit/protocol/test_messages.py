@@ -32,6 +32,7 @@ from funker.protocol.messages import (
     decode,
     encode,
 )
+from tests.effort import case_count
 from tests.vectors import VECTORS, frame
 
 VALID = [vector for vector in VECTORS if "message" in vector]
@@ -282,10 +283,10 @@ def test_greetings_of_other_protocols_are_refused(greeting: bytes, more: list[by
         decode([greeting, *more])
 
 
-@pytest.mark.release
 @pytest.mark.skipif(find_spec("atheris") is None, reason="atheris isn't made for this machine")
 def test_libfuzzer_finds_only_refused_frames(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "tests.unit.protocol.fuzz_decoder", "-max_total_time=5"]
+    options = ("-seed=1", f"-runs={case_count(50_000)}")
+    command = [sys.executable, "-m", "tests.unit.protocol.fuzz_decoder", *options]
     root = str(Path(__file__).parents[3])
     done = subprocess.run(
         command,

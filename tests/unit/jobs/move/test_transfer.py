@@ -48,9 +48,15 @@ def open_store(tmp_path, request):
         yield open_one
 
 
-@pytest.fixture(params=["sqlite postgresql", "postgresql sqlite", "postgresql postgresql"])
+#: For the tests whose statements differ between the databases. Opening PostgreSQL is slow.
+in_each_direction = pytest.mark.parametrize(
+    "stores", ["sqlite postgresql", "postgresql sqlite", "postgresql postgresql"], indirect=True
+)
+
+
+@pytest.fixture
 def stores(request, open_store):
-    return [open_store(kind) for kind in request.param.split()]
+    return [open_store(kind) for kind in getattr(request, "param", "sqlite postgresql").split()]
 
 
 def move(old, new):
@@ -80,6 +86,7 @@ def full_row(table, **values):
     return {column.name: samples[column.type.python_type] for column in table.c} | values
 
 
+@in_each_direction
 def test_every_column_of_every_table_arrives_and_comes_back(stores):
     old, new = stores
     tables = [table for table in metadata.sorted_tables if table not in (notes, runners)]
@@ -108,6 +115,7 @@ def test_the_move_knows_all_tables_of_the_job_service():
     assert tables("funker.jobs.move.command") == tables("funker.jobs.server")
 
 
+@in_each_direction
 def test_a_running_job_is_taken_over_and_its_idempotency_key_still_applies(stores):
     old, new = stores
     job = NewJob("order", idempotency_key="order-1")
@@ -183,6 +191,7 @@ def test_an_interrupted_move_is_not_continued_to_a_third_store(open_store):
     assert runnable(third) == set()
 
 
+@in_each_direction
 def test_moved_jobs_are_merged_with_those_of_the_destination(stores):
     old, new = stores
     copies = [NewJob("order", id=id) for id in ("newer there", "newer here")]
