@@ -14,13 +14,11 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
-from typing import IO
 
 from private_engine import engine as private_engine
 from private_engine import ownership, permission, surroundings
@@ -55,7 +53,10 @@ def prepare() -> None:
     Raises LabError if the creation fails, and NotPossible if a package is missing and we aren't
     root.
     """
-    check_python()
+    if sys.version_info < OLDEST_PYTHON:
+        raise LabError(
+            f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version"
+        )
     VENV.mkdir(exist_ok=True)
     lock = os.open(VENV, os.O_RDONLY)  # `venv --clear` removes all files in the directory
     try:
@@ -87,14 +88,6 @@ def _fastest_python() -> str:
     return DEBIANS_PYTHON if works(DEBIANS_PYTHON, "-c", is_suitable) else sys.executable
 
 
-def check_python() -> None:
-    """Raise LabError if the machine's Python is too old."""
-    if sys.version_info < OLDEST_PYTHON:
-        raise LabError(
-            f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version"
-        )
-
-
 def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return the environment for children, with the virtualenv's programs first on the PATH.
 
@@ -122,6 +115,24 @@ def compiled() -> Iterator[tuple[str, ...]]:
         yield ("env", "-C", copy, f"PYTHONPATH={copy}:{copy}/runtime/python")
 
 
+def git(*arguments: str) -> str:
+    """Return the output of a git command in the clone. Raises LabError."""
+    # Under sudo, `git status` would otherwise leave an index that belongs to root.
+    return run("git", "--no-optional-locks", "-C", str(ROOT), *arguments)
+
+
+def commit() -> str:
+    """Return the short hash of the clone's commit, with `+` if there are uncommitted changes."""
+    has_changes = bool(git("status", "--porcelain", "--", ":!tests/records"))
+    return git("rev-parse", "--short=8", "HEAD").strip() + ("+" if has_changes else "")
+
+
+def files() -> list[str]:
+    """Return the paths of the clone's files that git doesn't ignore."""
+    names = git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
+    return sorted(name for name in names if (ROOT / name).is_file())
+
+
 def copy_files(target: str) -> int:
     """Copy the files that git knows into a directory, and return an exit code."""
     copying = 'git ls-files -z | xargs -0 cp --parents --target-directory "$0"'
@@ -131,64 +142,17 @@ def copy_files(target: str) -> int:
 def child(*command: str, env: Mapping[str, str] | None = None) -> int:
     """Run the command in the clone, print its output, and return its exit code.
 
-    If we are interrupted, the command gets SIGINT and time to clean up.
-    """
-    with _started(command, env, output=None) as process:
-        return process.wait()
-
-
-@contextmanager
-def beside(*command: str, env: Mapping[str, str] | None = None) -> Iterator[Callable[[], int]]:
-    """Run the command in the background.
-
-    Yields a function that prints the command's output from the first line on, and returns the exit
-    code when the command has ended. After an interruption, the rest of the output is printed.
-    """
-    with tempfile.TemporaryFile("w+b") as written:
-        printed = 0
-
-        def print_new_output() -> None:
-            nonlocal printed
-            while new := os.pread(written.fileno(), 1 << 20, printed):
-                printed += len(new)
-                sys.stdout.buffer.write(new)
-                sys.stdout.flush()
-
-        def follow() -> int:
-            while (code := process.poll()) is None:
-                print_new_output()
-                time.sleep(0.5)  # files send no notice of new output
-            print_new_output()
-            return code
-
-        try:
-            with _started(command, env, output=written) as process:
-                yield follow
-        except BaseException:
-            with suppress(OSError):  # the terminal may have been closed
-                print_new_output()
-            raise
-
-
-@contextmanager
-def _started(
-    command: Sequence[str], env: Mapping[str, str] | None, *, output: IO[bytes] | None
-) -> Iterator[subprocess.Popen[bytes]]:
-    """Start a child in the clone.
-
-    If the block raises, the child gets SIGINT, and SIGKILL after CLEANUP_TIMEOUT_S seconds.
+    If we are interrupted, the command gets SIGINT, and SIGKILL after CLEANUP_TIMEOUT_S seconds.
     """
     process = subprocess.Popen(
         command,
         cwd=ROOT,
         env=environment(env),
         stdin=subprocess.DEVNULL,
-        stdout=output,
-        stderr=output and subprocess.STDOUT,
         start_new_session=True,
     )
     try:
-        yield process
+        return process.wait()
     except BaseException:
         process.send_signal(signal.SIGINT)
         try:

@@ -1,4 +1,4 @@
-# Checks each pull request: format, lint and types, and the quick tier on each supported Python.
+# Checks each pull request: as CI does, and with the quick tier on each supported Python.
 name: Pull request
 on:
   pull_request:
@@ -11,12 +11,19 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
+  ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      - run: scripts/check
+        with:
+          fetch-depth: 0  # the upgrade tests unpack earlier releases
+      # The tests install Traefik and SeaweedFS with it. sudo wouldn't find it elsewhere.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: sudo --preserve-env=CI scripts/test ci --rerun "$RUNNER_TEMP/flaky"
 
   quick:
     strategy:

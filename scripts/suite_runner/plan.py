@@ -2,100 +2,110 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import tomllib
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from pathlib import Path
 
-#: `rest` is `full` without what `quick` runs when it has no engine.
-Tier = Literal["quick", "rest", "full", "release"]
-
+#: The manual's tests, the promises, and the tests of each part of the source.
+SELECTION = tomllib.loads((Path(__file__).parents[2] / "tests/selection.toml").read_text("utf-8"))
 #: Longest first, so that no long suite starts last when suites run in parallel.
 SUITES = (
     "faults", "docs", "contract", "swarm", "journeys", "integration", "conformance", "simulation",
     "unit",
 )  # fmt: skip
-#: Suites with tests that need an engine.
-ON_AN_ENGINE = ("tests/faults", "tests/contract", "tests/swarm", "tests/journeys", "tests/docs")
-#: Suites that mostly compute. They get processes of their own, so that no other process has to
-#: collect their thousands of tests.
-IN_PROCESS = ("tests/simulation", "tests/unit")
-WITH_TOOLS = ("tests/integration", "tests/docs", "tests/journeys")
+ON_BOTH_BACKENDS = ("tests/faults", "tests/docs", "tests/contract", "tests/journeys")
+WITH_WEB_SERVERS = ("tests/integration", "tests/docs", "tests/journeys")
 
-#: By command, the Debian packages that each tier needs in addition to the previous one.
-QUICK_TOOLS = {"curl": "curl"}
-#: Without it, the quick tier skips the unit tests on PostgreSQL.
-POSTGRESQL = {"pg_lsclusters": "postgresql"}
-FULL_TOOLS = {
-    **POSTGRESQL,
-    "caddy": "caddy",
-    "certutil": "libnss3-tools",
-    "docker-registry": "docker-registry",
-    "go": "golang-go",
-    "nginx": "nginx-light",
-    "promtool": "prometheus",
+#: By command, the Debian packages that the tests below some paths need.
+TOOLS = {
+    ("tests",): {"curl": "curl"},
+    (*WITH_WEB_SERVERS, "tests/unit"): {"pg_lsclusters": "postgresql"},
+    WITH_WEB_SERVERS: {
+        "caddy": "caddy",
+        "certutil": "libnss3-tools",
+        "docker-registry": "docker-registry",
+        "go": "golang-go",
+        "haproxy": "haproxy",
+        "nginx": "nginx-light",
+        "promtool": "prometheus",
+    },
+    ("tests/integration/local/test_languages.py", "tests/integration/local/test_templates.py"): {
+        "bundle": "ruby-bundler",
+        "cargo": "cargo",
+        "composer": "composer",
+        "javac": "default-jdk-headless",
+    },
 }
-RELEASE_TOOLS = {
-    "bundle": "ruby-bundler",
-    "cargo": "cargo",
-    "composer": "composer",
-    "haproxy": "haproxy",
-    "javac": "default-jdk-headless",
-}
+#: With the first two, Docker's Go programs need a fifth less CPU time. The third raises the
+#: engines' priority, because tests poll them.
+ENGINE_TUNING = {"GOGC": "500", "GOMAXPROCS": "1", "FUNKER_LAB_GOES_FIRST": "1"}
+#: pytest prints where a test hangs, and ends the process. The longest test takes 8 minutes.
+HANG_DETECTION = (
+    "--max-worker-restart=0",
+    *("-o", "faulthandler_timeout=1200"),
+    *("-o", "faulthandler_exit_on_timeout=true"),
+)
 
-#: Engines, each with one pytest process. Starting containers takes CPU time, but stopping them is
-#: mostly waiting.
-ENGINES = 3
-#: Engines have priority, and each can use two cores. With fewer cores than this, other tests would
-#: get a few percent of the CPU time beside them, and would fail by timeouts.
-MIN_CORES_TO_OVERLAP = 2 * ENGINES + 2
-#: Upper limits for the pytest processes of one run. All runs together, and the scripts that tests
-#: start, have to fit into the blocks of `tests/ports.py`.
-MAX_IN_PROCESS, MAX_END_TO_END = 4, 8
 
-#: Seconds after which a test counts as hung. On a busy machine, the longest test takes three
-#: minutes, and the longest of the release tier 15.
-HANG_TIMEOUT_S, RELEASE_HANG_TIMEOUT_S = 600, 1800
-#: One process runs all tests of a file, which share fixtures. Files keep our order.
-BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
-#: Each process takes the next test when it is free.
-BY_TEST = ("--dist", "load", "--maxschedchunk", "1")
+@dataclass(frozen=True)
+class Place:
+    """Where tests run. Each test has one place, and each place gets its own pytest processes."""
+
+    name: str
+    suites: tuple[str, ...]
+    #: An expression for `pytest -m`.
+    marks: str
+    #: The processes, and the scripts that tests start, must fit into `tests/ports.py`.
+    max_processes: int
+    processes_per_core: int = 2
+    #: Whether each process gets an engine.
+    on_engines: bool = False
+
+
+IN_PROCESS = Place("in-process", ("tests/simulation", "tests/unit"), "", 4, processes_per_core=1)
+#: More processes than cores, because some wait for timeouts.
+LOCAL = Place(
+    "local", (*ON_BOTH_BACKENDS, "tests/integration", "tests/conformance"), "not swarm", 8
+)
+#: Starting containers takes CPU time, but stopping them is mostly waiting.
+SWARM = Place(
+    "swarm", (*ON_BOTH_BACKENDS, "tests/swarm"), "swarm and not nodes", 3, on_engines=True
+)
+#: These tests start further swarms of up to three nodes, so fewer run at once.
+NODES = Place("nodes", ("tests/journeys", "tests/swarm"), "nodes", 2, on_engines=True)
+PLACES = (IN_PROCESS, LOCAL, SWARM, NODES)
 
 
 @dataclass(frozen=True)
 class Run:
     """One invocation of pytest."""
 
-    name: str
+    place: Place
     targets: tuple[str, ...]
-    #: An expression for `pytest -m`.
-    marks: str = ""
     processes: int = 1
-    #: Whether each process gets an engine.
-    on_engines: bool = False
-    #: How the processes share the tests.
-    distribution: tuple[str, ...] = BY_FILE
+    #: Options of pytest that leave out some tests of the targets.
+    filters: tuple[str, ...] = ()
 
     def arguments(self, *, processes: int) -> list[str]:
-        marks = ("-m", self.marks) if self.marks else ()
-        parallel = ("-n", str(processes), *self.distribution) if processes > 1 else ()
-        return [*marks, *parallel, *self.targets]
+        # One process runs all tests of a file, which share fixtures. Files keep our order.
+        parallel = ("-n", str(processes), "--dist", "loadfile", "--no-loadscope-reorder")
+        marks = ("-m", self.place.marks) if self.place.marks else ()
+        return [*marks, *self.filters, *(parallel if processes > 1 else ()), *self.targets]
 
 
 @dataclass(frozen=True)
 class Plan:
     """The runs of one command, and what they need."""
 
-    tier: Tier
     runs: tuple[Run, ...]
-    #: Options of pytest for each run.
-    options: tuple[str, ...] = ()
+    #: Options of pytest for each run, and for the rerun.
+    options: tuple[str, ...] = HANG_DETECTION
+    env: Mapping[str, str] = field(default_factory=ENGINE_TUNING.copy)
     #: By command, the Debian packages to install.
     tools: Mapping[str, str] = field(default_factory=dict)
-    with_browser: bool = False
     #: Whether `scripts/check` runs, too.
     with_check: bool = False
-    #: Whether a run on engines waits until the others have ended. Otherwise all run in parallel.
-    engines_wait: bool = False
     #: Whether the tests run in a copy of the clone whose router and gateway are compiled.
     is_compiled: bool = False
     #: Whether a missing tool or engine only skips the tests that need it. Otherwise the plan fails.
@@ -103,83 +113,47 @@ class Plan:
 
     @property
     def engines(self) -> int:
-        return sum(run.processes for run in self.runs if run.on_engines)
+        return max((run.processes for run in self.runs if run.place.on_engines), default=0)
+
+    @property
+    def needs_browser(self) -> bool:
+        return TOOLS[WITH_WEB_SERVERS].keys() <= self.tools.keys()
 
 
-def quick(smoke_files: Sequence[str], *, cores: int) -> Plan:
-    """Return the plan of plain `scripts/test`. `smoke_files` have tests with the mark `smoke`."""
-    on_a_swarm = tuple(file for file in smoke_files if file.startswith("tests/swarm/"))
-    local = tuple(file for file in smoke_files if file not in on_a_swarm)
-    runs = (
-        Run("unit tests and simulations", IN_PROCESS, processes=min(cores, MAX_IN_PROCESS)),
-        Run("smoke tests", local, "smoke and not swarm", min(cores, MAX_IN_PROCESS)),
-        Run("the smoke test on a swarm", on_a_swarm, "smoke", on_engines=True),
-    )
-    # The summary names what is missing, so each skipped test needn't be listed.
-    return Plan("quick", runs, (*hang_detection("quick"), "-rfE"), QUICK_TOOLS)
+def parallel(
+    targets: Sequence[str],
+    places: Sequence[Place] = PLACES,
+    *,
+    cores: int,
+    filters: Sequence[str] = (),
+) -> Plan:
+    """Return the plan for the tests of these directories and files that run in these places."""
+    runs = []
+    for place in places:
+        if own := tuple(target for target in targets if is_below(target, place.suites)):
+            processes = min(place.processes_per_core * cores, place.max_processes)
+            if all(target.endswith(".py") for target in own):
+                processes = min(processes, len(own))
+            runs.append(Run(place, own, processes, tuple(filters)))
+    return Plan(tuple(runs), tools=tools_for(target for run in runs for target in run.targets))
 
 
-def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, cores: int) -> Plan:
-    """Return the plan for these suites or paths; for all suites if there are none.
-
-    Whole suites run in parallel. Paths and options of pytest use one process.
-    """
-    targets = targets_of(places or SUITES)
-    if tier == "rest":
-        targets = tuple(target for target in targets if target not in IN_PROCESS)
-    needs_tools = any(target.startswith(WITH_TOOLS) for target in targets)
-    tools = QUICK_TOOLS | FULL_TOOLS | (RELEASE_TOOLS if tier == "release" else {})
-    if options or not all(place in SUITES for place in places):
-        needs_engine = any(target.startswith(ON_AN_ENGINE) for target in targets)
-        runs: Sequence[Run] = [Run("tests", targets, on_engines=needs_engine)]
-    else:
-        runs = _parallel_runs(tier, targets, cores)
-        options = hang_detection(tier)
-    return Plan(
-        tier,
-        tuple(runs),
-        tuple(options),
-        tools if needs_tools else {},
-        with_browser=needs_tools,
-        with_check=not places and len(runs) > 1,
-        engines_wait=cores < MIN_CORES_TO_OVERLAP,
-    )
+def single_process(targets: Sequence[str], options: Sequence[str]) -> Plan:
+    """Return the plan for tests that the user selects, or debugs, with options of pytest."""
+    needs_engine = any(is_below(target, SWARM.suites) for target in targets)
+    anywhere = Place("tests", (), "", 1, on_engines=needs_engine)
+    return Plan((Run(anywhere, tuple(targets)),), tuple(options), tools=tools_for(targets))
 
 
-def hang_detection(tier: Tier) -> tuple[str, ...]:
-    """Return the options with which pytest prints where a test hangs, and ends the process."""
-    timeout_s = RELEASE_HANG_TIMEOUT_S if tier == "release" else HANG_TIMEOUT_S
-    return (
-        "--max-worker-restart=0",
-        *("-o", f"faulthandler_timeout={timeout_s}"),
-        *("-o", "faulthandler_exit_on_timeout=true"),
-    )
+def tools_for(targets: Iterable[str]) -> dict[str, str]:
+    tools: dict[str, str] = {}
+    for target in targets:
+        for paths, packages in TOOLS.items():
+            if is_below(target, paths) or any(is_below(path, [target]) for path in paths):
+                tools |= packages
+    return tools
 
 
-def targets_of(places: Sequence[str]) -> tuple[str, ...]:
-    """Return the paths of these suites or paths."""
-    return tuple(f"tests/{place}" if place in SUITES else place for place in places)
-
-
-def end_to_end_processes(cores: int) -> int:
-    """Return the number of pytest processes for tests that start programs, but need no engine.
-
-    More than cores, because some wait for timeouts. But each keeps a controller, whose heartbeats
-    take 40 ms of CPU time a second.
-    """
-    return min(2 * cores, MAX_END_TO_END)
-
-
-def _parallel_runs(tier: Tier, targets: Sequence[str], cores: int) -> list[Run]:
-    in_process = tuple(target for target in targets if target in IN_PROCESS)
-    local = tuple(target for target in targets if target not in (*IN_PROCESS, "tests/swarm"))
-    on_engines = tuple(target for target in targets if target in ON_AN_ENGINE)
-    # Beside the other runs, one process is done before they are.
-    alone = 1 if local else min(cores, MAX_IN_PROCESS)
-    marks = "not swarm and not smoke" if tier == "rest" else "not swarm"
-    runs = (
-        Run("tests without an engine", local, marks, end_to_end_processes(cores)),
-        Run("tests on an engine", on_engines, "swarm", ENGINES, on_engines=True),
-        Run("unit tests and simulations", in_process, processes=alone),
-    )
-    return [run for run in runs if run.targets]
+def is_below(target: str, paths: Iterable[str]) -> bool:
+    """Whether a path or a test's ID is one of these paths, or inside one."""
+    return any(f"{target}/".startswith((f"{path}/", f"{path}::")) for path in paths)

@@ -1,117 +1,136 @@
-"""`scripts/test release`: runs jobs of the release tier, and records their results."""
+"""`scripts/test release`: runs jobs of the release tier, and stores their results."""
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
+import re
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import asdict, dataclass, replace
 
 import workspace
-from private_engine.commands import report, run
+from private_engine.commands import report
 from private_engine.errors import LabError
 
-from suite_runner import execution, release_results
+from suite_runner.execution import Outcome
 from suite_runner.plan import Plan
-from suite_runner.release_jobs import JOBS, OUTPUT_DIRECTORY, Job, PytestJob, SoakJob, plan_of
-from suite_runner.release_results import Result
+from suite_runner.release_jobs import JOBS, OUTPUT_DIRECTORY, Job
+from suite_runner.reports import DOCUMENTS_VARIABLE
 
 RESULTS = workspace.ROOT / OUTPUT_DIRECTORY
+FORMAT_VERSION = 2
 
 
-def run_jobs(names: Sequence[str], *, engine: str) -> int:
-    """Run these jobs, or else those that haven't passed for the current code.
+@dataclass(frozen=True)
+class Result:
+    """The last run of a job."""
+
+    #: Ends with `+` if the clone had uncommitted changes.
+    commit: str
+    #: A hash of the files that can affect the job. The result holds as long as they are unchanged.
+    digest: str
+    #: The documents that the job has opened.
+    documents: list[str]
+    minutes: float
+    passed: bool
+    #: The tests that passed only in their rerun.
+    flaky: list[str]
+    #: Counts the runs of the job with the same files.
+    attempt: int
+
+
+def run_jobs(names: Sequence[str], execute: Callable[[Plan], Outcome]) -> int:
+    """Run these jobs, or else those that haven't passed for the current files.
 
     Prints the table of all jobs, and returns 1 if one of the jobs that it ran has failed.
     """
-    results = []
-    for name in names or _pending_jobs():
-        print(f"\njob {name}", flush=True)
-        commit, digest, started = _commit(), _code_digest(), time.monotonic()
-        passed = _run_job(JOBS[name], engine) == 0
-        minutes = (time.monotonic() - started) / 60
-        release_results.save(RESULTS, name, Result(commit, digest, minutes, passed))
-        results.append(passed)
+    RESULTS.mkdir(parents=True, exist_ok=True)
+    pending = [JOBS[name] for name in names] or [job for job in JOBS.values() if not _holds(job)]
+    passed = [_run_job(job, execute) for job in pending]
     print()
     print_table()
-    return int(not all(results))
+    return int(not all(passed))
 
 
 def print_table() -> int:
-    """Print each job's last result. Return 1 unless all have passed for the current code."""
-    results = {name: release_results.load(RESULTS, name) for name in JOBS}
-    digest = _code_digest()
-    print(*release_results.table(results, digest), sep="\n")
-    return int(not all(release_results.has_passed(result, digest) for result in results.values()))
+    """Print each job's last result. Return 1 unless all have passed for the current files."""
+    print(f"{'job':14}  commit     minutes  result")
+    for name, job in JOBS.items():
+        if not (result := _load(job)):
+            print(f"{name:34}  not run")
+            continue
+        remarks = ["passed" if result.passed else "FAILED"]
+        if result.attempt > 1:
+            remarks.append(f"in run {result.attempt} with these files")
+        if not _is_current(job, result):
+            remarks.append("but its files have changed")
+        print(f"{name:14}  {result.commit:9}  {result.minutes:7.1f}  {', '.join(remarks)}")
+        for test in result.flaky:
+            print(f"{'':34}  rerun: {test}")
+    return int(not all(map(_holds, JOBS.values())))
 
 
-def list_jobs(names: Sequence[str]) -> int:
-    """Print the tests of these jobs, or else the names of all jobs. Return an exit code."""
-    if not names:
-        print(*JOBS, sep="\n")
-    jobs = [JOBS[name] for name in names]
-    codes = [execution.list_tests(_plan(job)) for job in jobs if isinstance(job, PytestJob)]
-    return next(filter(None, codes), 0)
-
-
-def _pending_jobs() -> list[str]:
-    digest = _code_digest()
-    return [
-        name
-        for name in JOBS
-        if not release_results.has_passed(release_results.load(RESULTS, name), digest)
-    ]
-
-
-def _run_job(job: Job, engine: str) -> int:
-    if isinstance(job, SoakJob):
-        evidence = ("--evidence", str(RESULTS / job.name))
-        return workspace.child(str(workspace.SCRIPTS / "day"), *job.arguments, *evidence)
+def _run_job(job: Job, execute: Callable[[Plan], Outcome]) -> bool:
+    print(f"\njob {job.name}", flush=True)
+    listing = RESULTS / f"{job.name}.documents"
+    listing.write_text("")
+    earlier, commit, files, started = _load(job), workspace.commit(), _files(), time.monotonic()
+    flaky = []
     try:
-        if engine and job.env:
-            raise LabError(f"{job.name} needs a private engine", hint="leave out --engine")
-        with _environment(job.env):
-            return execution.execute(_plan(job), engine=engine)
+        if job.script:
+            code = workspace.child(*job.script.split())
+        else:
+            plan = job.plan(cores=os.cpu_count() or 1)
+            outcome = execute(replace(plan, env={**plan.env, DOCUMENTS_VARIABLE: str(listing)}))
+            code, flaky = outcome.conclude(may_rerun=True), outcome.flaky
     except LabError as error:  # the other jobs may still be able to run
-        return report(error)
+        code = report(error)
+    documents = sorted({*listing.read_text().splitlines()})
+    digest, minutes = _digest(job, files, documents), (time.monotonic() - started) / 60
+    attempt = earlier.attempt + 1 if earlier and earlier.digest == digest else 1
+    result = Result(commit, digest, documents, minutes, code == 0, flaky, attempt)
+    stored = {"format": FORMAT_VERSION, "result": asdict(result)}
+    (RESULTS / f"{job.name}.json").write_text(json.dumps(stored, indent=2))
+    return result.passed
 
 
-def _plan(job: PytestJob) -> Plan:
-    test_files = sorted(
-        str(file.relative_to(workspace.ROOT)) for file in workspace.ROOT.glob("tests/**/test_*.py")
-    )
-    return plan_of(job, test_files, clone=workspace.ROOT, cores=os.cpu_count() or 1)
-
-
-@contextmanager
-def _environment(variables: Mapping[str, str]) -> Iterator[None]:
-    """Set variables, and afterwards undo all changes, so that none reaches the next job."""
-    original = dict(os.environ)
-    os.environ.update(variables)
+def _load(job: Job) -> Result | None:
+    """Return the job's last result. An unreadable one counts as none, so the job runs again."""
     try:
-        yield
-    finally:
-        os.environ.clear()
-        os.environ.update(original)
+        stored = json.loads((RESULTS / f"{job.name}.json").read_text())
+        return Result(**stored["result"]) if stored["format"] == FORMAT_VERSION else None
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
 
 
-def _commit() -> str:
-    has_changes = bool(_git("status", "--porcelain"))
-    return _git("rev-parse", "--short=8", "HEAD").strip() + ("+" if has_changes else "")
+def _holds(job: Job) -> bool:
+    result = _load(job)
+    return result is not None and result.passed and _is_current(job, result)
 
 
-def _code_digest() -> str:
-    """Return a hash of all files that git doesn't ignore. Documents count: tests run them."""
+def _is_current(job: Job, result: Result) -> bool:
+    return result.digest == _digest(job, _files(), result.documents)
+
+
+def _files() -> dict[str, bytes]:
+    """Return the mode and content of each file that git doesn't ignore."""
+    paths = {name: workspace.ROOT / name for name in workspace.files()}
+    return {
+        name: b"%d" % os.access(path, os.X_OK) + path.read_bytes() for name, path in paths.items()
+    }
+
+
+def _digest(job: Job, files: dict[str, bytes], documents: Collection[str]) -> str:
+    imported = {
+        module.decode().replace(".", "/") + ".py"
+        for name, content in files.items()
+        if name.endswith(".py")
+        for module in re.findall(rb"tests(?:\.\w+)*\.test_\w+", content)
+    }
     digest = hashlib.sha256()
-    names = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
-    for name in sorted(names):
-        if (file := workspace.ROOT / name).is_file():
-            digest.update(f"{name}\0{os.access(file, os.X_OK)}\0".encode())
-            digest.update(hashlib.sha256(file.read_bytes()).digest())
+    for name, content in sorted(files.items()):
+        if job.is_affected_by(name, documents, imported):
+            digest.update(f"{name}\0{len(content)}\0".encode() + content)
     return digest.hexdigest()
-
-
-def _git(*arguments: str) -> str:
-    # Under sudo, `git status` would otherwise leave an index that belongs to root.
-    return run("git", "--no-optional-locks", "-C", str(workspace.ROOT), *arguments)

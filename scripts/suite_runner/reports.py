@@ -6,8 +6,10 @@ import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-#: Names the file to which each session appends its report, as one line of JSON.
+#: Names the file to which a session writes its report, as JSON.
 REPORT_VARIABLE = "FUNKER_TEST_REPORT"
+#: Names a file to which each process appends the documents that it opens, one in each line.
+DOCUMENTS_VARIABLE = "FUNKER_TEST_DOCUMENTS"
 
 
 @dataclass
@@ -18,14 +20,33 @@ class Report:
     failed: list[str] = field(default_factory=list)
     #: Failures that aren't those of a single test, such as a collection error.
     problems: list[str] = field(default_factory=list)
+    #: For each test, the seconds of its setup, and those of its call and teardown.
+    seconds: dict[str, list[float]] = field(default_factory=dict)
+    #: The promises of the tests that passed.
+    promises: list[str] = field(default_factory=list)
 
 
-def append_report(file: Path, report: Report) -> None:
-    with file.open("a") as lines:
-        lines.write(f"{json.dumps(asdict(report))}\n")
+def write_report(file: Path, report: Report) -> None:
+    file.write_text(json.dumps(asdict(report)))
 
 
-def read_reports(file: Path) -> list[Report]:
-    """Return the reports in the file. A session that has crashed leaves none."""
-    lines = file.read_text().splitlines() if file.exists() else []
-    return [Report(**json.loads(line)) for line in lines]
+def read_report(file: Path) -> Report:
+    try:
+        return Report(**json.loads(file.read_text()))
+    except FileNotFoundError:
+        return Report(problems=["pytest crashed or hung"])
+
+
+def file_of(test: str) -> str:
+    return test.partition("::")[0]
+
+
+def is_test_file(path: str) -> bool:
+    return path.startswith("tests/") and Path(path).match("test_*.py")
+
+
+def is_document(path: str) -> bool:
+    """Whether a file of the clone is the manual's, or a record of the tests, and not code."""
+    is_readme_of_tests = path.startswith("tests/") and path.endswith("/README.md")
+    is_at_the_top = path.endswith(".md") and "/" not in path
+    return path.startswith(("docs/", "tests/records/")) or is_readme_of_tests or is_at_the_top

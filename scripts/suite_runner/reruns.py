@@ -1,57 +1,43 @@
-"""`scripts/test --rerun`: repeats the failed tests of a run once, and lists the flaky ones."""
+"""Decides which failed tests get a second attempt, and which of them are flaky.
+
+A failed run counts as passed only if all its tests ran, nothing but single tests failed, and each
+of these passed when it was rerun.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from pathlib import Path
+from collections.abc import Sequence
 
-import workspace
+from suite_runner.reports import Report
 
-from suite_runner import flakes
-from suite_runner.reports import REPORT_VARIABLE, Report, read_reports
+#: More flaky tests than this fail CI, or a release job.
+MAX_FLAKY = 3
+#: More failures than this have a common cause, and one process would take long to repeat them.
+MAX_RERUNS = 20
+#: pytest's exit code if the session has ended normally, and tests have failed.
+TESTS_FAILED = 1
 
 
-class Reruns:
-    """The second attempts of one command.
+def reason_not_to_rerun(code: int, report: Report) -> str:
+    """Return why a failed run stays failed, or "" if its failed tests get a second attempt."""
+    if report.problems:
+        return "; ".join(report.problems)
+    if code != TESTS_FAILED or not report.failed:
+        return f"pytest exited with {code}, and not because of a test"
+    if len(report.failed) > MAX_RERUNS:
+        return f"more than {MAX_RERUNS} tests failed"
+    return ""
 
-    `flaky_file` has one flaky test in each line. Commands that share the file share the limit.
-    """
 
-    def __init__(self, flaky_file: Path, *, report_directory: Path) -> None:
-        self._flaky_file = flaky_file
-        self._report_directory = report_directory
-        self._failures: list[str] = []
+def failures_after_rerun(tests: Sequence[str], code: int, rerun: Report) -> list[str]:
+    """Return a line for each reason why the rerun of these tests fails. A skip is such a reason."""
+    failures = [f"FAILED again: {test}" for test in tests if test not in rerun.passed]
+    return failures or ([f"FAILED: the rerun exited with {code}"] if code else [])
 
-    def variables(self, run_name: str) -> dict[str, str]:
-        """Return the variables that make a run write its report."""
-        return {REPORT_VARIABLE: str(self._report_directory / run_name)}
 
-    def rerun(self, run_name: str, code: int, pytest: Sequence[str], env: Mapping[str, str]) -> int:
-        """Repeat a run's failed tests in one process, and return the run's new exit code."""
-        report = self._take_report(run_name)
-        reason = flakes.reason_not_to_rerun(code, report)
-        if reason or report is None:
-            self._failures.append(f"not rerun: {run_name}: {reason}")
-            return code
-        print(f"\nrerunning alone what failed in: {run_name}", flush=True)
-        rerun_code = workspace.child(
-            *pytest, *report.failed, env={**env, **self.variables(run_name)}
-        )
-        verdict = flakes.judge_rerun(report.failed, rerun_code, self._take_report(run_name))
-        with self._flaky_file.open("a") as file:
-            file.writelines(f"{test}\n" for test in verdict.flaky)
-        self._failures += [f"FAILED again: {test}" for test in verdict.failed_again]
-        return 0 if verdict.passed else code
-
-    def conclude(self) -> int:
-        """Print the failures and all flaky tests. Return 1 if too many tests are flaky."""
-        flaky = self._flaky_file.read_text().splitlines()
-        if lines := [*self._failures, *flakes.summary(flaky)]:
-            print("", *lines, sep="\n")  # a crashed pytest leaves its last line unfinished
-        return int(flakes.are_too_many(flaky))
-
-    def _take_report(self, run_name: str) -> Report | None:
-        file = self._report_directory / run_name
-        reports = read_reports(file)
-        file.unlink(missing_ok=True)
-        return reports[0] if reports else None
+def summary(flaky: Sequence[str]) -> list[str]:
+    """Return the last lines of the output."""
+    lines = [f"FLAKY (failed, then passed alone): {test}" for test in flaky]
+    if len(flaky) > MAX_FLAKY:
+        return [f"FAILED: {len(flaky)} flaky tests, and at most {MAX_FLAKY} are allowed", *lines]
+    return lines or ["no test has needed a rerun to pass"]

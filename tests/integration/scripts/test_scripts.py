@@ -18,14 +18,14 @@ from tests.command_line import Funker
 from tests.conda_forge import conda_program
 from tests.waiting import until
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 RERUN = ' --rerun "$flaky"'
 WORKFLOWS = sorted(ROOT.glob(".github/workflows/*.yml"))
 EACH_JOB = 'release "$JOB"'
 #: The arguments of each `scripts/test` in CI and in the workflows.
 COMMANDS = sorted(
     {
-        arguments.removesuffix(RERUN).partition("--list")[0].strip()
+        re.split("--list|--rerun", arguments)[0].strip()
         for file in (ROOT / ".ci/run", *WORKFLOWS)
         for arguments in re.findall(r"^[^#\n]*scripts/test\b(.*)", file.read_text(), re.MULTILINE)
     }
@@ -44,9 +44,9 @@ def test_behind_an_option_the_name_of_a_suite_is_that_options_value():
 
 
 def test_a_path_may_follow_an_option_and_be_relative_to_the_current_directory():
-    done = script("-k", "suite", "test_tiers.py", "--list", cwd=ROOT / "tests/unit")
+    done = script("-k", "suite", "test_tiers.py", "--list", cwd=ROOT / "tests/unit/scripts")
     files = {line.partition("::")[0] for line in done.stdout.splitlines() if "::" in line}
-    assert files == {"tests/unit/test_tiers.py"}, done.stdout + done.stderr
+    assert files == {"tests/unit/scripts/test_tiers.py"}, done.stdout + done.stderr
 
 
 def test_a_mistyped_suite_is_refused_with_the_names_of_all_suites():
@@ -57,7 +57,7 @@ def test_a_mistyped_suite_is_refused_with_the_names_of_all_suites():
 
 
 def test_ci_and_the_workflows_run_all_tiers():
-    assert {"", "--user nobody", "rest", EACH_JOB} <= {*COMMANDS}
+    assert {"", "ci", EACH_JOB} <= {*COMMANDS}
 
 
 def test_the_nightly_matrix_gets_the_names_of_all_release_jobs():
@@ -65,7 +65,7 @@ def test_the_nightly_matrix_gets_the_names_of_all_release_jobs():
 
 
 def test_a_mistyped_release_job_is_refused_with_the_names_of_all_jobs():
-    done = script("release", "coverage", "soak")
+    done = script("release", "manual", "soak")
     assert done.returncode != 0
     assert "soak isn't a release job" in done.stderr
     assert "soak-local, soak-swarm" in done.stderr
@@ -84,27 +84,20 @@ def test_mypyc_accepts_the_modules_that_a_release_compiles():
 
 
 def test_each_test_command_of_ci_reruns_failed_tests_with_the_same_list():
-    commands = re.findall(r"^ *scripts/test\b.*", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    commands = re.findall(r"^[^#\n]*scripts/test\b.*", (ROOT / ".ci/run").read_text(), re.MULTILINE)
     assert commands
     assert all(command.endswith(RERUN) for command in commands)
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        # Without `--user`, the same tests are selected.
-        *(command for command in COMMANDS if command not in ("--user nobody", "release", EACH_JOB)),
-        "release swarm-nodes",
-    ],
-)
-def test_each_test_command_of_ci_and_the_workflows_selects_tests(arguments):
+@pytest.mark.parametrize("arguments", sorted({*COMMANDS} - {"", "ci", "release", EACH_JOB}))
+def test_each_other_test_command_of_the_workflows_selects_tests(arguments):
     done = script(*shlex.split(arguments), "--list")
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr
     assert re.search(r"^tests/\S+::test_", done.stdout, re.MULTILINE)
 
 
 def test_a_list_without_any_test_is_a_failure():
-    assert script("tests/swarm/test_lab.py", "--list").returncode == 5  # all are marked `release`
+    assert script("tests/unit/scripts/test_tiers.py", "-m", "swarm", "--list").returncode == 5
 
 
 def test_a_run_stops_the_controllers_that_it_has_left_and_no_other():

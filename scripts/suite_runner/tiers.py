@@ -1,0 +1,74 @@
+"""The tiers whose tests depend on the state of the clone: the quick one, `changed` and `ci`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import workspace
+from private_engine.errors import LabError
+
+from suite_runner import changes, ci_cases, plan, records
+from suite_runner.plan import IN_PROCESS, LOCAL, SWARM, Plan
+from suite_runner.reports import file_of
+
+#: Relative to the clone.
+SLICE_FILE = "build/ci-slice.txt"
+
+
+def quick(*, cores: int) -> Plan:
+    """Return the plan of plain `scripts/test`."""
+    smoke = replace(LOCAL, name="smoke", marks="smoke and not swarm")
+    targets = [*IN_PROCESS.suites, *_files_with_mark("smoke")]
+    runs = plan.parallel(targets, (IN_PROCESS, smoke), cores=cores).runs
+    # The summary names what is missing, so each skipped test needn't be listed.
+    return Plan(runs, (*plan.HANG_DETECTION, "-rfE"), {"FUNKER_TESTS": "quick"}, {"curl": "curl"})
+
+
+def ci(seed: str, *, cores: int) -> Plan:
+    """Return the plan for `scripts/check`, the promises, and the slice that the seed chooses."""
+    existing = {*_test_files()}
+    passed = [
+        case for case in records.passed_cases(workspace.ROOT) if file_of(case.test) in existing
+    ]
+    chosen = [case.test for case in ci_cases.choose_slice(passed, seed)]
+    print(f"seed {seed}: the slice has {len(chosen)} of {len(passed)} recorded cases", flush=True)
+    listing = workspace.ROOT / SLICE_FILE
+    listing.parent.mkdir(exist_ok=True)
+    listing.write_text("".join(f"{test}\n" for test in chosen))
+    files = sorted({*map(file_of, chosen), *_files_with_mark("promise")})
+    cases = plan.parallel(files, (LOCAL, SWARM), cores=cores, filters=[f"--promises-and={listing}"])
+    return replace(cases, with_check=True, may_skip=False)
+
+
+def changed(base: str, *, cores: int) -> Plan:
+    """Return the plan for the files that differ from `base`. Raises LabError."""
+    try:
+        common = workspace.git("merge-base", base, "HEAD").strip()
+    except LabError:
+        raise LabError(f"{base} isn't a commit of this clone", hint="try `changed main`") from None
+    differing = workspace.git("diff", "--name-only", "--no-renames", "-z", common)
+    untracked = workspace.git("ls-files", "--others", "--exclude-standard", "-z")
+    test_files, selected = _test_files(), set[str]()
+    for file in filter(None, (differing + untracked).split("\0")):
+        if tests := changes.tests_of(file, test_files):
+            selected.update(tests)
+        elif (workspace.ROOT / file).exists():
+            print(f"no tests are assigned to {file}: name the suites that it can affect")
+    if not selected:
+        raise LabError(f"no tested file differs from {base}", hint="name an earlier commit")
+    return plan.parallel(sorted(selected), cores=cores)
+
+
+def _test_files() -> list[str]:
+    found = workspace.ROOT.glob("tests/**/test_*.py")
+    return sorted(str(file.relative_to(workspace.ROOT)) for file in found)
+
+
+def _files_with_mark(mark: str) -> list[str]:
+    """Return the end-to-end files with a mark. Collecting all would take each process 10 s."""
+    return [
+        file
+        for file in _test_files()
+        if not plan.is_below(file, IN_PROCESS.suites)
+        and f"mark.{mark}" in (workspace.ROOT / file).read_text("utf-8")
+    ]
