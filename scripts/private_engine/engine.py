@@ -10,7 +10,15 @@ import subprocess
 import time
 from pathlib import Path
 
-from private_engine import api, base_image, mount_points, network, permission, processes
+from private_engine import (
+    api,
+    base_image,
+    kernel_modules,
+    mount_points,
+    network,
+    permission,
+    processes,
+)
 from private_engine.commands import run, say
 from private_engine.debian import CACHE, Release
 from private_engine.errors import LabError
@@ -121,6 +129,7 @@ def _bring_up(lab: Lab, nodes: int) -> None:
         lab.save()
     network.make_bridge(lab)
     lab.release.provide()
+    kernel_modules.load()
     wanted = max(nodes, *lab.engines, 1)
     for node in map(lab.node, range(1, wanted + 1)):
         if not healthy(node):
