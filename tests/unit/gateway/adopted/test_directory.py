@@ -123,3 +123,27 @@ def test_a_health_check_names_the_document_that_it_came_with():
     assert provider.loaded_version(head(query=query)) == document(query).version
     changed = Directory({**UPSTREAMS, "notes": UPSTREAMS["notes"]._replace(port=81)}, SIGNER)
     assert document(query, changed).version != served.version
+
+
+def test_only_the_header_of_the_gateway_s_routes_selects_a_service():
+    assert DIRECTORY.service(head(cookie=signed("wiki"))) == ""
+    assert [DIRECTORY.accepts(value) for value in (signed("wiki"), "wiki")] == [True, False]
+
+
+def test_an_outdated_header_is_accepted_for_twenty_seconds():
+    directory = DIRECTORY.followed_by({}, 100)
+    for now, is_accepted in [(119.9, True), (120, False)]:
+        directory.expire_headers(now)
+        assert directory.accepts(signed("wiki")) == is_accepted
+
+
+@pytest.mark.parametrize(
+    ("client", "service"),
+    [("fd00::2", "blog"), ("::ffff:10.0.1.2", "blog"), ("10.0.2.2", "news"), ("10.0.3.2", "")],
+)
+def test_a_host_selects_a_service_only_if_no_other_on_the_proxy_s_network_has_it(client, service):
+    upstreams = {
+        "blog": Upstream(80, ["fd00::/64", "10.0.1.1/24", "10.0.3.0/24"], hosts=["a.example"]),
+        "news": Upstream(80, ["10.0.2.0/23"], hosts=["a.example"]),
+    }
+    assert Directory(upstreams, SIGNER).service(head(client, host="a.example")) == service

@@ -15,6 +15,7 @@ ENABLED = {"funker.enable": "true"}
 SLEEPS = {**ENABLED, "funker.scale.min": "0"}
 QUERY = {"funker.scale.query": "sum(jobs)", "funker.scale.target": "5"}
 VOLUME = DataMount("/data", "shop_data")
+BIND = DataMount("/files", "/srv", is_bind=True)
 
 
 def service(name, labels, **fields):
@@ -79,12 +80,16 @@ def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
         (web(published_ports=(80,)), "published port 80"),
         (web(is_replicated=False), "isn't `replicated`"),
         (web(networks=("other",)), "funker up --proxy-network other"),
+        (web(networks=("a", "b")), "--proxy-network NETWORK"),
+        (web({"traefik.swarm.network": "b"}, networks=("a", "shop_b")), "--proxy-network shop_b"),
+        (web({**QUERY, "funker.scale.target": "0"}), "isn't a positive number"),
+        (web({**QUERY, "funker.scale.target": "inf"}), "Write it like 0.5"),
         (web(networks=()), "no overlay network"),
         (web(mounts=(DataMount("/data", "data_{{.Task.Slot}}"),)), "a volume each"),
         (web(arguments=("-retry-join=tasks.web",)), "look each other up"),
         (web(environment={"PEERS": "tasks.{{.Service.Name}}:7946"}), "look each other up"),
         (web({"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)"}), "TCP"),
-        (web({"funker.enable": "ture"}), "neither true nor false"),
+        (web({"funker.enable": "ture"}), "neither true nor false. Write true or false"),
         (web({"funker.scale.idle": "soon"}), "label funker.scale.idle"),
         (web({"funker.scale.min": "3", "funker.scale.max": "2"}), "is above"),
         (web({"funker.port": "http"}), "label funker.port"),
@@ -93,7 +98,7 @@ def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
         (web({"funker.slots": "0"}), "label funker.slots"),
         (web({"funker.scale.query": "up"}), "only one of"),
         (web({**QUERY, "funker.scale.target": "nan"}), "isn't a positive number"),
-        (web({**QUERY, "funker.scale.query": "x" * 5000}), "more than 4096"),
+        (web({**QUERY, "funker.scale.query": "x" * 4097}), "Use a recording rule"),
         (service("web", SLEEPS), "no Traefik router"),
         (service("web", {**ROUTER, "funker.enabled": "true"}), "Write it as funker.enable"),
         (service("web", {**ROUTER, "Funker.Enable": "true"}), "Write it as funker.enable"),
@@ -116,6 +121,17 @@ def test_a_cluster_scales_above_the_minimum_that_its_labels_state():
     ("services", "reason"),
     [
         ([web(mounts=(DataMount("/data"),))], "anonymous volume"),
+        ([web(mounts=(BIND, DataMount("/data")))], "anonymous volume"),
+        ([web(QUERY, networks=("other",))], "none of its networks"),
+        ([web(), service("cron", {"funker.needs": "db web"})], "lacks funker.enable"),
+        ([web(), service("cron", {}, arguments=("http://web/",))], "funker.needs=web"),
+        (
+            [
+                web(),
+                dataclasses.replace(service("cron", {}, arguments=("shop_web:80",)), stack="blog"),
+            ],
+            "funker.needs=shop_web",
+        ),
         ([web(mounts=(VOLUME,), node_count=2)], "could wake on another node"),
         ([web(QUERY, published_ports=(80,))], "published port"),
         ([web(image="postgres:17")], "database without a volume"),
@@ -135,6 +151,11 @@ def test_a_replica_stays_if_sleep_could_lose_data_or_callers(services, reason):
     [
         web({"funker.shared-volumes": "true"}, mounts=(VOLUME,), node_count=2),
         web(mounts=(VOLUME._replace(is_shared=True),), node_count=2),
+        web(mounts=(VOLUME._replace(is_read_only=True),), node_count=2),
+        web(mounts=(BIND._replace(is_read_only=True),), node_count=2),
+        web({"funker.shared-volumes": "true"}, mounts=(BIND,), node_count=2),
+        web(mounts=(BIND,)),
+        web(mounts=(VOLUME,), image="postgres:17"),
         web(mounts=(DataMount("/s", "/var/run/docker.sock", is_bind=True),), node_count=2),
     ],
 )
@@ -147,6 +168,14 @@ def test_mounts_that_are_the_same_on_all_nodes_allow_sleep(description):
     ("proxies", "is_copied"),
     [
         ([traefik("--providers.swarm")], True),
+        (
+            [
+                dataclasses.replace(
+                    traefik("--providers.swarm.exposedByDefault=false"), networks=("other",)
+                )
+            ],
+            True,
+        ),
         ([traefik("--providers.swarm.exposedByDefault=false")], False),
         ([traefik("--providers.swarm.constraints=Label(`zone`,`public`)")], False),
         ([traefik("--providers.swarm.constraints=Label(`zone`,`internal`)")], True),
@@ -178,6 +207,8 @@ def test_neither_of_two_services_with_one_host_name_gets_it():
         ({}, False, (0, 1)),
         ({"funker.scale.min": "1"}, False, (1, 1)),
         ({}, True, None),
+        ({"funker.scale.min": "1"}, True, None),
+        ({"funker.scale.min": "2"}, True, (2, 2)),
         ({"funker.scale.max": "3"}, True, (0, 3)),
     ],
 )
@@ -217,3 +248,88 @@ def test_a_query_scales_a_service_that_the_gateway_cannot_reach():
 def test_a_label_without_effect_gets_a_warning(label, warning):
     (finding,) = adoption(web({label: "x"})).warnings
     assert warning in str(finding)
+
+
+def test_a_bind_mount_that_may_differ_between_nodes_gets_a_warning_if_the_service_may_sleep():
+    (finding,) = adoption(web(mounts=(BIND,), node_count=2)).warnings
+    assert "it may wake on any node that has /srv" in str(finding)
+    for labels in ({**ROUTER, **ENABLED}, {**ROUTER, **ENABLED, "funker.scale.min": "1"}):
+        assert adoption(service("web", labels, mounts=(BIND,), node_count=2)).warnings == ()
+
+
+def test_what_only_prevents_sleep_is_no_obstacle_for_a_service_with_a_minimum():
+    result = adoption(web({"funker.scale.min": "1"}, image="postgres:17"))
+    assert (limits(result), result.obstacles) == ((1, 20), ())
+
+
+def test_a_pinned_service_does_not_sleep():
+    result = adoption(web({"funker.scale.pinned": "yes"}))
+    assert (result.is_pinned, result.may_sleep) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("description", "expected"),
+    [
+        (
+            service(
+                "worker",
+                {**ENABLED, "funker.scale.query": "x" * 4096, "funker.scale.target": "0.5"},
+            ),
+            (1, 20),
+        ),
+        (service("web", {**ROUTER, **ENABLED, "funker.scale.max": "1"}), (1, 1)),
+        (web(has_several_replicas=True), (0, 20)),
+        (web(environment={"PUBLIC_URL": "http://web/"}), (0, 20)),
+    ],
+)
+def test_the_limits_that_the_labels_leave_out_have_defaults(description, expected):
+    assert limits(adoption(description)) == expected
+
+
+def test_the_labels_of_funker_override_those_of_traefik():
+    balancer = "traefik.http.services.web.loadbalancer"
+    traefik_labels = {f"{balancer}.healthcheck.path": "/up", f"{balancer}.sticky.cookie": "true"}
+    inherited = adoption(web(traefik_labels | {"Traefik.Enable": "true", "zone": "a"})).web
+    assert (inherited.probe_path, inherited.is_sticky) == ("/up", True)
+    assert inherited.selectors == {"Traefik.Enable": "true", "zone": "a"}
+
+    labels = {"health-path": "/ready", "http.sticky": "on", "slots": "4", "max-inflight": "9"}
+    labels |= {"timeout": "1m", "port": "81", "http.host": "a.example.com"}
+    own = adoption(web({f"funker.{name}": value for name, value in labels.items()})).web
+    assert (own.probe_path, own.is_sticky, own.slots, own.calls.max_inflight) == (
+        "/ready",
+        True,
+        4,
+        9,
+    )
+    assert (own.timeout_s, own.port, own.is_routed_by_host) == (60, 81, True)
+    plain = adoption(web()).web
+    assert (plain.probe_path, plain.is_sticky, plain.slots, plain.timeout_s) == (
+        "",
+        False,
+        None,
+        None,
+    )
+
+
+def test_requests_go_through_the_network_that_traefik_uses():
+    description = web({"traefik.swarm.network": "proxy"}, networks=("other", "proxy", "third"))
+    (result,) = read_adoptions([description], {"other", "proxy"}).values()
+    assert result.web.networks == ("proxy", "other")
+
+
+@pytest.mark.parametrize(
+    "labels", [{"funker.enabled": "False"}, {"funker.enabled": "true", "funker.enable": "false"}]
+)
+def test_a_misspelled_label_is_not_reported_if_the_service_is_not_to_be_adopted(labels):
+    assert read_adoptions([service("web", labels)], {"proxy"}) == {}
+
+
+def test_only_adopted_services_are_companions():
+    assert adoption(web({"funker.needs": "db"}), service("db", {})).companions == ()
+
+
+def test_a_caller_may_need_a_service_through_others():
+    app = web({"funker.needs": "api,cache"}, environment={"DB_HOST": "db"})
+    api, cache = service("api", {**ENABLED, "funker.needs": "db"}), service("cache", ENABLED)
+    assert adoption(service("db", ENABLED), app, api, cache).may_sleep

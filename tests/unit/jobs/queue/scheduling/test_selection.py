@@ -72,3 +72,18 @@ def test_an_input_above_the_limit_runs_alone():
     heads = due("add", 2, MAX_IN_FLIGHT_BYTES + 1)
     assert Selection({"add": JobCapacity(9)}, []).choose(heads) == ["add0"]
     assert Selection({"add": JobCapacity(9)}, [running("mail", size=MIB)]).choose(heads) == []
+
+
+@pytest.mark.parametrize(("slots", "candidates"), [(1, 1), (3, 3), (1000, 257)])
+def test_one_more_job_is_read_than_may_start(slots, candidates):
+    assert Selection({"add": JobCapacity(slots)}, [running()]).candidates("add") == candidates
+
+
+@pytest.mark.parametrize(("in_flight", "first"), [([], "old0"), ([running("old")], "new0")])
+def test_the_function_with_the_fewest_jobs_in_flight_comes_first_and_then_the_oldest(
+    in_flight, first
+):
+    heads = {
+        name: [DueJob(f"{name}0", name, 1, 0, due_at=at)] for name, at in (("new", 20), ("old", 10))
+    }
+    assert Selection(dict.fromkeys(heads, JobCapacity(5)), in_flight).choose(heads)[0] == first

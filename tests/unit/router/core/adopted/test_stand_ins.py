@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from funker.protocol.defaults import CATALOGUE_OVERDUE_S
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S, MAX_STREAM_DURATION_S
 from funker.protocol.errors import ProtocolError
 from funker.protocol.framing import ChunkReader
 from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL, credential
@@ -28,7 +28,7 @@ from funker.router.core.adopted.stand_ins import (
 )
 from funker.router.core.events import LogDispatch, read_event
 from funker.router.core.functions.access import Access, fingerprint
-from funker.router.core.functions.catalogue import ReconcilerReports
+from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import Dispatch
 from tests.unit.router.core.harness import EARLIER_ROUTERS, ID, OTHER_ID, RouterHarness, a_call
@@ -53,8 +53,8 @@ class AdoptingRouter(RouterHarness):
         self.report_tasks(*tasks)
         self.attach_caller(GATEWAY)
 
-    def report_tasks(self, *tasks):
-        upstream = UpstreamReport(self.settings, tasks).to_json()
+    def report_tasks(self, *tasks, is_stale=False):
+        upstream = UpstreamReport(self.settings, tasks, is_stale).to_json()
         wiki = {"names": [], "wanted": len(tasks), "adopted": {"kind": "web"}, "upstream": upstream}
         functions = {"wiki": wiki, "open": {"names": [], "http": {"public": True}}}
         body = {"functions": functions, "keys": [key.to_json() for key in KEYS]}
@@ -156,7 +156,7 @@ def test_only_a_label_limits_the_requests_of_a_task(slots, granted):
 def test_a_long_lease_outlasts_all_timeouts_and_its_gateway_is_reminded():
     router = with_granted_lease()
     sent = router.advance_with_pings(2 * LEASE_REMINDER_INTERVAL_S + 1, GATEWAY)
-    assert {type(message) for _, message in sent} == {More}
+    assert [(type(message), message.again) for _, message in sent] == [(More, True)] * 3
     assert (router.wiki.inflight, router.wiki.busy) == (1, 1)
 
 
@@ -263,3 +263,76 @@ def test_an_invalid_report_is_refused(upstream):
     body = json.dumps({"functions": {"wiki": {"names": [], "upstream": upstream}}})
     with pytest.raises(ProtocolError):
         ReconcilerReports().update(body.encode(), 0)
+
+
+@pytest.mark.parametrize(("timeout_s", "granted_s"), [(0.0, MAX_STREAM_DURATION_S), (5.0, 5)])
+def test_a_grant_names_its_task_and_asks_for_the_end_of_the_lease(timeout_s, granted_s):
+    router = AdoptingRouter(TASK_1, timeout_s=timeout_s)
+    router.report_probe(TASK_1)
+    sent = router.lease()
+    (grant,), (_, part), (_, more) = grants(sent), *sent
+    assert (grant["task"], grant["timeout"], part.replica) == ("t1", granted_s, TASK_1.name)
+    assert (type(more), more.again) == (More, False)
+    assert router.lease(resend=True)[-1][1] == more.replace(again=True)
+    ((_, result),) = router.receive(GATEWAY, Part(id=ID, last=True, body=b""))
+    assert (result.replica, result.body, router.wiki.replicas[0].node) == (
+        TASK_1.name,
+        b"",
+        "node1",
+    )
+
+
+def test_addresses_are_stale_while_the_reconciler_cannot_reach_the_engine():
+    router = AdoptingRouter(TASK_1)
+    router.report_probe(TASK_1)
+    for is_stale, id in [(False, ID), (True, OTHER_ID)]:
+        router.report_tasks(TASK_1, TASK_2, is_stale=is_stale)
+        assert [target.is_stale for target in router.core.probe_targets(router.now)] == [is_stale]
+        assert grants(router.lease(id))[0]["is_stale"] == is_stale
+    router.report_tasks(TASK_1, TASK_2)
+    assert [t.is_stale for t in router.core.probe_targets(router.now + CATALOGUE_OVERDUE_S)] == [
+        True
+    ]
+
+
+@pytest.mark.parametrize("fields", [{"is_running": False}, {"is_leaving": True}])
+def test_a_task_that_starts_or_stops_is_not_reported_as_unready(fields):
+    router = AdoptingRouter(TASK_1._replace(**fields))
+    router.report_probe(TASK_1, "refused")
+    assert not router.wiki.unready
+    assert router.tasks_to_probe() == ([] if "is_leaving" in fields else ["t1"])
+
+
+def test_a_task_that_returns_to_service_keeps_its_leases_and_their_slots():
+    router = AdoptingRouter(TASK_1, slots=1)
+    router.report_probe(TASK_1)
+    router.lease()
+    router.report_tasks(TASK_1._replace(is_leaving=True))
+    router.report_tasks(TASK_1)
+    assert router.lease(OTHER_ID) == []
+    assert len(grants(router.receive(GATEWAY, Part(id=ID, last=True, body=b"")))) == 1
+
+
+def test_a_task_that_is_listed_again_has_to_pass_a_probe_again():
+    router = with_granted_lease()
+    router.report_tasks()
+    router.report_tasks(TASK_1)
+    assert router.tasks_to_probe() == ["t1"]
+
+
+def test_a_service_that_is_no_longer_adopted_loses_its_leases_and_its_routes():
+    router = with_granted_lease()
+    ((_, error),) = router.feed(Catalogue({}, keys=KEYS, upstreams={"wiki": None}))
+    assert (error.code, router.core.upstreams(), router.tasks_to_probe()) == (
+        "replica_lost",
+        {},
+        [],
+    )
+
+
+def test_a_service_is_as_silent_as_the_most_silent_traefik_that_has_loaded_it():
+    router = AdoptingRouter()
+    for proxy, services in [("first", b"a"), ("second", b"a b"), ("first", b"c \xff")]:
+        router.receive(GATEWAY, Provided(proxy=proxy, loaded=True, body=services))
+        router.now += 1.04
+    assert router.core.providers.provided(router.now) == {"a": 2.1, "b": 2.1, "c": 1, "\ufffd": 1}

@@ -6,11 +6,10 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.messages import Ack, Busy, Result
+from funker.protocol.messages import Ack, Busy, Health, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.scheduling.prefetch import (
-    MAX_PREFETCH_BODY_BYTES,
     MIN_SLOT_TIME_S,
     PREFETCH_WINDOW_S,
 )
@@ -92,7 +91,8 @@ def test_older_replicas_and_functions_with_a_concurrency_limit_get_one_call(sett
         {"keep_ms": 1000, "source": f"job:{IDS[39]}"},
         {"upload": True},
         {"probe": True},
-        {"body": bytes(MAX_PREFETCH_BODY_BYTES + 1)},
+        {"visit": True, "stream": 100},
+        {"body": bytes(64 * 1024 + 1)},
     ],
 )
 def test_jobs_and_large_calls_wait_in_the_router(fields: dict[str, Any]) -> None:
@@ -147,3 +147,25 @@ def test_the_ack_for_a_busy_replica_is_deferred_until_a_trigger(trigger: str) ->
         sent = router.core.close(router.now)
 
     assert (REPLICA_1, Ack(id=IDS[0])) in [message[:2] for message in sent]
+
+
+def test_a_body_of_the_largest_size_is_prefetched() -> None:
+    router = with_busy_replica(calls=2)
+    router.submit_call(id=IDS[2], body=bytes(64 * 1024))
+    assert finish(router, 0) == IDS[1:3]
+
+
+def test_the_call_of_a_silent_caller_is_not_prefetched() -> None:
+    router = with_busy_replica(calls=2)
+    router.submit_call(b"silent", id=IDS[2])
+    assert finish(router, 0) == [IDS[1]]
+
+
+@pytest.mark.parametrize("state", ["draining", "unhealthy"])
+def test_a_replica_out_of_the_rotation_is_not_refilled_while_it_runs_calls(state: str) -> None:
+    router = with_busy_replica()
+    held = finish(router, 0)
+    router.join_replica(REPLICA_2)
+    unhealthy = Health(failures=9, problem="status 500")
+    router.receive(REPLICA_1, bye(REPLICA_1, *held) if state == "draining" else unhealthy)
+    assert finish(router, 1) == []

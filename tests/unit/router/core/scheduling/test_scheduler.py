@@ -9,13 +9,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from funker.protocol.affinity import affinity_id
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Cancel, Error, Message, Ready, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.events import Unreachable
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.state.job_load import JOB_TURN_AFTER_S
 from funker.router.core.state.liveness import LOST_AFTER_S
+from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import BUSY_BACKOFF_MAX_S, BUSY_BACKOFF_S
+from funker.telemetry.proxy_stats import ASLEEP
 from tests.unit.router.core.harness import (
     CALLER,
     ID,
@@ -29,6 +32,7 @@ from tests.unit.router.core.harness import (
     RouterHarness,
     bye,
     dispatched,
+    error,
     load_failed,
 )
 
@@ -147,6 +151,114 @@ def test_jobs_that_have_waited_take_one_of_several_free_slots_in_each_turn() -> 
     assert dispatched(router.receive(REPLICA_1, Result(id=IDS[3]))) == [(REPLICA_1, IDS[5])]
     router.advance_with_pings(JOB_TURN_AFTER_S, CALLER, replicas=[REPLICA_1])
     assert dispatched(router.receive(REPLICA_1, Result(id=IDS[4]))) == [(REPLICA_1, IDS[1])]
+
+
+@pytest.mark.parametrize("is_resent", [False, True])
+def test_jobs_start_in_the_order_of_their_priorities(is_resent: bool) -> None:
+    router = router_with()
+    for id, priority in zip(IDS, (0, -1, 5, 0, 5, 9), strict=False):
+        router.submit_call(id=id, keep_ms=60_000, priority=priority, resend=is_resent)
+    router.submit_call(id=IDS[6], priority=-5)
+    sent = router.join_replica(slots=8, free=8)
+    assert [IDS.index(id) for _, id in dispatched(sent)] == [6, 5, 2, 4, 0, 3, 1]
+
+
+def test_a_job_that_a_replica_returns_stays_behind_other_calls() -> None:
+    router = router_with(REPLICA_1, slots=1)
+    router.submit_call(keep_ms=60_000)
+    router.submit_call(id=OTHER_ID)
+    router.receive(REPLICA_1, busy(ID))
+    assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, OTHER_ID)]
+
+
+def test_a_resent_call_comes_before_new_calls() -> None:
+    router = router_with(calls=1)
+    router.submit_call(resend=True)
+    assert dispatched(router.join_replica()) == [(REPLICA_1, ID)]
+
+
+# The choice of a replica
+
+
+def test_a_replica_that_has_fallen_silent_is_passed_over() -> None:
+    router = router_with(REPLICA_1)
+    router.advance_with_pings(2, CALLER)
+    router.join_replica(REPLICA_2)
+    assert dispatched(router.submit_call()) == [(REPLICA_2, ID)]
+
+
+def with_canary(share: float, *, free: int = 40) -> RouterHarness:
+    """`REPLICA_1` serves the function, and `REPLICA_2` its canary."""
+    router = RouterHarness()
+    policies = {"add--next": CallPolicy(share=share)}
+    router.feed(Catalogue({"add": (), "add--next": ()}, policies=policies))
+    router.attach_caller()
+    router.join_replica(REPLICA_1, slots=40, free=40, visits=True)
+    router.join_replica(REPLICA_2, function="add--next", slots=40, free=free, visits=True)
+    return router
+
+
+def replicas_for(router: RouterHarness, **fields) -> list[bytes]:
+    return [peer for id in IDS for peer, _ in dispatched(router.submit_call(id=id, **fields))]
+
+
+@pytest.mark.parametrize("source", ["", "mcp"])
+@pytest.mark.parametrize(("share", "free", "calls"), [(0.25, 40, 10), (0.25, 0, 0), (0, 40, 0)])
+def test_a_canary_with_a_free_slot_gets_its_share_of_the_calls(share, free, calls, source) -> None:
+    replicas = replicas_for(with_canary(share, free=free), source=source)
+    assert (len(replicas), replicas.count(REPLICA_2)) == (40, pytest.approx(calls, rel=0.2))
+
+
+def test_all_attempts_of_a_job_go_to_the_same_version() -> None:
+    assert len(set(replicas_for(with_canary(0.5), source=f"job:{ID}"))) == 1
+
+
+@pytest.mark.parametrize("replica", [REPLICA_1, REPLICA_2])
+def test_a_sticky_session_stays_with_its_replica_and_its_version(replica: bytes) -> None:
+    router = with_canary(0.5)
+    router.join_replica(REPLICA_3, slots=40, free=40, visits=True)
+    assert set(replicas_for(router, affinity=affinity_id(f"add.{replica.decode()}"))) == {replica}
+
+
+# Calls that aren't queued
+
+
+@pytest.mark.parametrize("replica", ["none", "draining", "serving"])
+def test_a_probe_wakes_no_function_and_counts_as_no_arrival(replica: str) -> None:
+    router = router_with()
+    if replica != "none":
+        router.join_replica(free=0, held=(OTHER_ID,))
+    if replica == "draining":
+        router.receive(REPLICA_1, bye(REPLICA_1, OTHER_ID))
+    refusals = [(m.id, m.code, m.retry_safe) for _, m in router.submit_call(probe=True)]
+    assert refusals == ([] if replica == "serving" else [(ID, ASLEEP, True)])
+    assert router.status().last_call_s is None
+
+
+def test_a_request_for_a_lease_keeps_a_function_awake_but_adds_no_load() -> None:
+    router = router_with()
+    router.submit_call(visit=True, stream=100)
+    assert (router.status().last_call_s, router.status().arrivals_fast) == (0, 0)
+
+
+def test_a_call_with_an_ambiguous_name_fails_at_once() -> None:
+    router = router_with()
+    router.feed(Catalogue({"shop_add": ("add",), "blog_add": ("add",)}))
+    refusal = error(router.submit_call())
+    assert (refusal.id, refusal.code, refusal.retry_safe) == (ID, "ambiguous_function", True)
+
+
+def test_the_limit_on_names_does_not_apply_to_deployed_functions() -> None:
+    router = RouterHarness(limits=Limits(names=1))
+    router.feed(Catalogue({"add": (), "mail": ()}))
+    assert router.submit_call() == router.submit_call(id=OTHER_ID, function="mail") == []
+
+
+def test_a_call_that_expires_during_a_cold_start_says_so() -> None:
+    router = router_with()
+    router.feed(Catalogue({"add": ()}, desired_replicas={"add": 1}))
+    router.submit_call(deadline_ms=1000)
+    assert error(router.advance(1)).message == "waited 1 s for add to start; 0 replicas are ready"
 
 
 # Slots taken by direct calls
@@ -460,6 +572,20 @@ def test_calls_with_a_free_slot_or_at_max_inflight_are_not_reported_as_demand() 
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=1)) == set()
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=2)) == {"add"}
     assert functions_in_demand(router_with(REPLICA_1, slots=1, calls=2, max_inflight=1)) == set()
+
+
+def test_a_starting_replica_is_expected_to_have_as_many_slots_as_the_last_one() -> None:
+    router = router_with(REPLICA_1, slots=2)
+    router.feed(
+        Catalogue(
+            {"add": ()}, desired_replicas={"add": 2}, policies={"add": CallPolicy(max_inflight=3)}
+        )
+    )
+    for id in IDS[:4]:
+        router.submit_call(id=id)
+    assert functions_in_demand(router) == set()
+    router.submit_call(id=IDS[4])
+    assert functions_in_demand(router) == {"add"}
 
 
 def test_calls_of_unknown_functions_are_not_reported_as_demand() -> None:

@@ -141,3 +141,34 @@ def test_the_size_always_matches_the_waiting_items(steps: list[tuple[str, int]])
                 model = [m for m in model if m != size]
         assert queue.size == budget.used == sum(steps[m][1] for m in model)
         assert len(queue) == len(model)
+
+
+def test_each_item_that_leaves_the_queue_to_run_counts_as_served() -> None:
+    queue = a_queue("a", "b", "c", "d")
+    queue.pop()
+    assert [queue.take("c"), queue.take("c"), queue.take("d"), queue.remove("b")] == [
+        True,
+        False,
+        True,
+        True,
+    ]
+    assert queue.served == 3
+
+
+@pytest.mark.parametrize("leave", [lambda queue: queue.pop(), lambda queue: queue.remove("a")])
+def test_an_item_loses_its_priority_when_it_leaves_the_queue(leave) -> None:
+    queue = a_queue()
+    queue.push("a", "A", 1, background=True)
+    queue.prioritize("a", 9)
+    leave(queue)
+    for id, priority in (("a", 0), ("b", 1)):
+        queue.push(id, id.upper(), 1, background=True)
+        queue.prioritize(id, priority)
+    assert (queue.first(), drained(queue)) == ("B", ["B", "A"])
+
+
+def test_an_item_at_the_front_stays_ahead_of_those_that_return_later() -> None:
+    queue = a_queue("new")
+    queue.push_front("a", "A", 1)
+    queue.push_back("b", "B", 1, returned=True)
+    assert ("a" in queue, drained(queue)) == (True, ["A", "B", "NEW"])

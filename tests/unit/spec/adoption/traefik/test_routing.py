@@ -348,3 +348,41 @@ def test_no_labels_raise_an_exception():
         for name in services:
             result = all_labels.routing(name)
             assert result.obstacles or json.dumps(result.routes, ensure_ascii=False).encode()
+
+
+@pytest.mark.parametrize(
+    ("own", "rival", "is_copied"),
+    [
+        (["rule=PathPrefix(`/`)"], ["rule=Host(`api.test`)"], False),
+        (["rule=Host(`a`)"], ["rule=Host(`a`)", "entrypoints=web"], False),
+        (["rule=Host(`a`)", "entrypoints=web,tls"], ["rule=Host(`a`)", "entrypoints=web"], False),
+        (["rule=Host(`a`) && Path(`/a`)"], ["rule=Host(`a`) && Path(`/b`)"], True),
+    ],
+)
+def test_routers_of_one_priority_compete_if_a_request_can_match_both(own, rival, is_copied):
+    wiki = adopted("wiki", *(f"routers.wiki.{line}" for line in (*own, "priority=5")))
+    other = plain("api", *(f"routers.api.{line}" for line in (*rival, "priority=5")))
+    assert (routing(wiki, api=other).routes is not None) == is_copied
+
+
+@pytest.mark.parametrize(("other", "is_shared"), [(by_url("blog"), False), (plain("blog"), True)])
+def test_only_services_that_both_lead_to_the_gateway_may_share_a_traefik_service(other, is_shared):
+    other = {name.replace("services.blog", "services.wiki"): value for name, value in other.items()}
+    shared = "it shares the Traefik service wiki with blog"
+    assert_findings(routing(by_url("wiki"), blog=other).obstacles, shared if is_shared else "")
+    assert_findings(routing(adopted("wiki"), blog=other).obstacles, shared)
+
+
+@pytest.mark.parametrize(
+    ("wiki", "obstacle"),
+    [
+        (
+            labels("traefik.enable=true", "traefik.tcp.routers.ssh.rule=HostSNI(`*`)"),
+            "labels for TCP",
+        ),
+        (adopted("wiki", "services.wiki.weighted.services[0].name=blue"), "is a weighted service"),
+    ],
+)
+def test_a_service_that_is_no_plain_http_load_balancer_is_not_copied(wiki, obstacle):
+    result = routing(wiki)
+    assert (result.routes, obstacle in str(result.obstacles[0])) == (None, True)
