@@ -32,6 +32,7 @@ _LEASES = "simulation/test_leased_calls_in_any_order.py simulation/test_call_lea
 _ROLLOUTS = "unit/reconciler/rollout unit/deploy/test_rollout_steps.py simulation/test_rollouts.py"
 _REPLICA = (
     "unit/runtime/test_slot.py unit/runtime/test_replica.py unit/runtime/test_leased_calls.py "
+    "unit/runtime/test_replica_reports.py unit/runtime/test_replica_streams.py "
     "unit/runtime/test_prefetch.py unit/runtime/test_router_heartbeat.py "
     "unit/runtime/test_unhealthy_and_draining.py simulation/test_replica_in_any_order.py "
     "simulation/test_leased_calls_in_any_order.py simulation/test_direct_calls.py "

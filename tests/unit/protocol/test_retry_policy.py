@@ -72,3 +72,24 @@ def test_a_permanent_error_is_never_retried() -> None:
 def test_a_call_whose_replica_was_lost_is_retried_at_once() -> None:
     lost = Error(code="replica_lost", message="")
     assert CallPolicy().retry_delay(lost, id="1d" * 16, attempt=1, idempotent=True) == 0
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        *({name: 1} for name in ("idempotent", "record", "workflow")),
+        *({name: True} for name in ("retries", "backoff", "max_inflight", "max_body", "share")),
+        *({name: -1} for name in ("retries", "backoff", "share")),
+        *({"max_inflight": 0}, {"max_body": 0}, {"share": 1.5}, ["retries"], []),
+    ],
+    ids=str,
+)
+def test_a_field_of_another_type_or_out_of_its_range_is_refused(fields):
+    with pytest.raises((TypeError, ValueError), match="calls: "):
+        CallPolicy.from_json(fields)
+
+
+def test_the_ends_of_each_range_are_valid_and_survive_json():
+    policy = CallPolicy(backoff=0, max_inflight=1, max_body=1, share=1, record=True, workflow=True)
+    assert CallPolicy.from_json(policy.to_json()) == policy
+    assert not CallPolicy().to_json().keys() & {"share", "record", "workflow"}

@@ -28,6 +28,7 @@ from funker_runtime.events import (
     Action,
     ConnectToGateway,
     Died,
+    Exit,
     Kill,
     Loaded,
     PeerDisconnected,
@@ -330,3 +331,53 @@ def test_a_deadline_before_the_handover_stops_the_call() -> None:
     actions = harness.handle_event(Died("was killed", ""))
     assert responses(actions) == [*handover(harness), (ROUTER, Error, FIRST)]
     assert [error.code for error in messages(actions, Error)] == ["deadline_exceeded"]
+
+
+@pytest.mark.parametrize(("asked", "limit"), [(0, 50), (10, 10), (90, 50)])
+def test_the_lease_caps_the_limit_of_a_result(asked: int, limit: int) -> None:
+    (start,) = LeasedReplica(LEASE.replace(max_answer=50)).send(max_answer=asked)
+    assert start.call.max_answer == limit
+
+
+def test_a_lease_is_invalid_from_the_moment_of_its_expiry() -> None:
+    harness = LeasedReplica()
+    harness.now += GRANT_TTL_S
+    assert responses(harness.send()) == [(harness.gateway, Busy, FIRST)]
+
+
+@pytest.mark.parametrize("body", [None, b"12"])
+def test_a_leased_call_within_the_body_limit_starts_once(body: bytes | None) -> None:
+    harness = LeasedReplica(max_body=2)
+    assert (started(harness.send(body=body)), harness.send(body=body)) == ([FIRST], [])
+    assert started(harness.finish()) == []
+
+
+def test_a_leased_call_that_the_router_asks_for_is_held_for_the_router() -> None:
+    harness = LeasedReplica()
+    harness.send()
+    for _ in range(2):
+        actions = harness.receive(a_call(FIRST, resend=True, body=None), peer=ROUTER)
+        harness.finish()
+    assert responses(actions) == [(ROUTER, Result, FIRST)]
+
+
+@pytest.mark.parametrize("fields", [{}, {"deadline_ms": 10}])
+def test_a_leased_call_whose_worker_is_late_is_returned_soon(fields: dict[str, int]) -> None:
+    harness = LeasedReplica(isolation="process")
+    harness.send(SECOND)
+    harness.handle_event(RETURNED)
+    assert harness.send(**fields) + harness.advance(0.005) == []
+    assert responses(harness.advance(MAX_WAIT_S)) == [(harness.gateway, Busy, FIRST)]
+
+
+def test_a_gateway_without_calls_does_not_make_the_router_s_calls_wait() -> None:
+    harness = LeasedReplica(isolation="process")
+    harness.receive(a_call(FIRST), peer=ROUTER)
+    assert responses(harness.receive(a_call(SECOND), peer=ROUTER)) == [(ROUTER, Busy, SECOND)]
+
+
+def test_a_replica_exits_once_its_gateway_has_acknowledged_its_bye() -> None:
+    harness = LeasedReplica()
+    harness.handle_event(Terminate())
+    assert harness.receive(Ack(id=SESSION), peer=ROUTER) == []
+    assert harness.receive(Ack(id=SESSION), peer=harness.gateway) == [Exit(0)]

@@ -35,7 +35,9 @@ from funker.client.transport.direct_call import (
     SendTo,
     Tick,
     names_in_stack,
+    with_remaining_deadline,
 )
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Cancel, Error, Ping, Pong, Result
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -939,3 +941,199 @@ def test_a_cancelled_call_ends_after_the_grace_if_the_connection_breaks() -> Non
     caller.feed(CallerCancelled())
     caller.feed(DisconnectedFrom(REPLICA_A))
     assert failure(caller.advance(GRACE_PERIOD_S)) == ("cancelled", False)
+
+
+# Refusals before the call is sent
+
+
+@pytest.mark.parametrize(
+    ("pong", "code", "detail"),
+    [
+        (a_pong().replace(routed=True), "unauthorized", "funker-client-key"),
+        (a_pong().replace(max_body=1), "payload_too_large", "the body has 2 bytes, the limit is 1"),
+    ],
+)
+def test_a_call_is_not_sent_to_a_replica_that_would_refuse_it(pong, code, detail) -> None:
+    (action,) = seeking_call("busy").receive(pong)
+    error = outcome([action])
+    assert (error.code, error.retry_safe, detail in error.message + error.hint) == (
+        code,
+        True,
+        True,
+    )
+
+
+@pytest.mark.parametrize("body", [b"{}", None])
+def test_a_body_within_the_replica_s_limit_is_sent_to_a_pinned_address(body) -> None:
+    caller = seeking_call("busy", body=body, fixed=True, service="shop_web")
+    assert caller.receive(a_pong().replace(max_body=2)) == [caller.expected_send()]
+
+
+@pytest.mark.parametrize(
+    ("fields", "spent_s", "left_ms"),
+    [
+        ({"deadline_ms": 2000}, 0.5, 1500),
+        ({"deadline_ms": 2000}, 1.999, 1),
+        ({"deadline_ms": 2000}, 2, None),
+        ({}, 1, DEFAULT_CALL_DEADLINE_S * 1000 - 1000),
+    ],
+)
+def test_the_time_that_was_spent_is_deducted_from_the_deadline(fields, spent_s, left_ms) -> None:
+    call = with_remaining_deadline(Call(id=ID, function="add", **fields), spent_s)
+    assert (call and call.deadline_ms) == left_ms
+
+
+def test_a_short_name_is_looked_up_in_three_stacks_at_most() -> None:
+    assert names_in_stack("add", "a_b_c_d_web") == ("a_b_c_d_add", "a_b_c_add", "a_b_add")
+
+
+@pytest.mark.parametrize(("deadline_ms", "wait_s"), [(120_000, 3), (1000, 0.5)])
+def test_another_stack_s_function_is_used_after_half_of_a_short_deadline(
+    deadline_ms, wait_s
+) -> None:
+    caller = DirectCallHarness(service="shop_web", deadline_ms=deadline_ms)
+    caller.now += wait_s - 0.125
+    caller.resolve(REPLICA_A)
+    caller.receive(a_pong(function="blog_add"))
+    caller.advance(0.12)
+    assert caller.state is DirectCallState.SEEKING
+    assert caller.advance(0.005)[-1] == caller.expected_send()
+
+
+def test_an_alias_in_the_caller_s_own_stack_comes_before_that_of_another_stack() -> None:
+    caller = DirectCallHarness(service="shop_web")
+    caller.resolve(REPLICA_A, REPLICA_B)
+    caller.receive(a_pong(function="blog_sum", at=REPLICA_B), at=REPLICA_B)
+    assert caller.receive(a_pong(function="shop_sum")) == [caller.expected_send()]
+
+
+def test_an_alias_is_used_once_the_replicas_that_have_not_replied_have_timed_out() -> None:
+    caller = DirectCallHarness()
+    caller.resolve(REPLICA_B, REPLICA_A, REPLICA_C)
+    caller.now += 0.5
+    caller.receive(a_pong(function="sum"))
+    assert caller.advance(0.5)[-1] == caller.expected_send()
+
+
+@pytest.mark.parametrize(
+    ("addresses", "code", "ending"),
+    [
+        ((), "function_not_found", "share a network"),
+        ((REPLICA_A,), "deadline_exceeded", "its replicas: connecting"),
+    ],
+)
+def test_a_call_that_finds_no_replica_says_what_it_has_seen(addresses, code, ending) -> None:
+    caller = DirectCallHarness(deadline_ms=500)
+    caller.resolve(*addresses)
+    error = outcome(caller.advance(0.5))
+    assert (error.code, ending in f"{error.message} {error.hint}") == (code, True)
+
+
+# Addresses
+
+
+def test_lookups_slow_down_by_half_each_time_and_start_over_when_a_replica_refuses() -> None:
+    def delay_after_lookup() -> float:
+        caller.resolve()
+        return round(caller.machine.wakeup() - caller.now, 6)
+
+    caller = seeking_call("busy")
+    assert [delay_after_lookup() for _ in range(2)] == [0.045, 0.0675]
+    caller.receive(a_pong())
+    assert caller.resolve(REPLICA_B) == [], "no other replica is needed while one has the call"
+    caller.receive(Busy(id=ID, session=SESSIONS[REPLICA_A]))
+    assert delay_after_lookup() == 0.03
+
+
+@pytest.mark.parametrize(
+    ("cause", "avoided_s"),
+    [
+        (sent_call, 1),
+        (lambda: running_call(idempotent=True), 1),
+        (lambda: seeking_call("busy"), 0.03),
+    ],
+    ids=["failed to load", "lost", "silent"],
+)
+def test_an_address_that_has_failed_is_avoided_for_a_while(cause, avoided_s) -> None:
+    caller = cause()
+    if caller.state is DirectCallState.SENT:
+        caller.receive(Error(id=ID, code="init_failed", message="no"))
+    else:
+        caller.advance(8 if caller.state is DirectCallState.RUNNING else 1.25)
+    caller.now += avoided_s - 0.001
+    assert ConnectTo(REPLICA_A) not in caller.resolve(REPLICA_A)
+    caller.now += 0.002
+    assert ConnectTo(REPLICA_A) in caller.resolve(REPLICA_A)
+
+
+@pytest.mark.parametrize(
+    "event", [ReceivedFrom(REPLICA_B, a_pong("failed", at=REPLICA_B)), DisconnectedFrom(REPLICA_B)]
+)
+def test_a_load_failure_is_final_once_a_slow_replica_has_failed_too_or_is_gone(event) -> None:
+    caller = seeking_call("busy", "busy")
+    caller.advance(1.25)
+    caller.resolve(REPLICA_A, REPLICA_B)
+    caller.now += 0.05
+    caller.resolve(REPLICA_A, REPLICA_B)
+    assert not [a for a in caller.receive(a_pong("failed")) if isinstance(a, EndWith)]
+    assert outcome(caller.feed(event)).code == "init_failed"
+
+
+def test_a_replica_that_has_refused_the_call_gets_it_again_once_it_is_idle() -> None:
+    caller = sent_call()
+    caller.receive(Busy(id=ID, session=SESSIONS[REPLICA_A]))
+    assert caller.receive(a_pong()) == [caller.expected_send()]
+
+
+def test_a_second_replica_may_refuse_an_idempotent_call_that_the_first_had_accepted() -> None:
+    caller = running_call(idempotent=True)
+    caller.advance(8)
+    for address in (REPLICA_B, REPLICA_C):
+        caller.resolve(address)
+        assert caller.receive(a_pong(at=address), at=address) == [
+            caller.expected_send(at=address, attempt=2)
+        ]
+        caller.receive(Busy(id=ID, session=SESSIONS[address]), at=address)
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        ReceivedFrom(REPLICA_B, Bye(replica="b", session=SESSIONS[REPLICA_A])),
+        ReceivedFrom(REPLICA_B, Error(id=ID, code="init_failed", message="no")),
+        ConnectedTo(REPLICA_B),
+    ],
+)
+def test_no_event_of_another_address_moves_a_call_that_was_sent(event) -> None:
+    caller = sent_call("idle")
+    caller.feed(event)
+    assert caller.state is DirectCallState.SENT
+
+
+def test_only_the_replica_s_own_connection_ends_a_reconnect() -> None:
+    caller = sent_call("idle")
+    caller.feed(DisconnectedFrom(REPLICA_A))
+    for event in (
+        ConnectedTo(REPLICA_B),
+        DisconnectedFrom(REPLICA_B),
+        ReceivedFrom(REPLICA_A, Accept(id=ID)),
+    ):
+        caller.feed(event)
+    assert (caller.state, caller.advance(1)) == (DirectCallState.RECONNECTING, [])
+
+
+def test_a_connection_that_breaks_again_is_retried_after_a_delay_until_the_first_deadline() -> None:
+    caller = reconnecting_call(accepted=True)
+    for event in (ConnectedTo(REPLICA_A), DisconnectedFrom(REPLICA_A)):
+        actions = caller.feed(event)
+    assert (actions, caller.machine.wakeup()) == ([], caller.now + RETRY_DELAY_S)
+    assert ConnectTo(REPLICA_A) in caller.advance(RETRY_DELAY_S)
+    assert caller.machine.wakeup() == 1000 + RECONNECT_TIMEOUT_S
+
+
+def test_a_reconnect_restarts_the_heartbeat_timeout() -> None:
+    caller = running_call()
+    caller.advance(7.5)
+    for event in (DisconnectedFrom(REPLICA_A), ConnectedTo(REPLICA_A)):
+        caller.feed(event)
+    assert caller.machine.wakeup() == caller.now + 8

@@ -64,9 +64,9 @@ TOO_LARGE = "the result has 3 bytes, the limit is 2"
 class SessionHarness:
     """Drives a caller's session with a fake clock. Methods return its actions."""
 
-    def __init__(self, *, attached: bool = True) -> None:
+    def __init__(self, *, attached: bool = True, **options) -> None:
         self.now = 1000.0
-        self.session = RouterSession(self.now)
+        self.session = RouterSession(self.now, **options)
         self.pings = 0
         self.stamp = 100
         if attached:
@@ -88,12 +88,14 @@ class SessionHarness:
         return self.feed(Submitted(a_call(id, **fields)))
 
     def receive_pong(
-        self, epoch: str = "one", *, known: bool = True, number: int = 0
+        self, epoch: str = "one", *, known: bool = True, number: int = 0, **fields
     ) -> list[Action]:
         """Receive the router's PONG for a PING, by default the latest."""
         self.stamp += 1
         number = number or self.pings
-        return self.receive(Pong(number=number, epoch=epoch, known=known, stamp=self.stamp))
+        return self.receive(
+            Pong(number=number, epoch=epoch, known=known, stamp=self.stamp, **fields)
+        )
 
     def advance(self, seconds: float) -> list[Action]:
         """Return the actions while time passes, with a tick whenever the session asks for one."""

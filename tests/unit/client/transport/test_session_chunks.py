@@ -8,6 +8,7 @@ import pytest
 
 from funker.client.transport.router_session import (
     FAILOVER_DELAY_S,
+    NO_ROUTER_HINT,
     STREAM_RECONNECT_TIMEOUT_S,
     AdmitBody,
     BodyRead,
@@ -26,6 +27,7 @@ from tests.unit.client.transport.test_router_session import (
     SessionHarness,
     calls,
     failure,
+    outcomes,
     sent,
 )
 
@@ -215,3 +217,59 @@ def test_the_window_of_a_stream_never_shrinks() -> None:
     caller = with_started_stream()
     assert sent(caller.feed(ResultRead(ID, 200))) == [More(id=ID, seen=5, room=200)]
     assert sent(caller.feed(ResultRead(ID, 150))) == [More(id=ID, seen=5, room=200)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "start"),
+    [({"stream": 100}, chunk(0, b"a")), ({"upload": True}, More(id=ID, room=1))],
+)
+def test_a_single_byte_in_either_direction_lifts_the_deadline_and_forbids_a_restart(fields, start):
+    caller = StreamingSessionHarness()
+    caller.submit(deadline_ms=1000, **fields)
+    caller.receive(start)
+    assert outcomes(caller.advance_with_pongs(2)) == []
+    refusal = Error(id=ID, code="queue_full", message="no", retry_safe=True)
+    assert not outcomes(caller.receive(refusal))[0].retry_safe
+
+
+def test_a_window_update_for_a_call_without_an_upload_is_ignored():
+    caller = with_started_stream()
+    assert caller.receive(More(id=ID, room=1)) == []
+
+
+def test_a_stream_stays_with_the_replica_that_its_first_chunk_names():
+    caller = StreamingSessionHarness()
+    caller.submit(stream=100)
+    for part in (chunk(0, b"a", replica="add.1"), chunk(1, b"b"), chunk(2, b"c", replica="add.1")):
+        assert delivered(caller.receive(part)) == [part]
+    assert failure(caller.receive(chunk(0, b"a", replica="add.2"))) == ("replica_lost", False)
+
+
+@pytest.mark.parametrize("order", ["chunk first", "disconnect first"])
+def test_a_stream_waits_a_minute_for_a_router(order):
+    caller = StreamingSessionHarness()
+    caller.submit(stream=100, deadline_ms=1000)
+    events = [MessageReceived(chunk(0, b"a")), Disconnected()]
+    for event in events if order == "chunk first" else events[::-1]:
+        caller.feed(event)
+    assert outcomes(caller.advance(59.5)) == []
+    (error,) = outcomes(caller.advance(0.5))
+    assert (error.code, error.hint) == ("router_unavailable", NO_ROUTER_HINT)
+
+
+def test_a_stream_that_has_found_a_router_again_goes_on_after_that_minute():
+    caller = with_started_stream()
+    reconnect(caller)
+    caller.advance(1)
+    caller.now += STREAM_RECONNECT_TIMEOUT_S - 1
+    assert outcomes(caller.receive_pong()) == []
+
+
+@pytest.mark.parametrize("event", [MessageReceived(chunk(0, b"a")), Disconnected()])
+def test_a_cancelled_stream_ends_after_the_grace_period(event):
+    caller = with_started_stream() if event == Disconnected() else StreamingSessionHarness()
+    if event != Disconnected():
+        caller.submit(stream=100)
+    caller.feed(CancelRequested(ID))
+    caller.feed(event)
+    assert failure(caller.advance(0.5)) == ("cancelled", False)

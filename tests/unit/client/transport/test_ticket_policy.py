@@ -98,3 +98,17 @@ def test_a_failure_does_not_affect_other_job_services(policy):
 )
 def test_a_request_that_is_slow_or_not_repeatable_uses_no_ticket(request_):
     assert not isinstance(request_, jobs_api.RepeatableRequest)
+
+
+@pytest.mark.parametrize(
+    ("fields", "uses_ticket"),
+    [
+        ({"body": None}, True),
+        ({"body": bytes(MAX_GRANTED_BODY_BYTES)}, True),
+        ({"deadline_ms": 6000}, True),
+        ({"deadline_ms": 5999}, False),
+        ({"deadline_ms": None}, False),
+    ],
+)
+def test_a_request_at_the_limits_of_size_and_deadline_uses_the_ticket(policy, fields, uses_ticket):
+    assert policy.ticket_for(CALL.replace(**fields), 0.0) == (TICKET if uses_ticket else None)

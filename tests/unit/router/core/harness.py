@@ -21,7 +21,16 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.protocol.status import FunctionStatus
-from funker.router.core.events import Action, Event, LogCall, LogOutput, Send, Tick, read_event
+from funker.router.core.events import (
+    Action,
+    Event,
+    LogCall,
+    LogDispatch,
+    LogOutput,
+    Send,
+    Tick,
+    read_event,
+)
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
 from funker.router.core.state.queue import Limits
@@ -49,7 +58,10 @@ class RouterHarness:
         #: The last lookup accepted only a copy of the log that was made after this time.
         self.log_read_after = 0.0
         self.records: list[CallRecord] = []
+        self.logged_calls: list[LogCall] = []
         self.logged_output: list[LogOutput] = []
+        #: What this router has written to its own dispatch log.
+        self.dispatches: list[LogDispatch] = []
         # Peers that got a PING.
         self.pinged: list[bytes] = []
         if is_established:
@@ -130,6 +142,9 @@ class RouterHarness:
                     sent.append((peer, decode(frames)))  # type: ignore[arg-type]
                 case LogCall(record):
                     self.records.append(record)
+                    self.logged_calls.append(action)
+                case LogDispatch():
+                    self.dispatches.append(action)
                 case LogOutput():
                     self.logged_output.append(action)
         return sent

@@ -15,6 +15,7 @@ from funker.protocol.messages import (
     Accept,
     Ack,
     Cancel,
+    Health,
     Lease,
     Message,
     Query,
@@ -38,6 +39,7 @@ from tests.unit.router.core.harness import (
     ID,
     OTHER_ID,
     REPLICA_1,
+    REPLICA_2,
     RouterHarness,
     a_ready,
     bye,
@@ -380,3 +382,30 @@ def test_a_queued_call_is_refused_after_the_removal_of_its_key(fields: dict[str,
     ((peer, error),) = router.receive(REPLICA, a_ready())
 
     assert (peer, error.code, error.retry_safe) == (caller, "unauthorized", True)
+
+
+def test_an_unhealthy_replica_gets_no_lease() -> None:
+    router = LeasingRouter()
+    router.receive(REPLICA + b"2", a_ready(REPLICA_2, call_leases=True))
+    router.receive(REPLICA, Health(failures=9, problem="status 500"))
+    assert recipients(router.request_lease(), Lease) == [REPLICA + b"2"]
+
+
+def test_a_function_that_avoids_a_deadlock_gets_no_lease() -> None:
+    router = LeasingRouter()
+    router.submit_call(GATEWAY, credential=CLIENT_KEY.token)
+    router.submit_call(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token, parent=ID)
+    assert errors(router.advance_with_pings(6, GATEWAY, replicas=[REPLICA]))
+    assert router.request_lease() == refusal()
+
+
+def test_a_call_that_takes_longer_than_a_batch_is_sent_alone() -> None:
+    assert terms(LeasingRouter(0.005).request_lease()).batch_size == 1
+
+
+def test_reports_add_up_and_keep_the_memory_of_each_call() -> None:
+    router = LeasingRouter()
+    router.report(CALL)
+    (logged,) = router.report(CALL._replace(process={"memory": 7}))
+    assert (logged.record.memory, logged.record.start_ms, logged.record.attempt) == (7, 0, 1)
+    assert router.status().leased == 2

@@ -465,3 +465,55 @@ def test_a_result_before_ready_is_ignored_and_forwarded_when_repeated_after_it()
     assert router.receive(REPLICA_1, result) == []
     router.join_replica(REPLICA_1, once=True, free=0, held=(ID,))
     assert [type(message) for _, message in router.receive(REPLICA_1, result)] == [Result]
+
+
+def test_a_retry_is_a_new_arrival_with_a_record_of_its_own_times() -> None:
+    router = with_queued_call()
+    router.feed(catalogue_with(idempotent=True, retries=2, backoff=0))
+    router.join_replica()
+    router.receive(REPLICA_1, Accept(id=ID))
+    router.now += 0.5
+    router.attach_caller()
+    router.receive(REPLICA_1, CRASHED)
+    assert router.status().last_call_s == 0
+    ((_, query),) = router.submit_call(resend=True)
+    router.now += 0.25
+    router.receive(REPLICA_1, Result(id=ID))
+    record = router.last_record
+    assert (query.attempt, record.attempt, record.queue_ms, record.run_ms) == (2, 2, 0, 250)
+
+
+def test_a_call_that_has_run_once_stays_unsafe_to_retry_after_refused_attempts() -> None:
+    router = with_queued_call()
+    router.feed(catalogue_with(idempotent=True, retries=2, backoff=0))
+    router.join_replica()
+    for outcome in (CRASHED, INIT_FAILED):
+        router.receive(REPLICA_1, outcome)
+    assert errors(router.receive(REPLICA_1, INIT_FAILED)) == [(CALLER, "init_failed", False)]
+
+
+def test_a_refusal_is_not_safe_to_retry_if_the_call_may_have_run_under_another_router() -> None:
+    router = with_queued_call(resend=True)
+    router.join_replica()
+    assert errors(router.receive(REPLICA_1, INIT_FAILED)) == [(CALLER, "init_failed", False)]
+
+
+def test_the_repeated_errors_of_all_earlier_attempts_are_ignored() -> None:
+    router = with_queued_call()
+    router.feed(catalogue_with(idempotent=True, retries=5, backoff=0))
+    for replica in (REPLICA_1, REPLICA_2):
+        router.join_replica(replica, once=True)
+        router.receive(replica, CRASHED)
+    for replica in (REPLICA_1, REPLICA_2):
+        assert router.join_replica(replica, once=True, free=0, held=(ID,)) == [
+            (replica, Ack(id=ID))
+        ]
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+def test_a_refusal_by_a_replica_that_was_not_given_the_call_is_no_outcome(is_known: bool) -> None:
+    router = with_queued_call() if is_known else RouterHarness()
+    router.join_replica(free=0, held=(OTHER_ID,))
+    assert errors(router.receive(REPLICA_1, INIT_FAILED)) == []
+    assert router.phase() != "answered"
+    assert router.status().inflight == 1 + is_known

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from funker.protocol.messages import Accept, Cancel, Error, Message, More, Part, Result
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
+from funker.protocol.defaults import MAX_STREAM_DURATION_S
+from funker.protocol.messages import Accept, Ack, Cancel, Error, Message, More, Part, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.state.liveness import LOST_AFTER_S, SWEEP_INTERVAL_S
+from funker.router.core.state.open_calls import OUTCOME_GRACE_S
 from tests.unit.router.core.harness import (
     CALLER,
     DEADLINE_S,
@@ -16,7 +19,9 @@ from tests.unit.router.core.harness import (
     REPLICA_1,
     REPLICA_2,
     RouterHarness,
+    bye,
     dispatched,
+    error,
     errors,
     queried,
     with_answered_call,
@@ -131,3 +136,68 @@ def test_a_replica_of_an_earlier_release_gets_no_streamed_body() -> None:
 def test_a_resent_stream_that_has_ended_is_queried_at_its_replica() -> None:
     router = with_answered_call(stream=100)
     assert queried(router.submit_call(resend=True, stream=100, seen=3)) == [(REPLICA_1, ID)]
+
+
+def with_stream(**fields) -> RouterHarness:
+    """Return a router that has forwarded the first chunk of a call with a deadline of 1 s."""
+    router = with_sent_call(stream=100, deadline_ms=1000, **fields)
+    router.receive(REPLICA_1, Part(id=ID, body=b"x"))
+    return router
+
+
+def errors_after(router: RouterHarness, seconds: float) -> list[str]:
+    router.now += seconds
+    return [code for _, code, _ in errors(router.advance(0))]
+
+
+@pytest.mark.parametrize(("firm", "limit_s"), [(False, MAX_STREAM_DURATION_S), (True, 1)])
+def test_a_stream_ends_at_a_limit_that_later_chunks_do_not_move(firm: bool, limit_s: float) -> None:
+    router = with_stream(firm=firm)
+    router.now += 0.5
+    router.receive(REPLICA_1, Part(id=ID, at=1, body=b"y"))
+    assert errors_after(router, limit_s + OUTCOME_GRACE_S - 0.75) == []
+    assert errors_after(router, 0.25) == ["deadline_exceeded"]
+
+
+@pytest.mark.parametrize("how", ["a resend", "a chunk of another replica"])
+def test_only_the_caller_and_its_replica_can_show_that_a_call_streams(how: str) -> None:
+    router = with_sent_call(REPLICA_2, stream=100, deadline_ms=1000)
+    if how == "a resend":
+        router.submit_call(resend=True, seen=1)
+    else:
+        router.receive(REPLICA_2, Part(id=ID, body=b"x"))
+    assert errors_after(router, 60) == ([] if how == "a resend" else ["deadline_exceeded"])
+
+
+def test_a_chunk_does_not_prolong_a_cancelled_call() -> None:
+    router = with_sent_call(stream=100)
+    router.receive(CALLER, Cancel(id=ID))
+    router.receive(REPLICA_1, Part(id=ID, body=b"x"))
+    assert errors_after(router, OUTCOME_GRACE_S) == ["cancelled"]
+
+
+@pytest.mark.parametrize("how", ["leaves", "rejoins without the call"])
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_caller_learns_once_that_the_rest_of_a_finished_stream_is_lost(
+    how: str, has_failed: bool
+) -> None:
+    router = with_stream()
+    failure = Error(id=ID, code="cancelled", message="no", retry_safe=True)
+    router.receive(REPLICA_1, failure if has_failed else Result(id=ID, end=1))
+    sent = router.receive(REPLICA_1, bye()) if how == "leaves" else router.join_replica()
+    repeated = error(router.submit_call(resend=True, seen=1))
+    assert repeated.code == ("cancelled" if has_failed else "replica_lost")
+    assert (repeated.id, sent[-1:] == [(CALLER, repeated)]) == (ID, not has_failed)
+    assert router.receive(CALLER, Ack(id=ID)) == [], "no replica holds it any more"
+
+
+def test_a_finished_stream_is_kept_for_as_long_as_its_replica_keeps_it() -> None:
+    router = with_stream()
+    router.receive(REPLICA_1, Result(id=ID, end=1))
+    router.now += OUTCOME_RETENTION_S - 0.25
+    assert (router.advance(0), router.advance(0.25)) == ([], [(REPLICA_1, Ack(id=ID))])
+    expired = error(router.submit_call(resend=True, seen=1))
+    assert (expired.function, expired.message) == (
+        "add",
+        "the replica is gone; the result has expired",
+    )

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import ProtocolError
-from funker.protocol.messages import Accept, Bye, Cancel, Error, Part, Result, Served, encode
+from funker.protocol.messages import Accept, Ack, Bye, Cancel, Error, Part, Result, Served, encode
 from funker.router.core.events import CountCalls, read_event
+from funker.router.core.functions.catalogue import Catalogue
 from funker.telemetry.proxy_stats import (
     ASLEEP,
     MAX_MESSAGE_LENGTH,
@@ -24,6 +26,7 @@ from tests.unit.router.core.harness import (
     REPLICA_2,
     SESSIONS,
     RouterHarness,
+    with_queued_call,
 )
 
 
@@ -241,3 +244,77 @@ def test_the_record_of_a_routed_request_has_method_path_and_status(status, outco
     record = router.last_record
     assert (record.method, record.path, record.status) == ("PUT", "/a", status)
     assert record.outcome == outcome
+
+
+def test_a_proxied_request_is_logged_like_a_call() -> None:
+    router = RouterHarness()
+    router.attach_caller()
+    router.submit_call(visit=True, stream=100)
+    router.feed(Catalogue({"add": ()}, desired_replicas={"add": 1}))
+    router.now += 0.03
+    router.join_replica(visits=True, image="add:1")
+    served = RequestRecord("a", 201, 80, "", "", 3, 4, 50, "POST", "/sum")
+    lost = RequestRecord("b", 0, 5, "replica_lost", "no answer")
+    router.receive(CALLER, report(served, lost))
+    shared = {"replica": "add.one", "start_ms": 0, "attempt": 1, "output": "", "caller": ""}
+    shared |= {"source": "http", "image": "add:1"}
+    assert router.records == [
+        CallRecord(
+            "a", "add", "ok", queue_ms=50, run_ms=30, cold_ms=30, message="", **shared
+        )._replace(body_size=3, answer_size=4, method="POST", path="/sum", status=201),
+        CallRecord("b", "add", "replica_lost", queue_ms=0, run_ms=5, **shared)._replace(
+            message="no answer", body_size=0, answer_size=0, status=502
+        ),
+    ]
+
+
+def test_counted_requests_keep_their_endpoint_and_one_without_a_response_is_lost() -> None:
+    router = with_granted_lease()
+    counted = router.core.on(read_event(CALLER, encode(report(s0=2))), router.now)
+    assert [(r.id, r.outcome, r.method, r.path, n) for r, n in counted] == [
+        ("", "replica_lost", "GET", "/", 2)
+    ]
+
+
+def test_a_report_counts_after_the_ack_of_its_lease_but_not_before_its_dispatch() -> None:
+    router = with_granted_lease()
+    router.receive(REPLICA_1, Result(id=ID))
+    router.receive(CALLER, Ack(id=ID))
+    router.receive(CALLER, report(RequestRecord("late", 200, 1)))
+    assert [record.id for record in router.records] == ["late"]
+    queued = with_queued_call(visit=True)
+    queued.receive(CALLER, report(RequestRecord("early", 200, 1)))
+    assert queued.records == []
+
+
+def with_leases(*holders: bytes) -> RouterHarness:
+    """Return a router whose slots are all leased. The id of each lease is its position."""
+    router = RouterHarness()
+    router.join_replica(slots=len(holders), free=len(holders), visits=True)
+    for number, holder in enumerate(holders):
+        router.attach_caller(holder)
+        router.submit_call(holder, f"{number:032x}", visit=True, stream=100)
+        router.receive(REPLICA_1, Part(id=f"{number:032x}", body=b"address"))
+    return router
+
+
+def recalled_positions(sent) -> list[int]:
+    return [int(message.id, 16) for _, message in sent if isinstance(message, Cancel)]
+
+
+@pytest.mark.parametrize(
+    ("most", "visit", "expected"), [(2, True, []), (3, True, [3]), (2, False, [2])]
+)
+def test_the_newest_lease_is_recalled_for_a_call_or_a_gateway_with_less_than_half_as_many(
+    most, visit, expected
+) -> None:
+    router = with_leases(OTHER_CALLER, *[CALLER] * most)
+    assert recalled_positions(router.submit_call(OTHER_CALLER, visit=visit)) == expected
+
+
+def test_a_lease_is_recalled_once_and_not_after_its_end() -> None:
+    router = with_leases(*[CALLER] * 4)
+    router.receive(CALLER, Ack(id=f"{3:032x}"))
+    assert recalled_positions(router.submit_call()) == [2]
+    assert recalled_positions(router.submit_call(id=OTHER_ID)) == [1]
+    assert recalled_positions(router.receive(REPLICA_1, Result(id=f"{0:032x}"))) == []
