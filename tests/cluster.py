@@ -55,18 +55,27 @@ class Cluster:
         return done.stdout
 
 
+def require_lab(engine: docker.DockerClient) -> Path:
+    """Return the directory of the engine's lab, or skip the test if it isn't from `scripts/lab`.
+
+    On a user's machine, tests start no further engines, and remove nothing that isn't theirs.
+    """
+    labels = dict(label.split("=", 1) for label in engine.info().get("Labels") or [])
+    if "funker.lab" not in labels:
+        pytest.skip("needs an engine of scripts/lab")
+    return Path(labels["funker.lab"])
+
+
 @contextlib.contextmanager
 def another_lab(
     engine: docker.DockerClient, *, nodes: int, registry: bool = False
 ) -> Iterator[Cluster]:
     """Start another swarm, or skip the test if the engine under test isn't from `scripts/lab`.
 
-    On a user's machine, tests start no further engines. The new manager gets the images of the
-    controller and the runtime from `engine`, which saves building them again.
+    The new manager gets the images of the controller and the runtime from `engine`, which saves
+    building them again. Tests that need no engines of their own use the fixture `shared_lab`.
     """
-    labels = engine.info().get("Labels") or []
-    if not any(label.startswith("funker.lab=") for label in labels):
-        pytest.skip("needs another engine, and only a lab's may have others beside it")
+    require_lab(engine)
     with new_lab(nodes=nodes, registry=registry) as cluster:
         with contextlib.ExitStack() as stack:
             manager, *workers = (

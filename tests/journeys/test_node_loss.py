@@ -19,10 +19,10 @@ from tests.faults.ledger import OK, Fault, Job, Ledger, Operation, Outcome
 from tests.journeys.day.users.jobs import NOTE
 from tests.journeys.day.users.workflows import PURCHASE
 from tests.journeys.three_nodes import NODES, three_nodes
-from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
+from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401
 from tests.waiting import result_of, until
 
-pytestmark = [pytest.mark.swarm, pytest.mark.release]
+pytestmark = [pytest.mark.swarm, pytest.mark.nodes]
 
 #: Seconds from the loss of a node until everything works again.
 RECOVERY_S = excuses.RECOVERY_S[kinds.NODE_LOSS]
@@ -167,8 +167,8 @@ class Users:
 
 
 @pytest.fixture
-def swarm(engine, tmp_path):  # noqa: F811
-    with three_nodes(engine, tmp_path) as swarm:
+def swarm(shared_lab, tmp_path):  # noqa: F811
+    with three_nodes(shared_lab, tmp_path) as swarm:
         yield swarm
 
 

@@ -9,21 +9,33 @@ import pytest
 from tests.journeys import drained_commands
 from tests.journeys.day.users.jobs import NOTE
 from tests.journeys.three_nodes import NODES, three_nodes
-from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
+from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401
 from tests.waiting import until
 
-pytestmark = [pytest.mark.swarm, pytest.mark.release]
+pytestmark = [pytest.mark.swarm, pytest.mark.nodes]
 
 #: Seconds until the reconciler reports a problem: its check's interval, and its threshold.
 REPORT_S = 180.0
 #: Seconds after which a command is killed. Waiting for a task on a drained node takes 300 s.
 COMMAND_TIMEOUT_S = 60.0
 EVERYWHERE = {*NODES}
+#: Prints a registry's response to a request from this node.
+PROBE_REGISTRY = """
+import socket, sys
+with socket.create_connection((sys.argv[1], 5000), timeout=5) as connection:
+    try:
+        connection.sendall(b"GET /v2/ HTTP/1.0\\r\\n\\r\\n")
+        print(connection.recv(99) or "nothing")
+    except ConnectionError:
+        print("nothing")
+"""
 
 
 @pytest.fixture(scope="module")
-def swarm(engine, tmp_path_factory):  # noqa: F811
-    with three_nodes(engine, tmp_path_factory.mktemp("nodes")) as swarm:
+def swarm(shared_lab, tmp_path_factory):  # noqa: F811
+    """The swarm of the checklist, with the function `echo`."""
+    with three_nodes(shared_lab, tmp_path_factory.mktemp("nodes")) as swarm:
+        deploy(swarm)
         yield swarm
 
 
@@ -85,8 +97,15 @@ def nodes_with_registry_proxy(swarm):
     }
 
 
+def test_nodes_reach_the_registry_only_through_their_loopback_interface(swarm):
+    def probe(address):
+        return swarm.cluster.lab("exec", "2", "python3", "-c", PROBE_REGISTRY, address)
+
+    assert "200 OK" in probe("127.0.0.1")
+    assert probe(swarm.engines["node1"].info()["Swarm"]["NodeAddr"]) == "nothing\n"
+
+
 def test_a_deploy_and_a_rollback_pull_the_image_on_every_node(swarm):
-    deploy(swarm)
     assert swarm.nodes_with_image("echo") == EVERYWHERE
     first = swarm.image_of("echo")
     deploy(swarm)
@@ -131,7 +150,6 @@ def test_a_node_that_cannot_pull_is_reported_and_blocks_no_deploy(swarm):
 
 
 def test_a_dead_registry_is_reported_and_fails_a_deploy_that_requires_a_push(swarm):
-    deploy(swarm)
     image = swarm.image_of("echo")
     scale_registry(swarm, 0)
     try:
@@ -170,8 +188,7 @@ def drained(swarm, node):
 
 
 def test_every_command_works_on_a_drained_manager_or_explains_why_not(swarm):
-    deploy(swarm)
-    deploy(swarm)
+    deploy(swarm)  # `rollback` needs a second version
     server = ("--command", "python3 -m http.server 8000", "--port", "8000")
     host = ("--http-host", "wiki.localhost")  # `invite` needs a web app with a host name
     swarm.funker.ok("deploy", swarm.source("wiki", ""), *server, *host)

@@ -8,21 +8,18 @@ import socket
 import ssl
 import subprocess
 from http.client import HTTPSConnection
-from pathlib import Path
 
 import docker
 import pytest
 
 from tests import postgres
 from tests.certificates import make_certificate
-from tests.cluster import Cluster, another_lab
 from tests.command_line import Funker
 from tests.faults.harness import PROGRAM
 from tests.faults.ledger import RUNS
 from tests.journeys import checklist
 from tests.notification_servers import address_for_containers
 from tests.ports import free_port
-from tests.swarm import shared_images
 from tests.swarm.test_nodes import registry_image
 from tests.waiting import until
 
@@ -97,7 +94,6 @@ class ThreeNodes:
         text = checklist.section("Three nodes", values)
         variables, arguments = checklist.command(text)
         self.registry_variables["FUNKER_REGISTRY_IMAGE"] = registry_image(first, self.cluster)
-        stack.callback(self._tear_down)
         self.funker.ok(*arguments, env=variables | self.registry_variables, timeout=900)
         stack.enter_context(self._haproxy(checklist.file(text, "haproxy.cfg")))
 
@@ -111,12 +107,6 @@ class ThreeNodes:
                 yield
             finally:
                 process.terminate()
-
-    def _tear_down(self):
-        if functions := self.funker.ok("ls", "-q").stdout.split():
-            self.funker.ok("rm", "-y", *functions)
-        self.funker.ok("down", "-y")
-        self.remove_secrets_and_configs()
 
     def remove_secrets_and_configs(self):
         """Remove what `funker down` keeps, such as the database's URL."""
@@ -200,18 +190,12 @@ class ThreeNodes:
 
 
 @contextlib.contextmanager
-def three_nodes(engine, directory):
-    """Use the lab under test if it has three nodes, and otherwise start another one."""
+def three_nodes(shared_lab, directory):
+    """Form a swarm of three nodes, and follow the checklist."""
     if not (shutil.which("haproxy") and postgres.programs()):
         pytest.skip("needs HAProxy and PostgreSQL")
     with contextlib.ExitStack() as stack:
-        if len(os.environ.get("FUNKER_LAB_NODES", "").split()) == len(NODES):
-            cluster = Cluster(Path(os.environ["FUNKER_LAB_DIR"]))
-            cluster.read_env()
-            swarm = ThreeNodes(cluster, directory, stack)
-            shared_images.copy([cluster.env["FUNKER_BASE"]], *swarm.engines.values())
-        else:
-            cluster = stack.enter_context(another_lab(engine, nodes=len(NODES)))
-            swarm = ThreeNodes(cluster, directory, stack)
+        cluster = stack.enter_context(shared_lab.swarm(nodes=len(NODES)))
+        swarm = ThreeNodes(cluster, directory, stack)
         swarm.set_up(stack)
         yield swarm

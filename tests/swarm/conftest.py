@@ -17,7 +17,7 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -29,8 +29,9 @@ from docker.models.containers import Container
 
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
-from tests.cluster import Cluster, another_lab
+from tests.cluster import Cluster, new_lab, require_lab
 from tests.swarm import kept_controller
+from tests.swarm.shared_lab import NODES, SharedLab
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -40,6 +41,9 @@ ROOT = Path(__file__).resolve().parents[2]
 RUN = secrets.token_hex(3)
 #: Seconds to wait for an engine. A removal may take as long as a container's grace period.
 API_TIMEOUT_S = 120
+#: The fixtures that start further engines. Tests that depend on one get the mark `nodes`.
+LAB_FIXTURES = {"shared_lab", "separate_lab"}
+_SHARED_LAB = pytest.StashKey[SharedLab]()
 
 Names = Callable[..., str]
 
@@ -52,8 +56,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     ours = [items[index] for index in indexes]
     for item in ours:
         item.add_marker(pytest.mark.swarm)
-        if "control_plane" in getattr(item, "fixturenames", ()):
+        fixtures = set(getattr(item, "fixturenames", ()))
+        if "control_plane" in fixtures:
             item.add_marker(pytest.mark.controller)
+        if fixtures & LAB_FIXTURES:
+            item.add_marker(pytest.mark.nodes)
     first = {item.path for item in ours if item.get_closest_marker("controller")}
     for index, item in zip(
         indexes, sorted(ours, key=lambda item: item.path not in first), strict=True
@@ -186,23 +193,51 @@ def start_caller(
 
 
 @pytest.fixture(scope="session")
-def cluster(engine: docker.DockerClient) -> Iterator[Cluster]:
-    """A second swarm, with two nodes and a registry."""
-    with another_lab(engine, nodes=2, registry=True) as cluster:
+def own_lab(engine: docker.DockerClient) -> Cluster:
+    """The lab of the engine under test. Tests with it may remove what other tests have left."""
+    lab = Cluster(require_lab(engine))
+    lab.read_env()
+    return lab
+
+
+@pytest.fixture(scope="session")
+def lab_registry(own_lab: Cluster) -> str:
+    """HOST:PORT of a registry that the engine under test trusts."""
+    return own_lab.lab("registry").strip()
+
+
+@pytest.fixture(scope="session")
+def shared_lab(request: pytest.FixtureRequest, engine: docker.DockerClient) -> SharedLab:
+    """Further engines with a registry, on which `shared_lab.swarm(nodes)` forms a new swarm."""
+    # Each module that imports this fixture gets its own instance, so the session keeps the lab.
+    session = request.session
+    if _SHARED_LAB not in session.stash:
+        require_lab(engine)
+        stack = ExitStack()
+        session.addfinalizer(stack.close)
+        lab = stack.enter_context(new_lab(nodes=NODES, registry=True))
+        session.stash[_SHARED_LAB] = SharedLab(lab, engine)
+    return session.stash[_SHARED_LAB]
+
+
+@pytest.fixture(scope="module")
+def cluster(shared_lab: SharedLab) -> Iterator[Cluster]:
+    """A second swarm for all tests of a module, with two nodes and a registry."""
+    with shared_lab.swarm(nodes=2) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def single_node(engine: docker.DockerClient) -> Iterator[Cluster]:
+def single_node(shared_lab: SharedLab) -> Iterator[Cluster]:
     """A second swarm, with one node. Tests may restart the node."""
-    with another_lab(engine, nodes=1) as cluster:
+    with shared_lab.swarm(nodes=1) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def two_nodes(engine: docker.DockerClient) -> Iterator[Cluster]:
+def two_nodes(shared_lab: SharedLab) -> Iterator[Cluster]:
     """A second swarm, with two nodes and a registry. Tests may take a node down."""
-    with another_lab(engine, nodes=2, registry=True) as cluster:
+    with shared_lab.swarm(nodes=2) as cluster:
         yield cluster
 
 

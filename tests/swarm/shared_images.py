@@ -17,15 +17,18 @@ from funker.images.source.reader import read_source
 ADD = Path(__file__).resolve().parents[2] / "examples" / "add"
 
 
+def build(engine: DockerClient) -> list[str]:
+    """Build the images unless the engine has them, and return their names."""
+    base = os.environ["FUNKER_BASE"]
+    add = builder.plan_build(read_source(ADD), docker=engine, base=base)
+    builder.build_planned(add, docker=engine)
+    # The base, too: its ID is part of the others' names, and differs from engine to engine.
+    return [base, add.runtime.tag, controller_image.build(docker=engine, base=base).tag]
+
+
 def share(first: DockerClient, *others: DockerClient) -> None:
     """Build the images on `first` unless it has them, and load them into the other engines."""
-    base = os.environ["FUNKER_BASE"]
-    add = builder.plan_build(read_source(ADD), docker=first, base=base)
-    builder.build_planned(add, docker=first)
-    # The base, too: its ID is part of the others' names, and differs from engine to engine.
-    copy(
-        [base, add.runtime.tag, controller_image.build(docker=first, base=base).tag], first, *others
-    )
+    copy(build(first), first, *others)
 
 
 def copy(names: list[str], first: DockerClient, *others: DockerClient) -> None:

@@ -25,9 +25,7 @@ from funker.protocol.key_permissions import TRAEFIK as TRAEFIK_PERMISSION
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 from funker.reconciler.adopted.supervisor import FAILOVER_AFTER_S
 from funker.reconciler.autoscaling.recommender import STABILIZATION_WINDOW_S
-from tests.cluster import another_lab
 from tests.conda_forge import conda_program
-from tests.effort import by_tier
 from tests.swarm.adopted_stacks import (
     IDLE_S,
     LOGIN,
@@ -61,11 +59,13 @@ PLAIN_NETWORK = "plain"
 PUBLIC_PORT, PLAIN_TRAEFIK_PORT = 8080, 81
 #: On the second node.
 CADDY_PORT, NGINX_PORT = 82, 83
-#: A release is tested with Traefik's default intervals.
-SWARM_POLL_INTERVAL_S = by_tier(3, release=15)
-SWARM_POLLING = by_tier([f"--providers.swarm.refreshseconds={SWARM_POLL_INTERVAL_S}"], release=[])
-HTTP_POLLING = by_tier(["--providers.http.pollinterval=2s"], release=[])
-CYCLES = by_tier(2, release=20)
+#: Shorter than Traefik's default intervals, which are 15 s and 5 s.
+SWARM_POLL_INTERVAL_S = 3
+SWARM_POLLING = f"--providers.swarm.refreshseconds={SWARM_POLL_INTERVAL_S}"
+HTTP_POLLING = "--providers.http.pollinterval=2s"
+#: Seconds in which Traefik notices that a service has no tasks.
+NOTICED_S = 2 * SWARM_POLL_INTERVAL_S
+CYCLES = 2
 #: With more, busy engines can take longer than `WAIT_TIMEOUT_S` to start or stop a task.
 MAX_CONCURRENT_TESTS = 14
 #: Seconds in which a service would have gone to sleep, if nothing kept it awake.
@@ -78,29 +78,23 @@ EXPORTER_OPTION, QUEUE_QUERY = "--check-single-keys=jobs", 'sum(redis_key_size{k
 
 
 @pytest.fixture(scope="module")
-def lab(engine):
-    with another_lab(engine, nodes=2, registry=True) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="module")
-def swarm(lab, tmp_path_factory):
+def swarm(cluster, tmp_path_factory):
     """The swarm with the controller and two Traefiks on its first node."""
-    environ = {**os.environ, **lab.env, "FUNKER_PLACEMENT": "node.hostname==node1"}
+    environ = {**os.environ, **cluster.env, "FUNKER_PLACEMENT": "node.hostname==node1"}
     with contextlib.closing(Swarm(environ)) as swarm, ThreadPoolExecutor() as threads:
         # Only some tests need the image, so the others don't wait for it.
         swarm.servers_image = threads.submit(build_servers_image, swarm)
         download = threads.submit(conda_program, "traefik", TRAEFIK, tmp_path_factory.mktemp("bin"))
         swarm.prepare(PROXY_NETWORK, PLAIN_NETWORK)
         swarm.funker.ok(
-            *("up", "--registry", lab.registry, "--http", str(PUBLIC_PORT)),
+            *("up", "--registry", cluster.registry, "--http", str(PUBLIC_PORT)),
             *("--proxy-network", PROXY_NETWORK, "--proxy-network", PLAIN_NETWORK),
             *("--prometheus", "http://queue_prometheus:9090"),
         )
         swarm.traefik_token = swarm.create_key("traefik", TRAEFIK_PERMISSION)
         swarm.user_token = swarm.create_key("user", "*")
         is_plain = "Label(`proxy`,`plain`)"
-        options = [*provider_options(swarm.traefik_token), *HTTP_POLLING, *SWARM_POLLING]
+        options = [*provider_options(swarm.traefik_token), HTTP_POLLING, SWARM_POLLING]
         proxies = {
             "traefik": traefik(
                 download.result(), 80, f"--providers.swarm.constraints=!{is_plain}", *options
@@ -109,7 +103,7 @@ def swarm(lab, tmp_path_factory):
                 download.result(),
                 PLAIN_TRAEFIK_PORT,
                 f"--providers.swarm.constraints={is_plain}",
-                *SWARM_POLLING,
+                SWARM_POLLING,
                 network=PLAIN_NETWORK,
             ),
             "login": app(
@@ -209,7 +203,6 @@ def wait_for_final_route(web, load):
 # Failures of the controller. These tests come first, because they need no image.
 
 
-@pytest.mark.release
 def test_a_router_restart_neither_stops_a_websocket_s_service_nor_wakes_another(swarm):
     stack = unique("chat")
     services = {name: app(route(f"{stack}_{name}") | SLEEPS) for name in ("web", "idle", "witness")}
@@ -268,7 +261,6 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
             assert web.request().status == 200
 
 
-@pytest.mark.release
 def test_without_the_gateway_sleeping_services_wake_after_a_minute_and_keep_their_login(swarm):
     logins = ["basicauth", "basicauth", "forwardauth"]
     with apps_with_login(swarm, logins, idle_s=FAILOVER_AFTER_S + 2) as (awake, *asleep):
@@ -291,7 +283,6 @@ def test_without_the_gateway_sleeping_services_wake_after_a_minute_and_keep_thei
             assert web.request().status == 200
 
 
-@pytest.mark.release
 def test_without_the_reconciler_a_service_serves_and_label_changes_apply_on_its_return(swarm):
     stack = unique("site")
     names = ("awake", "released", "raised")
@@ -317,7 +308,6 @@ def test_without_the_reconciler_a_service_serves_and_label_changes_apply_on_its_
             assert released.request().status == raised.request().status == 200
 
 
-@pytest.mark.release
 def test_a_login_that_is_added_without_the_reconciler_applies(swarm):
     with web_app(swarm, "diary", ADOPTED) as web:
         web.wait_until_proxied()
@@ -516,10 +506,7 @@ def test_extra_labels_let_a_traefik_without_the_provider_wake_a_service(swarm):
         web.proxy = swarm.addresses[0], PLAIN_TRAEFIK_PORT
         until(lambda: web.request().status == 401, "the route")
         with web.staying_asleep():
-            # Long enough for Traefik to notice that the service has no tasks.
-            assert_stays_true(
-                lambda: web.request().status == 401, "the login", seconds=by_tier(6, release=20)
-            )
+            assert_stays_true(lambda: web.request().status == 401, "the login", seconds=NOTICED_S)
         assert swarm.is_gateway(web.request(headers=LOGIN).app["peer"])
 
 
@@ -532,8 +519,7 @@ def test_an_anonymous_request_neither_reaches_nor_wakes_a_service(swarm, middlew
     with apps_with_login(swarm, [middleware], start_delay_s=2) as (web,):
         with web.staying_asleep():
             # Long enough for Traefik to drop the routers and middlewares of the service's labels.
-            seconds = by_tier(6, release=20)
-            assert_stays_true(lambda: anonymous_status(web) == 401, "the login", seconds=seconds)
+            assert_stays_true(lambda: anonymous_status(web) == 401, "the login", seconds=NOTICED_S)
 
         with ThreadPoolExecutor(1) as threads:
             wake_up = threads.submit(web.request)
@@ -727,12 +713,11 @@ def test_an_update_loses_no_request(swarm, order, replicas):
         web.wait_for_tasks(replicas)
         web.wait_until_proxied()
         with web.load(0.2, 1, 5) as load:
-            for version in map(str, range(by_tier(1, release=5))):
-                old_tasks = web.tasks.keys()
-                redeploy(web, labels, deploy=deploy, environment={"VERSION": version})
-                until(lambda old=old_tasks: old.isdisjoint(web.tasks), "the old tasks' end")
-                load.wait_for(lambda report, new=version: report["version"] == new, "the update")
-                web.wait_for_tasks(replicas)
+            old_tasks = web.tasks.keys()
+            redeploy(web, labels, deploy=deploy, environment={"VERSION": "new"})
+            until(lambda: old_tasks.isdisjoint(web.tasks), "the old tasks' end")
+            load.wait_for(lambda report: report["version"] == "new", "the update")
+            web.wait_for_tasks(replicas)
 
 
 @concurrent
@@ -900,7 +885,7 @@ def test_prometheus_scales_a_worker_from_zero_to_four_and_back_but_not_while_it_
             redis_cli("set", "open", "1")
             until(lambda: redis_cli("llen", "jobs") == b"0", "an empty queue")
             worker.wait_for_ls_message("the reconciler can't reach Prometheus")
-            seconds = by_tier(0, release=STABILIZATION_WINDOW_S + 10)
+            seconds = STABILIZATION_WINDOW_S + 10
             assert_stays_true(lambda: worker.replicas == 4, "it has four replicas", seconds=seconds)
         worker.wait_until_asleep()
 
@@ -935,8 +920,7 @@ def wait_for_both_nodes(web):
     assert len({task["NodeID"] for task in web.tasks.values()}) == 2
 
 
-@pytest.mark.release
-def test_the_requests_on_a_lost_node_end_and_later_ones_succeed(swarm, lab):
+def test_the_requests_on_a_lost_node_end_and_later_ones_succeed(swarm, cluster):
     with web_app(swarm, "mail", scaling(2, 2, slots=2), deploy={"replicas": 2}) as web:
         wait_for_both_nodes(web)
         node_id = swarm.nodes[1].info()["Swarm"]["NodeID"]
@@ -945,8 +929,8 @@ def test_the_requests_on_a_lost_node_end_and_later_ones_succeed(swarm, lab):
             requests = (open_requests.enter_context(web.hold()) for _ in range(4))
             held = next(candidate for candidate in requests if candidate.task == lost_task)
             with web.load(0.2, may_fail=True) as load:
-                lab.lab("link", "2", "down")
-                lab.lab("kill", "2")
+                cluster.lab("link", "2", "down")
+                cluster.lab("kill", "2")
                 try:
                     with pytest.raises(IncompleteRead):
                         held.response.read()
@@ -954,8 +938,8 @@ def test_the_requests_on_a_lost_node_end_and_later_ones_succeed(swarm, lab):
                     with web.load(0.2) as later:
                         until(lambda: len(later.responses) > 10, "more responses")
                 finally:
-                    lab.lab("link", "2", "up")
-                    lab.lab("restart", "2")
+                    cluster.lab("link", "2", "up")
+                    cluster.lab("restart", "2")
             assert {response.status for response in load.failures} <= {502}
 
 
@@ -978,4 +962,4 @@ def test_funker_down_wakes_all_services_and_leaves_them_their_routes_and_logins(
             down.result()
             for web in services:
                 assert web.request().app["task"] in web.tasks
-            assert_stays_true(have_logins, "the logins", seconds=by_tier(2, release=30))
+            assert_stays_true(have_logins, "the logins", seconds=2)

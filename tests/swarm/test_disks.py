@@ -8,7 +8,7 @@ import os
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -16,6 +16,7 @@ from pathlib import Path
 import docker
 import pytest
 
+from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.services.function_services import Services
@@ -27,11 +28,10 @@ from funker.images.builder import Image
 from funker.images.registry import push
 from funker.protocol.status import HealthReport
 from tests.cluster import Cluster
-from tests.command_line import FUNKER, Funker
+from tests.command_line import FUNKER, Finished, Funker
+from tests.swarm.shared_lab import remove_image_names, retry
 from tests.swarm.test_registry import tiny_image
 from tests.waiting import until
-
-pytestmark = pytest.mark.release
 
 SLEEPS = ("--isolation", "none", "--min", "0", "--idle", "1s")
 #: Prints numbered lines of 8 kB, slowly enough for a reader to follow.
@@ -64,14 +64,15 @@ REGISTRY_SETTINGS = (
 
 
 class Installation:
-    """A swarm of its own, with its manager's API."""
+    """A lab's swarm, with its manager's API."""
 
     def __init__(self, cluster: Cluster, sources: Path) -> None:
         self.cluster = cluster
         self.sources = sources
         self.engine = Engine(Endpoint(cluster.hosts[0]))
         self.api = self.engine.api
-        self.funker = Funker({**os.environ, **cluster.env})
+        self._environ = {**os.environ, **cluster.env}
+        self.funker = Funker(self._environ)
 
     def write(self, name: str, code: str, data: bytes = b"") -> Path:
         (source := self.sources / name).mkdir(exist_ok=True)
@@ -106,7 +107,7 @@ class Installation:
         monitor.observe({service["Spec"]["Name"]: service for service in services})
         return monitor
 
-    def up_with_registry(self) -> None:
+    def up_with_registry(self) -> Finished:
         dockerfile = (
             f"FROM {self.cluster.env['FUNKER_BASE']}\n"
             "RUN apt-get update && apt-get install -y docker-registry\n"
@@ -114,7 +115,8 @@ class Installation:
             'ENTRYPOINT ["docker-registry", "serve", "/settings.yml"]\n'
         )
         image, _ = self.engine.client.images.build(fileobj=io.BytesIO(dockerfile.encode()), rm=True)
-        self.funker.ok("up", "--with-registry", env={"FUNKER_REGISTRY_IMAGE": str(image.id)})
+        self._environ["FUNKER_REGISTRY_IMAGE"] = str(image.id)
+        return self.funker.ok("up", "--with-registry")
 
     def remove_images(self, name: str) -> None:
         """Remove a sleeping function's containers and images, as `docker system prune -a` does."""
@@ -125,17 +127,30 @@ class Installation:
             if any(f"/{name}:" in tag or f"/{name}@" in tag for tag in names):
                 self.api.remove_image(image["Id"], force=True)
 
+    def clear(self) -> None:
+        """Remove functions and controller, and the settings and the registry that outlive them."""
+        if functions := self.funker.ok("ls", "-q").stdout.split():
+            self.funker.ok("rm", "-y", *functions)
+        self.funker.ok("down", "-y")
+        client = self.engine.client
+        for config in client.configs.list(filters={"label": saved_settings.LABEL}):
+            config.remove()
+        for volume in client.volumes.list(filters={"name": "funker_registry"}):
+            retry(volume.remove, "the removal of the registry's volume")
+        remove_image_names(client, lambda name: name.startswith("127.0.0.1:5000/"))
+
 
 @pytest.fixture
-def installation(single_node: Cluster, tmp_path: Path) -> Iterator[Installation]:
-    installation = Installation(single_node, tmp_path)
+def installation(own_lab: Cluster, tmp_path: Path) -> Iterator[Installation]:
+    """The engine under test, without functions, a controller or saved settings."""
+    installation = Installation(own_lab, tmp_path)
     with closing(installation.engine):
+        installation.clear()
         yield installation
+        installation.clear()
 
 
-def test_logs_are_rotated_unless_rotation_is_off_or_the_engine_has_its_own_log_settings(
-    installation: Installation,
-) -> None:
+def test_logs_are_rotated_unless_rotation_is_off(installation: Installation) -> None:
     funker = installation.funker
     limited = {"Type": "json-file", "Config": LOG_DRIVER["Options"]}
     source = installation.write("noisy", NOISY)
@@ -179,17 +194,37 @@ def test_logs_are_rotated_unless_rotation_is_off_or_the_engine_has_its_own_log_s
     assert "4999 x" in kept
     assert 20e6 * 0.9 < len(kept) < 30e6
 
-    settings_file = installation.cluster.directory / "node1/etc/daemon.json"
+
+def test_services_get_no_log_driver_if_the_engine_has_its_own_log_settings(
+    single_node: Cluster, tmp_path: Path
+) -> None:
+    settings_file = single_node.directory / "node1/etc/daemon.json"
     settings = json.loads(settings_file.read_text())
-    for number, logging in enumerate(({"log-opts": {"max-size": "1g"}}, {"log-driver": "local"})):
-        settings_file.write_text(json.dumps(settings | logging))
-        installation.cluster.lab("restart", "1")
-        until(lambda: funker("ls", "-q").code == 0, "the swarm")
-        until(lambda: funker("call", "noisy", "first=0", "count=0").code == 0, "the controller")
-        funker.ok(*deploy, "-e", f"VERSION={3 + number}")
-        assert "LogDriver" not in installation.template("noisy")
-    funker.ok("up")
-    assert installation.log_config("funker_router")["Type"] == "local"
+
+    def restart_engine(log_settings: dict[str, object]) -> None:
+        settings_file.write_text(json.dumps(settings | log_settings))
+        single_node.lab("restart", "1")
+
+    installation = Installation(single_node, tmp_path)
+    funker = installation.funker
+    source = installation.write("quiet", "def handle(): pass")
+    deploy = ("deploy", source, "--isolation", "none", "--replicas", "1")
+    with closing(installation.engine), ExitStack() as stack:
+        funker.ok("up")
+        funker.ok(*deploy)
+        assert "LogDriver" in installation.template("quiet")
+
+        stack.callback(restart_engine, {})  # later tests use the same engine
+        for number, logging in enumerate(
+            ({"log-opts": {"max-size": "1g"}}, {"log-driver": "local"})
+        ):
+            restart_engine(logging)
+            until(lambda: funker("ls", "-q").code == 0, "the swarm")
+            until(lambda: funker("call", "quiet").code == 0, "the controller")
+            funker.ok(*deploy, "-e", f"VERSION={number}")
+            assert "LogDriver" not in installation.template("quiet")
+        funker.ok("up")
+        assert installation.log_config("funker_router")["Type"] == "local"
 
 
 def test_ls_names_a_sleeping_function_whose_image_was_pruned(installation: Installation) -> None:
@@ -256,6 +291,25 @@ def test_the_registry_frees_unused_images_and_keeps_all_versions(
     )
 
 
+def test_down_keeps_the_registry_while_a_function_may_need_it(installation: Installation) -> None:
+    funker = installation.funker
+    assert "created the service funker_registry\n" in installation.up_with_registry().stdout
+    again = funker.ok("up")
+    assert again.stdout == "The controller is up already; nothing was changed.\n"
+    assert "--with-registry" in again.stderr
+    funker.ok("deploy", installation.write("add", "def handle(x): return x + 1"))
+
+    assert "the registry stays: add may need its images\n" in funker.ok("down", "-y").stdout
+    assert installation.container("funker_registry")
+    funker.ok("up")
+    assert funker.ok("call", "add", "x=2").stdout == "3\n"
+
+    funker.ok("rm", "-y", "add")
+    removed = funker.ok("down", "-y").stdout
+    assert "removed the service funker_registry\n" in removed
+    assert "removed the network funker-registry\n" in removed
+
+
 def test_a_full_registry_and_its_lost_images_are_reported(installation: Installation) -> None:
     funker = installation.funker
     options = {"type": "tmpfs", "device": "tmpfs", "o": "size=450m"}
@@ -275,6 +329,8 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
     assert [leave_free(share) for share in (0.12, 0.05, 0.12, 0.0)] == [[], [full], [full], [full]]
     installation.run_in("funker_registry", "rm", "-r", repository)
     gone = "Can't start: its image is gone from the registry. Deploy it again"
+    # A new reconciler checks after a minute. The next check of this one may be five minutes away.
+    installation.api.kill(installation.container("funker_reconciler"))
     until(lambda: gone in installation.ls(), "the reconciler's own check", within=400)
     assert "the disk of the registry is nearly full" in installation.ls()
 
@@ -293,7 +349,9 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
     assert monitor.health_reports() == [], "an unreachable registry says nothing about its images"
 
 
-def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cluster) -> None:
+def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(
+    engine: docker.DockerClient, lab_registry: str, name: str
+) -> None:
     statuses = []
 
     class Proxy(BaseHTTPRequestHandler):
@@ -306,7 +364,7 @@ def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cl
             if self.command == "HEAD" and "/blobs/" in self.path and not statuses:
                 status, headers, content = 200, [("Content-Length", "1")], b""
             else:
-                with closing(HTTPConnection(two_nodes.registry)) as registry:
+                with closing(HTTPConnection(lab_registry)) as registry:
                     registry.request(self.command, self.path, self.body(), self.plain_headers())
                     response = registry.getresponse()
                     status, headers = response.status, response.getheaders()
@@ -333,15 +391,10 @@ def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cl
 
         do_GET = do_HEAD = do_POST = do_PATCH = do_PUT = forward  # noqa: N815
 
-    host = two_nodes.registry.partition(":")[0]
-    with (
-        ThreadingHTTPServer((host, 0), Proxy) as proxy,
-        closing(docker.DockerClient(two_nodes.hosts[0])) as engine,
-    ):
+    host = lab_registry.partition(":")[0]
+    with ThreadingHTTPServer((host, 0), Proxy) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        image = Image(
-            tiny_image(engine, "content", "funker/tiny", "1"), "funker/tiny:1", "tiny", ""
-        )
+        image = Image(tiny_image(engine, name, f"funker/{name}", "1"), f"funker/{name}:1", name, "")
         try:
             push(image, f"{host}:{proxy.server_port}", docker=engine)
         finally:

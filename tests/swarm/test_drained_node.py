@@ -6,14 +6,12 @@ from contextlib import closing
 from pathlib import Path
 
 import docker
-import pytest
 
 from tests.waiting import until
 
 ECHO_APP = Path(__file__).parents[1] / "journeys" / "websites" / "echo"
 
 
-@pytest.mark.release
 def test_a_server_on_a_drained_node_gets_its_stop_timeout_to_shut_down(two_nodes, funker, tmp_path):
     tmp_path.chmod(0o777)
     events = tmp_path / "events"

@@ -76,21 +76,6 @@ def admin_api(
     funker.ok("down", "-y")
 
 
-@pytest.fixture
-def registry(engine: docker.DockerClient) -> str:
-    """HOST:PORT of a registry that the engine trusts."""
-    labels = dict(label.split("=", 1) for label in engine.info().get("Labels") or [])
-    if not (directory := labels.get("funker.lab")):
-        pytest.skip("needs a registry, and only a lab has one for tests")
-    started = subprocess.run(
-        [ROOT / "scripts/lab", "registry"],
-        env={**os.environ, "FUNKER_LAB_DIR": directory},
-        stdout=subprocess.PIPE,
-        check=True,
-    )
-    return started.stdout.decode().strip()
-
-
 def test_the_admin_api_deploys_inspects_scales_and_removes_a_function(
     admin_api: Callable[..., Any], funker: Funker, examples: Path, names: Callable[..., str]
 ) -> None:
@@ -171,12 +156,11 @@ def _find(name: str, functions: list[dict[str, Any]]) -> dict[str, Any]:
     return next((function for function in functions if function["name"] == name), {})
 
 
-@pytest.mark.release
 def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
     admin_api: Callable[..., Any],
     funker: Funker,
     names: Callable[..., str],
-    registry: str,
+    lab_registry: str,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -193,7 +177,7 @@ def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
         (tmp_path / "ci.key").write_text(key)
         monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-        shared = {"FUNKER_REGISTRY": f"{registry}/shop"}
+        shared = {"FUNKER_REGISTRY": f"{lab_registry}/shop"}
         variables = {"TOKEN": "any", "GITHUB_ACTOR": "ann", "RUNNER_TEMP": str(tmp_path)}
         github = _steps("github.yml")["jobs"]["deploy"]["steps"]
         steps = [step["run"] for step in github if "run" in step]
@@ -205,7 +189,7 @@ def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
         variables = {
             "CI_REGISTRY_PASSWORD": "any",
             "CI_REGISTRY_USER": "ann",
-            "CI_REGISTRY": registry,
+            "CI_REGISTRY": lab_registry,
         }
         gitlab = _steps("gitlab.yml")["deploy"]["script"]
         file = str(tmp_path / "ci.key")
@@ -221,7 +205,7 @@ def test_the_ci_examples_deploy_a_project_with_a_deploy_only_key(
 
 
 def test_an_image_that_the_registry_has_for_the_same_source_is_not_built_again(
-    engine: docker.DockerClient, registry: str, names: Callable[..., str], tmp_path: Path
+    engine: docker.DockerClient, lab_registry: str, names: Callable[..., str], tmp_path: Path
 ) -> None:
     name, output = names("shared"), []
     (tmp_path / "handler.py").write_text("def handle(x): return x\n")
@@ -230,7 +214,7 @@ def test_an_image_that_the_registry_has_for_the_same_source_is_not_built_again(
 
         def prepare_image() -> PreparedImage:
             with progress_handler(output.append):
-                return images.prepare(swarm, source, base=BASE, registry=registry, tag=None)
+                return images.prepare(swarm, source, base=BASE, registry=lab_registry, tag=None)
 
         first = prepare_image()
         engine.images.remove(first.image_name, force=True)

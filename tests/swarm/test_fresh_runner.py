@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import closing
 
-import pytest
 from docker import DockerClient
 
 from funker.backends.swarm.engine.client import Engine
@@ -59,7 +58,6 @@ def test_an_engine_without_a_cache_reuses_the_registry_s_image_until_an_input_ch
     assert prepared(cluster, first, red)[0].image_name != image.image_name
 
 
-@pytest.mark.release
 def test_pull_builds_on_a_newer_base_image(cluster, name, tmp_path):
     builder_host, other_host = cluster.hosts
     base = f"{cluster.registry}/{name}-base:1"
@@ -83,21 +81,20 @@ def test_pull_builds_on_a_newer_base_image(cluster, name, tmp_path):
         assert base_version(source) == version
 
 
-@pytest.mark.release
-def test_a_deploy_with_a_key_from_a_fresh_runner_changes_nothing(two_nodes, funker, tmp_path):
-    env = {**two_nodes.env, "FUNKER_BACKEND": "swarm"}
+def test_a_deploy_with_a_key_from_a_fresh_runner_changes_nothing(cluster, funker, tmp_path):
+    env = {**cluster.env, "FUNKER_BACKEND": "swarm"}
     (tmp_path / "app").mkdir()
     (tmp_path / "app/Dockerfile").write_text(APP.format(base=env["FUNKER_BASE"]))
     funker.ok("up", "--remote-deploy", "--publish", "7000", env=env)
     key = funker.ok("keys", "create", "ci", "--call", "funker.fleet:deploy", env=env).stdout
     (tmp_path / "ci.key").write_text(key)
-    words = ["deploy", "app", "--key", "ci.key", "--registry", two_nodes.registry, "--json"]
+    words = ["deploy", "app", "--key", "ci.key", "--registry", cluster.registry, "--json"]
     words += ["--build-arg", "COLOUR=red"]
     runs = [
-        funker.ok(*words, cwd=tmp_path, env=env | {"DOCKER_HOST": host}) for host in two_nodes.hosts
+        funker.ok(*words, cwd=tmp_path, env=env | {"DOCKER_HOST": host}) for host in cluster.hosts
     ]
     assert [run.json[0]["outcome"] for run in runs] == ["created", "unchanged"]
     assert "building" not in runs[1].stderr
-    with closing(DockerClient(two_nodes.hosts[0])) as manager:
+    with closing(DockerClient(cluster.hosts[0])) as manager:
         template = manager.api.inspect_service("app")["Spec"]["TaskTemplate"]
     assert template["ContainerSpec"]["User"] == "1001"

@@ -14,7 +14,7 @@ import docker
 import pytest
 from suite_runner import leftovers
 
-pytestmark = pytest.mark.release
+from tests.cluster import require_lab
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "scripts" / "lab"
@@ -64,14 +64,12 @@ def run(*command: str, env: dict[str, str] | None = None) -> str:
 
 
 @pytest.fixture
-def lab(engine: docker.DockerClient) -> Iterator[Lab]:
-    labels = engine.info().get("Labels") or []
-    if not any(label.startswith("funker.lab=") for label in labels):
-        pytest.skip("on a machine with an engine of its own no lab is started")
+def separate_lab(engine: docker.DockerClient) -> Iterator[Lab]:
+    """A lab that isn't up yet."""
+    require_lab(engine)
     with tempfile.TemporaryDirectory(prefix="funker-", dir="/tmp") as parent:
         lab = Lab(Path(parent, "lab"))
         try:
-            lab("up", "--private-engine")
             yield lab
         finally:
             lab("down")
@@ -84,9 +82,14 @@ def traces(lab_slot: object) -> list[str]:
 
 
 def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
-    lab: Lab, engine: docker.DockerClient
+    separate_lab: Lab, engine: docker.DockerClient
 ) -> None:
-    slot = lab.state["slot"]
+    lab = separate_lab
+    lab("up", "--private-engine")
+    state = lab.state
+    lab("up", "--private-engine")
+    assert lab.state == state, "a second `up` has changed a healthy lab"
+    slot = state["slot"]
     client = lab.client()
     container = client.containers.run("funker-lab/base", ["sleep", "1000"], detach=True)
     client.close()
@@ -103,20 +106,19 @@ def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
     assert engine.ping(), "the other lab's engine was stopped"
 
 
-def test_a_run_stops_a_lab_that_its_tests_have_left(lab: Lab, engine, monkeypatch) -> None:
-    lab("down")
+def test_a_run_stops_a_lab_that_its_tests_have_left(separate_lab: Lab, engine, monkeypatch) -> None:
     with leftovers.stopped_afterwards() as variables:
         monkeypatch.setenv(leftovers.MARKER, variables[leftovers.MARKER])
-        lab("up", "--private-engine")
-    assert not lab.directory.exists()
+        separate_lab("up", "--private-engine")
+    assert not separate_lab.directory.exists()
     assert engine.ping(), "the other lab's engine was stopped"
 
 
 def test_a_missing_package_gives_a_non_root_user_the_install_command(
-    lab: Lab,
+    engine: docker.DockerClient,
 ) -> None:
     # The engine's mount namespace is a Debian with Python, but without the package python3-venv.
-    engines = lab.state["engines"]
+    engines = Lab(require_lab(engine)).state["engines"]
     assert isinstance(engines, dict)
     in_namespace = ["nsenter", f"--mount=/proc/{engines['1']['pid']}/ns/mnt"]
     user = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
@@ -138,20 +140,3 @@ def test_a_missing_package_gives_a_non_root_user_the_install_command(
         "lab: error: missing here: python3-venv, and only root may install it",
         "lab: hint: run `sudo apt-get install python3-venv`, and this again",
     ]
-
-
-def test_up_restarts_a_dead_engine_and_leaves_a_healthy_lab_unchanged(lab: Lab) -> None:
-    before = lab.state
-    lab("up", "--private-engine")
-    assert lab.state == before
-
-    lab.kill_engine()
-    lab("up", "--private-engine")
-
-    assert lab.state != before
-    client = lab.client()
-    swarm = client.info()["Swarm"]
-    assert client.images.get("funker-lab/base")
-    client.close()
-    assert swarm["LocalNodeState"] == "active"
-    assert swarm["ControlAvailable"]

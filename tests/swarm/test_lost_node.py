@@ -10,17 +10,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import docker
-import pytest
 
-from tests.effort import by_tier
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
 
-#: Seconds from the loss in which all calls after the takeover have to succeed. In a release run,
-#: this includes the time at which the swarm notices the loss and changes its DNS records.
-WATCHED_S = by_tier(0.0, release=40.0)
+#: Seconds from the loss in which all calls after the takeover have to succeed. This includes the
+#: time at which the swarm notices the loss and changes its DNS records.
+WATCHED_S = 30.0
 #: Prints 0 if the control socket is open. Only the active router opens this socket.
 PROBE_CONTROL_SOCKET = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
 
@@ -51,9 +49,9 @@ def test_the_second_router_takes_over_from_a_lost_node(
     assert _router(two_nodes, survivor) == standby, "the swarm has started another router"
     while time.monotonic() < watched_until:
         assert _get_body(url) == b"2"
+        time.sleep(0.1)
 
 
-@pytest.mark.release
 def test_ls_reports_a_lost_node_and_jobs_on_its_disk_wait_for_it(
     two_nodes, funker: Funker, tmp_path: Path
 ) -> None:

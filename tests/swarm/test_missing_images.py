@@ -11,8 +11,6 @@ import pytest
 from tests.swarm.test_nodes import registry_image
 from tests.waiting import until
 
-pytestmark = pytest.mark.release
-
 HANDLER = "import os\ndef handle():\n    return os.environ['FUNKER_NODE']\n"
 #: Covers a cold start, but not the 30 s that a node may take to reject a task.
 WAKE_TIMEOUT = "25s"

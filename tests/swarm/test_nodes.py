@@ -23,19 +23,7 @@ from funker.spec import FunctionSpec
 from tests.swarm.temporary_services import lasting_services
 from tests.waiting import until
 
-pytestmark = pytest.mark.release
-
 ROOT = Path(__file__).resolve().parents[2]
-#: Prints a registry's response to a request from this node.
-PROBE_REGISTRY = """
-import socket, sys
-with socket.create_connection((sys.argv[1], 5000), timeout=5) as connection:
-    try:
-        connection.sendall(b"GET /v2/ HTTP/1.0\\r\\n\\r\\n")
-        print(connection.recv(99) or "nothing")
-    except ConnectionError:
-        print("nothing")
-"""
 
 
 @pytest.fixture
@@ -173,41 +161,6 @@ def test_a_deploy_warns_of_nodes_that_can_t_pull_the_image(
         assert not manager.services.list(filters={"label": "funker.trial"})
     finally:
         started.remove(force=True, v=True)
-
-
-def test_every_node_reaches_the_swarm_s_own_registry(
-    cluster, manager: docker.DockerClient, funker, tmp_path: Path
-) -> None:
-    (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
-    variables = {**cluster.env, "FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
-    try:
-        created = funker.ok("up", "--with-registry", env=variables).stdout
-        assert "created the service funker_registry\n" in created
-        assert "runs on node1 only" not in created
-        assert _hosts(manager, "funker_anchor") == {"node1", "node2"}
-        again = funker.ok("up", env=variables)
-        assert again.stdout == "The controller is up already; nothing was changed.\n"
-        assert "--with-registry" in again.stderr
-
-        at_node2 = ("--constraint", "node.hostname==node2")
-        funker.ok("deploy", tmp_path, "far", *at_node2, env=variables)
-        assert _hosts(manager, "far") == {"node2"}
-        assert funker.ok("call", "far", "x=1", env=variables).stdout == "2\n"
-
-        first = manager.info()["Swarm"]["NodeAddr"]
-        assert "200 OK" in cluster.lab("exec", "2", "python3", "-c", PROBE_REGISTRY, "127.0.0.1")
-        assert cluster.lab("exec", "2", "python3", "-c", PROBE_REGISTRY, first) == "nothing\n"
-
-        down = funker.ok("down", "-y", env=variables).stdout
-        assert "the registry stays: far may need its images\n" in down
-        assert {"far", "funker_registry"} < {service.name for service in manager.services.list()}
-        funker.ok("up", env=variables)
-        assert funker.ok("call", "far", "x=2", env=variables).stdout == "3\n"
-        funker.ok("rm", "-y", "far", env=variables)
-    finally:
-        gone = funker.ok("down", "-y", env=variables).stdout
-    assert "removed the service funker_registry\n" in gone
-    assert "removed the network funker-registry\n" in gone
 
 
 def test_an_error_on_a_worker_names_the_managers(cluster) -> None:

@@ -30,8 +30,6 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.ports import free_port
 from tests.swarm.forwarder import forwarding
 
-pytestmark = pytest.mark.release
-
 if TYPE_CHECKING:
     from tests.swarm.conftest import Cluster
 
@@ -258,7 +256,6 @@ def test_a_replica_that_dies_during_an_update_gets_only_one_replacement(
         assert not reconciler.lines_with("Traceback"), reconciler.lines
 
 
-@pytest.mark.release
 def test_functions_return_after_an_engine_s_restart(
     single_node: Cluster, control: str, docker_command: Docker
 ) -> None:

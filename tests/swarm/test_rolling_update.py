@@ -12,7 +12,7 @@ import docker
 import pytest
 
 from funker.backends.swarm.control_plane import saved_settings
-from tests.cluster import Cluster, another_lab
+from tests.cluster import Cluster
 from tests.command_line import Funker
 from tests.http_load import under_load
 from tests.running_controller import (
@@ -23,9 +23,8 @@ from tests.running_controller import (
     tasks_of,
     write_apps,
 )
+from tests.swarm.shared_lab import SharedLab
 from tests.swarm.temporary_services import lasting_services
-
-pytestmark = pytest.mark.release  # a second lab
 
 PORT = 8080
 COMPONENTS = ("anchor", "router", "reconciler", "jobs", "gateway")
@@ -40,8 +39,8 @@ def crashing(package: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def nodes(engine: docker.DockerClient) -> Iterator[Cluster]:
-    with another_lab(engine, nodes=3, registry=True) as cluster:
+def nodes(shared_lab: SharedLab) -> Iterator[Cluster]:
+    with shared_lab.swarm(nodes=3) as cluster:
         yield cluster
 
 
@@ -144,10 +143,11 @@ def test_impossible_settings_change_nothing(
     assert (state(manager), task_ids(manager, *COMPONENTS)) == (before, tasks)
 
 
-@pytest.mark.parametrize("component", ["router", "reconciler", "jobs", "gateway"])
+@pytest.mark.parametrize("component", ["router", "reconciler", "jobs"])
 def test_a_component_that_crashes_is_rolled_back_with_those_before_it(
     run: Funker, manager: docker.DockerClient, nodes: Cluster, component: str
 ) -> None:
+    """The gateway crashes in the test of two gateways."""
     later = COMPONENTS[COMPONENTS.index(component) + 1 :]
     before, untouched = state(manager), task_ids(manager, *later)
     image = other_image(manager, nodes.registry, crashing(component))
@@ -195,6 +195,7 @@ def test_one_of_two_gateways_always_responds_during_updates(
     with under_load(node_addresses(manager), PORT, "/healthz", rate=10) as load:
         failed = run("up", "--image", broken, timeout=300)
         assert failed.code == 125, failed
+        assert "funker_gateway keeps exiting" in failed.stderr
         assert state(manager) == before
         run.ok("up", "--image", slow, timeout=300)
     assert load.refused_s == 0

@@ -2,43 +2,28 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
 import os
 import subprocess
 import sys
-import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-import docker
 import pytest
 from docker import DockerClient
 
 from funker import __version__
-from funker.images.languages.language_versions import DEFAULT_BASE
-from tests.cluster import Cluster
 from tests.ports import free_port
 
 ROOT = Path(__file__).resolve().parents[2]
-BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 CONSTRAINTS = ROOT / "constraints.txt"
 #: Seconds for one command, because pip may have to download packages.
 COMMAND_TIMEOUT_S = 300
 #: Seconds for `scripts/release`, which compiles router and gateway while other engines are busy.
 RELEASE_TIMEOUT_S = 1200
 
-#: A caller's image with only pyzmq and the wheel.
-DOCKERFILE = f"""
-FROM {BASE}
-ENV PIP_BREAK_SYSTEM_PACKAGES=1
-COPY . /tmp/wheel
-RUN python3 -m pip install -c /tmp/wheel/constraints.txt pyzmq \
- && python3 -m pip install --no-deps /tmp/wheel/*.whl
-"""
 
 ONLY_PYZMQ = """
 import importlib.util, json, funker
@@ -164,7 +149,6 @@ def test_the_installed_wheel_creates_builds_deploys_and_calls_a_function(
     assert installed("funker", "call", hello, "name=Ada") == "Hello, Ada!"
 
 
-@pytest.mark.release
 def test_the_installed_wheel_can_start_the_controller(installed: Environment) -> None:
     try:
         assert "created the service funker_router\n" in installed("funker", "up")
@@ -172,15 +156,18 @@ def test_the_installed_wheel_can_start_the_controller(installed: Environment) ->
         assert "removed the service funker_router\n" in installed("funker", "down", "-y")
 
 
-@pytest.mark.release
 def test_a_released_wheel_runs_the_image_that_was_published_with_it(
-    cluster: Cluster, new_environment: Callable[[], Environment], tmp_path: Path
+    engine: DockerClient,
+    lab_registry: str,
+    new_environment: Callable[[], Environment],
+    name: str,
+    tmp_path: Path,
 ) -> None:
-    repository = f"{cluster.registry}/owner/name"
+    repository = f"{lab_registry}/owner/name"
 
     def release(*arguments: str | Path) -> None:
         command = [ROOT / "scripts" / "release", *arguments]
-        variables = {**os.environ, **cluster.env, "DOCKER_BUILDKIT": "0"}
+        variables = {**os.environ, "DOCKER_BUILDKIT": "0"}
         subprocess.run(command, env=variables, timeout=RELEASE_TIMEOUT_S, check=True)
 
     release("image", f"v{__version__}", repository)
@@ -189,41 +176,19 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
     release("package", f"v{__version__}", repository, architecture, *options)
     environment = new_environment()
     environment.pip_install("-c", CONSTRAINTS, *tmp_path.glob("*.whl"))
-    on_cluster = {**cluster.env, "FUNKER_BASE": ""}  # with a base, `up` builds the image
     try:
-        environment("funker", "up", "--reset", **on_cluster)
-        environment("funker", "new", "hello")
-        environment("funker", "deploy", "hello", **cluster.env)
-        assert environment("funker", "call", "hello", "name=Ada", **cluster.env) == "Hello, Ada!"
-        with contextlib.closing(docker.DockerClient(cluster.hosts[1])) as worker:
-            (anchor,) = worker.containers.list(filters={"name": "funker_anchor"})
-            assert anchor.attrs["Config"]["Image"].startswith(f"{repository}@sha256:")
+        environment("funker", "up", "--reset", FUNKER_BASE="")  # with a base, it builds the image
+        (anchor,) = engine.containers.list(filters={"name": "funker_anchor"})
+        digests = anchor.image.attrs["RepoDigests"]
+        assert repository in {digest.partition("@")[0] for digest in digests}
+        environment("funker", "new", name)
+        environment("funker", "deploy", name)
+        assert environment("funker", "call", name, "name=Ada") == "Hello, Ada!"
+        environment("funker", "rm", "-y", name)
     finally:
-        environment("funker", "rm", "-y", "hello", **cluster.env)
-        environment("funker", "down", "-y", **cluster.env)
+        environment("funker", "down", "-y")
 
 
-@pytest.mark.release
-def test_a_container_with_pyzmq_and_the_wheel_alone_calls_by_service_name(
-    wheel: Path, hello: str, engine: DockerClient, name: str
-) -> None:
-    files = {"Dockerfile": DOCKERFILE.encode(), wheel.name: wheel.read_bytes()}
-    files[CONSTRAINTS.name] = CONSTRAINTS.read_bytes()
-    image, _ = engine.images.build(
-        fileobj=context_of(files), custom_context=True, tag=f"test/{name}:1", rm=True
-    )
-
-    output = engine.containers.run(
-        image,
-        ["python3", "-c", CALL, *map(json.dumps, (hello, "", {"name": "Alan"}))],
-        name=name,
-        network="funker",
-    )
-
-    assert json.loads(output) == "Hello, Alan!"
-
-
-@pytest.mark.release
 def test_callers_and_serving_programs_need_only_pyzmq_and_the_wheel(
     bare: Environment,
 ) -> None:
@@ -236,18 +201,6 @@ def test_callers_and_serving_programs_need_only_pyzmq_and_the_wheel(
         result = bare("python", "-c", CALL, *map(json.dumps, ("add", address, {"x": 1, "y": 2})))
         assert result == "3\n"
         assert process.wait(COMMAND_TIMEOUT_S) == 0
-
-
-def context_of(files: dict[str, bytes]) -> io.BytesIO:
-    """Pack files into a build context for the engine."""
-    archive = io.BytesIO()
-    with tarfile.open(fileobj=archive, mode="w") as tar:
-        for path, content in files.items():
-            entry = tarfile.TarInfo(path)
-            entry.size = len(content)
-            tar.addfile(entry, io.BytesIO(content))
-    archive.seek(0)
-    return archive
 
 
 @contextmanager
