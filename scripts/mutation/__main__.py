@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import get_args
 
-from mutation.execution import Run, Verdict, run_tests
+from mutation.execution import Run, Verdict, imported_as, run_tests, temporary_bytecode
 from mutation.mutants import Mutant, mutants_of
 from mutation.targets import ROOT, select
 
@@ -32,7 +32,7 @@ def main(seed: int, count: int, names: Sequence[str]) -> int:
 
     baseline_s = {}
     for tests in dict.fromkeys(tests for mutant in sample for tests in mutant.target.tests):
-        run = run_tests(tests, {}, cpu_limit_s=BASELINE_CPU_LIMIT_S)
+        run = run_tests(tests, cpu_limit_s=BASELINE_CPU_LIMIT_S)
         if run.verdict != "survived":
             print(f"{run.output}\n{tests} doesn't pass without a mutant", file=sys.stderr)
             return 1
@@ -52,12 +52,11 @@ def main(seed: int, count: int, names: Sequence[str]) -> int:
 
 def judge(mutant: Mutant, baseline_s: Mapping[str, float]) -> Run:
     """Run the mutant's files and directories of tests in turn, until one of them doesn't pass."""
-    sources = {ROOT / mutant.target.path: mutant.source()}
-    for tests in mutant.target.tests:
-        limit_s = SLOWDOWN_LIMIT * max(baseline_s[tests], 1.0)
-        run = run_tests(tests, sources, cpu_limit_s=limit_s)
-        if run.verdict != "survived":
-            break
+    with imported_as(ROOT / mutant.target.path, mutant.source()):
+        for tests in mutant.target.tests:
+            run = run_tests(tests, cpu_limit_s=SLOWDOWN_LIMIT * max(baseline_s[tests], 1.0))
+            if run.verdict != "survived":
+                break
     return run
 
 
@@ -78,4 +77,5 @@ def print_report(verdicts: Mapping[Mutant, Verdict]) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))
+    with temporary_bytecode():
+        sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))

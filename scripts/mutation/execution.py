@@ -1,19 +1,21 @@
-"""Runs tests in a forked process, which may import a mutant in place of its module.
+"""Runs tests in a forked process, and makes them import a mutant in place of its module.
 
-No source file is written, so the working tree stays as it is.
+A mutant exists only as bytecode in a temporary cache. So the working tree stays as it is, and the
+programs that tests start import the mutant, too.
 """
 
 from __future__ import annotations
 
 import contextlib
+import importlib.util
 import os
+import py_compile
 import resource
 import signal
 import sys
 import tempfile
-from importlib.machinery import SourceFileLoader
+from collections.abc import Iterator
 from pathlib import Path
-from types import CodeType
 from typing import Literal, NamedTuple
 
 import hypothesis
@@ -45,15 +47,39 @@ class Run(NamedTuple):
     output: str
 
 
-def run_tests(tests: str, sources: dict[Path, str], *, cpu_limit_s: float) -> Run:
-    """Run a file or directory of tests until one fails. `sources` replace files in imports."""
+@contextlib.contextmanager
+def temporary_bytecode() -> Iterator[None]:
+    """Give this process and its descendants a bytecode cache of their own."""
+    with tempfile.TemporaryDirectory(prefix="funker-bytecode-") as directory:
+        sys.pycache_prefix = os.environ["PYTHONPYCACHEPREFIX"] = directory
+        yield
+
+
+@contextlib.contextmanager
+def imported_as(module: Path, source: str) -> Iterator[None]:
+    """Make imports of the module run this source. Needs `temporary_bytecode`."""
+    assert sys.pycache_prefix
+    mutant = Path(sys.pycache_prefix, "mutant.py")
+    mutant.write_text(source, "utf-8")
+    cached = importlib.util.cache_from_source(str(module))
+    # Python doesn't compare such bytecode with the source file.
+    unchecked = py_compile.PycInvalidationMode.UNCHECKED_HASH
+    py_compile.compile(str(mutant), cached, str(module), doraise=True, invalidation_mode=unchecked)
+    try:
+        yield
+    finally:
+        Path(cached).unlink()
+
+
+def run_tests(tests: str, *, cpu_limit_s: float) -> Run:
+    """Run a file or a directory of tests, until one of them fails."""
     with tempfile.TemporaryDirectory(prefix="funker-mutant-") as directory:
         output = Path(directory, "output")
         output.touch()
         if (pid := os.fork()) == 0:
             try:
                 _confine(output, cpu_limit_s)
-                os._exit(_run_pytest(tests, sources, directory))
+                os._exit(_run_pytest(tests, directory))
             finally:
                 os._exit(pytest.ExitCode.INTERNAL_ERROR)
         try:
@@ -75,8 +101,7 @@ def _confine(output: Path, cpu_limit_s: float) -> None:
     signal.setitimer(signal.ITIMER_REAL, cpu_limit_s * WALL_CLOCK_FACTOR)
 
 
-def _run_pytest(tests: str, sources: dict[Path, str], directory: str) -> int:
-    _replace_in_imports(sources)
+def _run_pytest(tests: str, directory: str) -> int:
     os.environ.pop("FUNKER_TESTS", None)  # the usual number of random cases
     hypothesis.configuration.set_hypothesis_home_dir(directory)
     # The suites' profiles inherit this. One failing example is enough, and a slow one isn't a bug.
@@ -99,14 +124,3 @@ class _CollectionErrors:
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         self.has_failed |= report.failed
-
-
-def _replace_in_imports(sources: dict[Path, str]) -> None:
-    get_code = SourceFileLoader.get_code
-
-    def get_mutated_code(loader: SourceFileLoader, name: str) -> CodeType | None:
-        if (source := sources.get(Path(loader.path))) is None:
-            return get_code(loader, name)
-        return compile(source, loader.path, "exec", dont_inherit=True)
-
-    SourceFileLoader.get_code = get_mutated_code  # type: ignore[assignment, method-assign]

@@ -27,45 +27,49 @@ class Target(NamedTuple):
     tests: tuple[str, ...]
 
 
-_ROUTER = "unit/router/core simulation/test_router.py"
-_LEASES = "simulation/test_leased_calls_in_any_order.py simulation/test_call_leases.py"
+#: Tests of the constants that the protocol specifies, or that depend on each other.
+_LIMITS = "unit/test_protocol_limits.py unit/test_time_limits.py"
+_ROUTER = f"unit/router/core {_LIMITS}"
 _ROLLOUTS = "unit/reconciler/rollout unit/deploy/test_rollout_steps.py simulation/test_rollouts.py"
 _REPLICA = (
-    "unit/runtime/test_slot.py unit/runtime/test_replica.py unit/runtime/test_leased_calls.py "
-    "unit/runtime/test_replica_reports.py unit/runtime/test_replica_streams.py "
-    "unit/runtime/test_prefetch.py unit/runtime/test_router_heartbeat.py "
-    "unit/runtime/test_unhealthy_and_draining.py simulation/test_replica_in_any_order.py "
-    "simulation/test_leased_calls_in_any_order.py simulation/test_direct_calls.py "
-    "simulation/test_router.py"
+    "unit/runtime/test_replica.py unit/runtime/test_slot.py unit/runtime/test_replica_reports.py "
+    "unit/runtime/test_replica_streams.py unit/runtime/test_leased_calls.py "
+    "unit/runtime/test_router_heartbeat.py unit/runtime/test_prefetch.py "
+    f"unit/runtime/test_unhealthy_and_draining.py {_LIMITS} "
+    "simulation/test_replica_in_any_order.py simulation/test_leased_calls_in_any_order.py "
+    "simulation/test_direct_calls.py"
 )
+_STEPS = "unit/jobs/queue/test_steps.py unit/jobs/queue/test_journal.py simulation/test_steps.py"
 
 AREAS: dict[str, list[Group]] = {
     "access": [
         Group("funker/spec", "access", f"unit/backends/test_access_change.py {_ROLLOUTS}"),
-        Group("funker/backends", "access_change", _ROLLOUTS),
+        Group("funker/backends", "access_change", "simulation/test_rollouts.py"),
         Group("funker/protocol", "key_permissions", "unit/router/core/functions"),
-        Group("funker/router/core/functions", "access function_lookup grants", "unit/router/core"),
+        Group("funker/router/core/functions", "access function_lookup grants", _ROUTER),
         Group("funker/service", "tickets", "unit/service/test_ticket_server.py"),
         Group("funker/gateway/request", "public_paths sessions", ""),
-        Group("funker/reconciler", "key_grace_period", ""),
+        Group("funker/reconciler", "key_grace_period", _LIMITS),
         Group("funker/reconciler/api", "deploy_permissions preview_permissions", ""),
     ],
     "at-most-once": [
-        Group("funker/router/core", "call_state recovery leases takeover", _ROUTER),
-        Group("funker/router/core", "call_leases", _LEASES),
-        Group("funker/protocol", "retry_policy", "unit/router/core"),
+        Group("funker/router/core", "call_state recovery", f"{_ROUTER} simulation/test_router.py"),
+        Group("funker/router/core", "leases takeover", _ROUTER),
+        Group("funker/router/core", "call_leases", f"{_LIMITS} simulation/test_call_leases.py"),
+        Group("funker/protocol", "retry_policy", _ROUTER),
         Group("funker/protocol", "call_ledger", _REPLICA),
         Group(
             "funker/client/transport",
             "router_session",
-            "unit/client/transport simulation/test_router.py",
+            f"unit/client/transport {_LIMITS} simulation/test_router.py",
         ),
         Group(
             "funker/client/transport",
             "direct_call",
-            "simulation/test_direct_call_in_any_order.py simulation/test_direct_calls.py",
+            f"{_LIMITS} simulation/test_direct_call_in_any_order.py "
+            "simulation/test_direct_calls.py",
         ),
-        Group("funker/client/transport", "ticket_policy", ""),
+        Group("funker/client/transport", "ticket_policy", _LIMITS),
         Group(RUNTIME, "replica slot leases/lease_table", _REPLICA),
     ],
     "scheduling": [
@@ -73,7 +77,7 @@ AREAS: dict[str, list[Group]] = {
             "funker/router/core",
             "scheduling/scheduler scheduling/prefetch scheduling/load_shedding "
             "scheduling/job_capacity state/queue state/job_load",
-            "unit/router/core simulation/test_job_scheduling.py",
+            f"{_ROUTER} simulation/test_job_scheduling.py",
         ),
         Group("funker/router/core/scheduling", "deadlocks", "simulation/test_deadlocks.py"),
         Group("funker/jobs/queue/scheduling", "selection", "simulation/test_job_scheduling.py"),
@@ -82,7 +86,7 @@ AREAS: dict[str, list[Group]] = {
         Group("funker/reconciler/rollout", "judge tracker regression", _ROLLOUTS),
         Group("funker/deploy", "rollout_steps rollback_target", _ROLLOUTS),
         Group("funker/spec", "rollout", _ROLLOUTS),
-        Group("funker/router/core/state", "crash_history", "unit/router/core"),
+        Group("funker/router/core/state", "crash_history", ""),
     ],
     "adoption": [
         Group(
@@ -95,16 +99,13 @@ AREAS: dict[str, list[Group]] = {
         Group("funker/gateway/adopted", "directory", ""),
     ],
     "replay": [
-        Group(
-            "funker/jobs/queue",
-            "steps journal retries waiting_places children/child_waits",
-            "unit/jobs/queue unit/jobs/api simulation/test_steps.py simulation/test_replay.py",
-        ),
+        Group("funker/jobs/queue", "steps journal children/child_waits", _STEPS),
+        Group("funker/jobs/queue", "retries", f"unit/jobs/queue/test_transitions.py {_STEPS}"),
+        Group("funker/jobs/queue", "waiting_places", ""),
         Group(
             f"{RUNTIME}/workflow",
             "replay patches",
-            "unit/runtime/sdk/test_steps.py unit/runtime/sdk/test_patching.py "
-            "simulation/test_replay.py",
+            "unit/runtime/sdk/test_steps.py simulation/test_replay.py",
         ),
         Group(f"{RUNTIME}/replay_check", "verdicts", ""),
         Group("funker/deploy", "replay_check", ""),
