@@ -9,6 +9,7 @@ import pytest
 
 from funker.backends.errors import BackendError, DeployFailed, NoController
 from funker.deploy import replay_check
+from funker.progress_log import progress_handler
 from funker.protocol.messages import Result
 from funker.spec import FunctionSpec
 
@@ -19,8 +20,8 @@ NEW = OLD.changed(image="sha256:b")
 class FakeBackend:
     """Has `places` with one job each, or no controller if that is None."""
 
-    def __init__(self, places, output=""):
-        self.places, self.output = places, output
+    def __init__(self, places, output="", *, is_complete=True):
+        self.places, self.output, self.is_complete = places, output, is_complete
         self.queries, self.replayed = 0, []
 
     def controller(self):
@@ -30,10 +31,15 @@ class FakeBackend:
         return contextlib.nullcontext(self)
 
     def run(self, call):
+        assert call.deadline_ms == 5000
         places = [{"id": f"job{n}", "jobs": 1, "waits_for": "ok"} for n in range(self.places)]
-        return Result(id=call.id, body=json.dumps({"places": places, "is_complete": True}).encode())
+        return Result(
+            id=call.id,
+            body=json.dumps({"places": places, "is_complete": self.is_complete}).encode(),
+        )
 
-    def run_with_settings(self, _spec, arguments, **_):
+    def run_with_settings(self, _spec, arguments, *, timeout_s):
+        assert (*arguments[:3], timeout_s) == ("-m", "funker_runtime.replay_check", "90", 150)
         self.replayed += arguments[3:]
         if isinstance(self.output, Exception):
             raise self.output
@@ -45,6 +51,8 @@ class FakeBackend:
     [
         (NEW, OLD, "error", 1),
         (OLD.changed(env={"A": "1"}), OLD, "warn", 1),
+        (OLD.changed(secrets=["db"]), OLD, "warn", 1),
+        (OLD.changed(may_call=["add"]), OLD, "warn", 1),
         (NEW, OLD, "off", 0),
         (NEW, None, "error", 0),
         (OLD.changed(replicas=3), OLD, "error", 0),
@@ -81,3 +89,58 @@ def test_a_sample_without_verdicts_is_unverified(output, reason):
     assert reason in warning
     with pytest.raises(DeployFailed, match=reason):
         replay_check.check_replays(backend, NEW, OLD, "error")
+
+
+def verdicts(*results):
+    lines = (
+        {"id": f"job{n}", "result": result, "reason": "why"} for n, result in enumerate(results)
+    )
+    return "\n".join(["a warning of Python", *map(json.dumps, lines)])
+
+
+def test_jobs_that_are_compatible_or_have_resumed_pass_the_strict_check():
+    backend = FakeBackend(2, verdicts("compatible", "resumed"))
+    assert replay_check.check_replays(backend, NEW, OLD, "error") == ()
+
+
+def test_each_distinct_problem_is_named_with_its_jobs():
+    backend = FakeBackend(4, verdicts("compatible", "diverged", "unknown", "diverged"))
+    with pytest.raises(DeployFailed) as raised:
+        replay_check.check_replays(backend, NEW, OLD, "error")
+    broken, unverified = raised.value.message.split("\n")
+    assert broken.startswith(
+        "this version breaks 2 jobs of order that wait for 'ok' (such as job1): why. Put"
+    )
+    assert (
+        unverified
+        == "this version is unverified for 1 job of order that waits for 'ok' (job2): why"
+    )
+    assert raised.value.hint.startswith("order was not changed.")
+
+
+def test_jobs_that_wait_for_nothing_are_described_without_a_name():
+    place = {"id": "job0", "jobs": 1, "waits_for": ""}
+    (message,) = replay_check.describe("order", [(place, replay_check.Verdict("unknown"))])
+    assert message == "this version is unverified for 1 job of order that waits (job0): "
+
+
+@pytest.mark.parametrize(
+    ("fields", "obstacle", "reason"),
+    [
+        ({"update_order": "stop-first"}, "", "stop-first"),
+        ({"may_call": ["add"]}, "", "--may-call"),
+        ({}, "no image", "no image"),
+    ],
+)
+def test_a_version_that_cannot_run_beside_the_old_one_is_not_replayed(fields, obstacle, reason):
+    backend = FakeBackend(1)
+    (warning,) = replay_check.check_replays(backend, NEW.changed(**fields), OLD, obstacle=obstacle)
+    assert (backend.replayed, reason in warning) == ([], True)
+
+
+@pytest.mark.parametrize(("is_complete", "of"), [(True, "20 of"), (False, "20 of at least")])
+def test_the_progress_message_says_how_much_is_sampled(is_complete, of):
+    messages = []
+    with progress_handler(messages.append):
+        replay_check.check_replays(FakeBackend(25, is_complete=is_complete), NEW, OLD)
+    assert messages == [f"replaying waiting jobs: {of} 25 places ({of} 25 jobs)"]

@@ -11,7 +11,7 @@ from funker.jobs.db import schema
 from funker.jobs.queue import step_rows, steps
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, NewJob, State, Store
-from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.spec import SpecError
 from tests.due_jobs import due_jobs
@@ -346,3 +346,85 @@ def test_a_step_of_a_job_without_retries_runs_once(store: Store, job: Job) -> No
     steps.begin(store, job, NOW, name="charge", run="a")
     failed = steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
     assert failed.state == State.DEAD
+
+
+def test_a_value_from_a_key_that_may_only_signal_completes_nothing_but_a_wait(
+    store: Store, job: Job
+) -> None:
+    for name in ("charge", "approved"):
+        for _ in range(2):
+            steps.reserve_for_wait(store, job, NOW, name)
+        complete_step(store, job, name)
+    assert step_rows.find(store, job.id, "charge").begun_at == NOW
+    assert steps.begin(store, job, NOW, name="charge", run="a").state == State.RUNNING
+    assert steps.begin(store, job, NOW, name="approved", run="a", kind="wait").state == State.DONE
+    steps.reserve_for_wait(store, job, NOW, "approved")
+    with pytest.raises(SpecError, match="name: 'charge' is a step, and this key may only send"):
+        steps.reserve_for_wait(store, job, NOW, "charge")
+
+
+def test_a_signal_after_the_timeout_of_its_wait_counts_only_for_a_job_that_has_ended(
+    store: Store, job: Job
+) -> None:
+    cases = {"in time": ("wait", 60, job), "late": ("wait", 59, job), "a sleep": ("sleep", 59, job)}
+    cases["ended"] = ("wait", 59, job._replace(state=State.DEAD))
+    counted = []
+    for name, (kind, until, signalled) in cases.items():
+        steps.begin(store, job, NOW, name=name, run="a", kind=kind, until=until)
+        if steps.complete(store, signalled, NOW + 60, name=name, content_type=JSON, body=b"1")[1]:
+            counted.append(name)
+    assert counted == ["in time", "a sleep", "ended"]
+    assert step_rows.find(store, job.id, "late").state == State.DEAD
+
+
+def test_a_permanent_failure_is_final_and_so_is_a_timeout_unless_the_step_is_idempotent(
+    store: Store, job: Job
+) -> None:
+    states = []
+    for flag, idempotent in [("permanent", True), ("timed_out", False), ("timed_out", True)]:
+        retried, name = job._replace(retries=5, idempotent=idempotent), f"{flag} {idempotent}"
+        steps.begin(store, retried, NOW, name=name, run="a")
+        states.append(
+            steps.fail(store, retried, NOW, name=name, run="a", failure={flag: True}).state
+        )
+    assert states == [State.DEAD, State.DEAD, State.WAITING]
+
+
+@pytest.mark.parametrize(("until", "after_s"), [(-5, 0), (-0.5, 0), (0.5, 0.5)])
+def test_a_negative_duration_has_passed(until: float, after_s: float) -> None:
+    sleep = step_rows.Step("job", "nap", kind="sleep")
+    assert steps.scheduled(sleep, until, NOW).until == NOW + after_s
+    assert steps.scheduled(sleep._replace(kind="step"), 60, NOW).until == NOW
+
+
+def test_a_handler_that_asks_to_resume_at_once_does_not_wait_for_its_steps(
+    store: Store, job: Job
+) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=60)
+    paused = end_call(store, job, RESUME_NOW)
+    assert (paused.is_paused, paused.due_at, paused.awaits) == (True, NOW, "")
+
+
+def test_a_signal_for_one_of_several_waits_just_before_the_suspension_wakes_the_job(
+    store: Store, job: Job
+) -> None:
+    for name in ("legal", "tax"):
+        steps.begin(store, job, NOW, name=name, run="a", kind="wait", until=60)
+    complete_step(store, job, "tax")
+    assert end_call(store, job, "legal\ntax").due_at == NOW
+
+
+def test_a_step_without_its_result_counts_as_a_failure_unless_the_job_is_cancelled(
+    store: Store, job: Job
+) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    steps.fail(store, job, NOW, name="charge", run="a", failure={"has_run": True})
+    cancelled = Error(code="cancelled", message="cancelled by the caller")
+    ended = steps.after_call(store, job, cancelled, NOW)
+    assert (ended.failures, ended.error["code"], "has run" in ended.error["message"]) == (
+        1,
+        "function_error",
+        True,
+    )
+    store.cancel(job.id, NOW)
+    assert steps.after_call(store, job, cancelled, NOW).state == State.CANCELLED

@@ -69,3 +69,19 @@ def test_the_first_recorded_value_of_a_patch_wins(store, order):
     patches.record(store, order.id, {"a": False}, NOW)
     patches.record(store, order.id, {"a": True, "b": True}, NOW)
     assert patches.answers(store, order.id) == {"a": False, "b": True}
+
+
+def test_a_frozen_journal_keeps_early_signals_and_results_without_an_order(store, order):
+    steps.begin(store, order, NOW, name="in a branch", run="a")
+    steps.begin(store, order, NOW, name="nap", run="a", kind="sleep", until=1)
+    for name in ("in a branch", "early"):
+        steps.complete(store, order, NOW, name=name, content_type="application/json", body=b"2")
+    frozen = {entry["name"]: entry for entry in waiting_places.frozen_journal(store, order.id, NOW)}
+    awaited = {name: entry["due_in"] for name, entry in frozen.items() if entry.get("is_awaited")}
+    assert (len(frozen), awaited) == (5, {"approved": 86400, "nap": 86400})
+    outline = waiting_places.with_outline(store, SuspendedJob(order.id, 0)).outline
+    assert "early" not in dict(outline)
+
+
+def test_a_job_that_is_about_to_resume_waits_for_nothing():
+    assert waiting_places.places([SuspendedJob("a", 0, [("charge", "done")])]) == [("a", 1, "")]
