@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from funker.protocol.errors import ProtocolError
 from funker.util import fast_json
@@ -30,6 +30,11 @@ class LeaseTerms(NamedTuple):
     batch_size: int
     #: The image of each replica that the lease is for, by the replica's name.
     images: Mapping[str, str]
+
+    @classmethod
+    def from_reply(cls, fields: Mapping[str, Any] | None) -> LeaseTerms | None:
+        """Return the terms in a reply, or None for a refusal. Unknown fields are ignored."""
+        return None if fields is None else cls(*(fields[name] for name in cls._fields))
 
 
 class LeasedCall(NamedTuple):

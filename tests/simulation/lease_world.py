@@ -1,8 +1,7 @@
 """Adds gateways with leases for calls to the simulated cluster of `world`.
 
-The router, the replicas, the gateway's session with its router, its lease pools and its reports are
-the real ones. `SimulatedGateway` and `LeaseConnection` mirror the asyncio code around them, which
-is in `funker.gateway.leased.caller` and `connection`.
+All state machines are the real ones. `SimulatedGateway` executes the actions of `LeaseSession`, as
+`funker.gateway.leased.caller` does with asyncio, and decides nothing.
 """
 
 from __future__ import annotations
@@ -10,27 +9,20 @@ from __future__ import annotations
 import itertools
 import json
 import math
-from collections import defaultdict
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple
 
 from funker.client.transport import router_session
-from funker.gateway.leased import leases
-from funker.gateway.leased.connection import BUSY_PAUSE_S, IDLE_TIMEOUT_S, SILENCE_TIMEOUT_S
-from funker.gateway.leased.leases import TICK_INTERVAL_S, CallLease, LeasePool
-from funker.gateway.leased.reports import Reports, SentCall
+from funker.gateway.leased import leases, session
+from funker.gateway.leased.leases import TICK_INTERVAL_S
 from funker.protocol.grants.limits import GRANT_TTL_S
 from funker.protocol.messages import (
     Accept,
-    Ack,
-    Busy,
-    Bye,
     Call,
     Cancel,
     Error,
     Lease,
     Message,
-    Output,
     Query,
     Reply,
     Result,
@@ -45,7 +37,9 @@ from funker_runtime.settings import Settings
 from tests.simulation.world import SimulatedCaller, SimulatedReplica, World
 
 #: The share of calls that are slow, and the share that stream.
-RARE_CALL_RATE = 0.003
+RARE_CALL_RATE = 0.015
+#: Clients that pause make their calls in bursts of this length, so that several are in flight.
+BURST_S = 0.004
 #: The time that killing a worker takes, with a margin for rounding.
 KILL_S = 0.005
 HTTP_REQUEST = {"method": "POST", "path": "/", "query": "", "headers": ()}
@@ -156,6 +150,11 @@ class LeasingReplica(SimulatedReplica):
         )
         super().feed(event)
 
+    def _tick(self) -> None:
+        """Skip a timer that an earlier one has replaced. Each would otherwise renew itself."""
+        if self.world.now + 1e-9 >= self._wake_at:
+            super()._tick()
+
     def _do(self, action: runtime.Action) -> None:
         if isinstance(action, runtime.ConnectToGateway):
             self._connections[action.peer] = LeaseConnection(self, action.peer, action.endpoint)
@@ -220,22 +219,20 @@ class LeasingReplica(SimulatedReplica):
 
 
 class LeaseConnection:
-    """A replica's connection to a gateway: the network, and the gateway's end of it."""
+    """The network between a replica and a gateway."""
 
     def __init__(self, replica: LeasingReplica, peer: bytes, endpoint: str) -> None:
+        self._world = world = replica.world
         self.endpoint = endpoint
         self.is_broken = False
-        #: As in `leases.Link`.
-        self.replica = ""
-        self.paused_until = 0.0
-        self._world = world = replica.world
         #: The replica at the other end.
         self.remote = replica
+        #: The calls that the gateway has sent here, and still waits for.
+        self.unanswered: set[str] = set()
+        # How the gateway and the replica identify the connection.
+        self._number = len(world.connections)
         self._peer = peer
         self._gateway = world.gateways[endpoint]
-        self._pending: dict[str, SentCall] = {}
-        self._silent_ticks = 0
-        self._is_closed_at_gateway = False
         # When the last message in each direction arrives. The first waits for the handshake.
         self._arrivals = dict.fromkeys(
             ("gateway", "replica"), world.now + world.uniform(0.002, 0.02)
@@ -246,9 +243,7 @@ class LeaseConnection:
 
     @property
     def has_result_in_flight(self) -> bool:
-        return any(id in self._world.stopped_at for id in self._pending)
-
-    # The network
+        return any(id in self._world.stopped_at for id in self.unanswered)
 
     def stall(self, seconds: float) -> None:
         """Delay all further messages, in both directions."""
@@ -262,7 +257,10 @@ class LeaseConnection:
         self.is_broken = True
         world = self._world
         disconnect = runtime.PeerDisconnected(self._peer)
-        for notice in (self._close_at_gateway, lambda: self.remote.feed(disconnect)):
+        for notice in (
+            lambda: self._gateway.on_disconnected(self._number),
+            lambda: self.remote.feed(disconnect),
+        ):
             world.after(world.uniform(1, 10) if is_silent else world.latency(), notice)
 
     def close(self, *, flushed: bool) -> None:
@@ -273,9 +271,10 @@ class LeaseConnection:
             self.sever(is_silent=self._world.injects_fault(0.3))
 
     def to_gateway(self, message: Message) -> None:
-        self._transmit("gateway", message, self._on_message)
+        on_message = self._gateway.on_message
+        self._transmit("gateway", message, lambda sent: on_message(self._number, sent))
 
-    def _to_replica(self, message: Message) -> None:
+    def to_replica(self, message: Message) -> None:
         feed = self.remote.feed
         self._transmit("replica", message, lambda sent: feed(runtime.Received(self._peer, sent)))
 
@@ -290,64 +289,6 @@ class LeaseConnection:
         at = self._arrivals[end] = max(self._arrivals[end] + 1e-9, world.now + world.latency())
         world.after(at - world.now, lambda: None if self.is_broken else receive(received))
 
-    # The gateway's end
-
-    def __len__(self) -> int:
-        return len(self._pending)
-
-    def send(self, message: Call, sent: SentCall) -> None:
-        if not self._pending:
-            self._silent_ticks = 0
-        self._pending[message.id] = sent
-        self._to_replica(message)
-
-    def _on_message(self, message: Message) -> None:
-        if not self._gateway.alive:
-            return
-        self._silent_ticks = 0
-        match message:
-            case Result() | Busy() | Accept() if message.id in self._pending:
-                if isinstance(message, Busy):
-                    self._pause(BUSY_PAUSE_S)
-                self._gateway.on_response(self._pending.pop(message.id), message)
-            case Accept():
-                self._gateway.on_lease_accepted(message, self)
-            case Output():
-                self._gateway.reports.add_output(message, self.replica)
-            case Bye(session=session):
-                self._pause(math.inf)
-                for id in [*self._pending]:
-                    self._gateway.on_response(self._pending.pop(id), Busy(id=id))
-                self._to_replica(Ack(id=session))
-            case _:
-                assert isinstance(message, Result | Busy), f"a gateway has received {message}"
-
-    def on_tick(self, now: float) -> bool:
-        """Check the timeouts. Return whether the connection is still open."""
-        self._silent_ticks += 1
-        silent_s = (self._silent_ticks - 1) * TICK_INTERVAL_S
-        if silent_s >= (SILENCE_TIMEOUT_S if self._pending else IDLE_TIMEOUT_S):
-            self.sever()
-            self._close_at_gateway()
-        elif silent_s and self._pending:
-            self._pause(2 * TICK_INTERVAL_S)
-            for id in [id for id, sent in self._pending.items() if now >= sent.deadline]:
-                self._abandon(id)
-        return not self._is_closed_at_gateway
-
-    def _close_at_gateway(self) -> None:
-        self._is_closed_at_gateway = True
-        self._pause(math.inf)
-        for id in [*self._pending] if self._gateway.alive else ():
-            self._abandon(id)
-
-    def _pause(self, seconds: float) -> None:
-        self.paused_until = max(self.paused_until, self._world.now + seconds)
-
-    def _abandon(self, id: str) -> None:
-        self._gateway.abandoned.add(id)
-        self._gateway.on_response(self._pending.pop(id), Accept(id=id, replica=self.replica))
-
 
 class SimulatedGateway(SimulatedCaller):
     """A caller that requests leases, and sends calls under them."""
@@ -357,40 +298,41 @@ class SimulatedGateway(SimulatedCaller):
     def __init__(self, world: LeasingWorld) -> None:
         super().__init__(world, len(world.callers))
         self.endpoint = f"gateway-{len(world.gateways)}"
-        self.reports = Reports()
-        #: The calls that got no response on their connection.
-        self.abandoned: set[str] = set()
+        self.leases = session.LeaseSession(new_lease_id=world.new_id)
+        #: The calls that were handed over because their connection broke.
+        self.interrupted: set[str] = set()
         #: The calls that were resent to the router because they may have started.
         self.handed_over: set[str] = set()
-        self._pools = defaultdict[tuple[str, str, str], LeasePool[LeaseConnection]](LeasePool)
-        self._leases: dict[str, CallLease[LeaseConnection]] = {}
-        self._connections: list[LeaseConnection] = []
-        self._requests: list[tuple[LeasePool[LeaseConnection], CallLease[LeaseConnection]]] = []
+        # The connection of each call that a replica has, by id.
+        self._sent: dict[str, LeaseConnection] = {}
+        # The id of each requested lease, by the number of its query.
+        self._lease_ids: list[str] = []
         self._callbacks: dict[str, Callable[[], None]] = {}
         self._clients = 0
-        self._pending: set[str] = set()
         self._disconnected_clients: set[str] = set()
         world.gateways[self.endpoint] = self
         world.after(world.uniform(0, TICK_INTERVAL_S), self._on_tick)
 
     def add_clients(
         self,
-        count: int = 12,
+        count: int = 6,
         *,
         calls: float = math.inf,
         until: float = math.inf,
-        pause_s: float = 0.035,
+        interval_s: float = 0.125,
         function: str = "add",
         **fields,
     ) -> None:
-        """Let clients make one call after another, with pauses of `pause_s` on average.
+        """Let clients make one call after another, in bursts at multiples of `interval_s`.
 
-        They stop once this gateway has had `calls` calls, or at the time `until`.
+        With 0 they don't pause. They stop once this gateway has had `calls` calls, or at the time
+        `until`.
         """
         world = self.world
 
         def pause() -> None:
-            world.after(world.uniform(0, 2 * pause_s), request)
+            pause_s = interval_s and -world.now % interval_s + world.uniform(0, BURST_S)
+            world.after(pause_s, request)
 
         def request() -> None:
             if self.alive and len(self.calls) < calls and world.now < until:
@@ -420,20 +362,12 @@ class SimulatedGateway(SimulatedCaller):
         )
         self._deadlines[id] = world.now + world.deadline
         self._callbacks[id] = then
-        if (selected := self._pool(call).select(world.now)) is None:
-            self.feed(router_session.Submitted(call))
-        else:
-            lease, connection = selected
-            assert lease.terms is not None
-            no_future = cast("Any", None)
-            sent = SentCall(call, lease.id, lease.terms, connection.replica, no_future, world.now)
-            self._pending.add(id)
-            connection.send(leases.for_replica(call, lease, max_answer=0), sent)
+        self._execute([self.leases.on_submitted(call, world.now)])
         if world.injects_fault(0.5):
             world.after(world.uniform(0, 0.003), lambda: self.disconnect_client(id))
 
     def disconnect_client(self, id: str) -> None:
-        if id in self._pending:
+        if id in self._sent:
             self._disconnected_clients.add(id)
         else:
             self.feed(router_session.CancelRequested(id))
@@ -444,82 +378,83 @@ class SimulatedGateway(SimulatedCaller):
             if connection.endpoint == self.endpoint:
                 connection.sever(is_silent=self.world.random.random() < 0.3)
 
-    def on_lease_accepted(self, accept: Accept, connection: LeaseConnection) -> None:
-        if (lease := self._leases.get(accept.id)) is None:
-            return
-        if not connection.replica:
-            connection.replica = accept.replica
-            self._connections.append(connection)
-        lease.add(connection)
+    def on_message(self, peer: int, message: Message) -> None:
+        if self.alive:
+            self._execute(self.leases.on_message(peer, message, self.world.now))
 
-    def on_response(self, sent: SentCall, response: Result | Busy | Accept) -> None:
-        id, now = response.id, self.world.now
-        self._pending.remove(id)
-        if isinstance(response, Result):
-            self.reports.add(sent, response, now)
-            self._end_call(id, response)
-            return
-        accepted_by = sent.replica if isinstance(response, Accept) else ""
-        if accepted_by:
+    def on_disconnected(self, peer: int) -> None:
+        if self.alive:
+            self.interrupted |= self.world.connections[peer].unanswered
+            self._execute(self.leases.on_disconnected(peer, self.world.now))
+
+    def _on_tick(self) -> None:
+        if self.alive:
+            self._execute(self.leases.on_tick(self.world.now, has_router=self.machine.is_attached))
+            self.world.after(TICK_INTERVAL_S, self._on_tick)
+
+    def _execute(self, actions: list[session.Action]) -> None:
+        for action in actions:
+            match action:
+                case session.SendToReplica(peer, message):
+                    self._send(self.world.connections[peer], message)
+                case session.EndCall(result):
+                    self._sent.pop(result.id).unanswered.remove(result.id)
+                    self._end_call(result.id, result)
+                case session.Route():
+                    self._route(action)
+                case session.CancelAtRouter(call):
+                    self.feed(router_session.Submitted(call, waits=True))
+                    self.feed(router_session.CancelRequested(call.id))
+                case session.RequestLease():
+                    self.world.after(0, lambda request=action: self._request_lease(request))
+                case session.Report(served):
+                    self.feed(router_session.Reported(served))
+                case session.Abort(peer):
+                    self.world.connections[peer].sever()
+
+    def _send(self, connection: LeaseConnection, message: Message) -> None:
+        if isinstance(message, Call):
+            self._sent[message.id] = connection
+            connection.unanswered.add(message.id)
+        connection.to_replica(message)
+
+    def _route(self, route: session.Route) -> None:
+        id, now = route.call.id, self.world.now
+        if id in self._sent:
+            self._sent.pop(id).unanswered.remove(id)
+        if route.call.accepted_by:
             self.handed_over.add(id)
             self.sent_ids.add(id)
-        elif id in self._disconnected_clients:
-            self._end_call(id, Error(id=id, code="cancelled", message="", retry_safe=True))
-            return
         if now <= self._deadlines[id] + 2 * TICK_INTERVAL_S:  # timeouts are checked only at ticks
             self._deadlines[id] = max(self._deadlines[id], now)
-        call = leases.for_router(sent.call, spent_s=now - sent.sent_at, accepted_by=accepted_by)
-        self.feed(router_session.Submitted(call, waits=bool(accepted_by)))
-        if id in self._disconnected_clients:
-            self.feed(router_session.CancelRequested(id))
-
-    def _pool(self, call: Call) -> LeasePool[LeaseConnection]:
-        return self._pools[call.function, call.credential, call.access_tag]
+        if id not in self._disconnected_clients:
+            self.feed(router_session.Submitted(route.call, waits=route.waits))
+        elif actions := self.leases.on_abandoned(route):
+            self._execute(actions)
+        else:  # `check_invariants` verifies that the dropped call never starts
+            self._end_call(id, Error(id=id, code="cancelled", message="", retry_safe=True))
 
     def _end_call(self, id: str, outcome: Result | Error) -> None:
         super()._end_call(id, outcome)
-        call = self.calls[id]
-        is_quick = leases.is_quick(outcome) and not self.world.received[id]
-        is_due = self._pool(call).on_outcome(self.world.now, is_quick=is_quick)
-        if is_due and self.machine.is_attached:
-            self.world.after(0, lambda: self._request_lease(call))
+        request = self.leases.on_outcome(
+            self.calls[id],
+            self.world.received[id] or outcome,  # the outcome of a stream is its reader
+            self.world.now,
+            has_router=self.machine.is_attached,
+        )
+        self._execute([] if request is None else [request])
         self._callbacks.pop(id)()
 
-    def _request_lease(self, call: Call) -> None:
-        lease = CallLease[LeaseConnection](self.world.new_id(), self.world.now)
-        self._leases[lease.id] = lease
-        query = Query(
-            number=len(self._requests),
-            what=LEASE_QUERY,
-            id=lease.id,
-            function=call.function,
-            credential=call.credential,
-            access_tag=call.access_tag,
-            endpoint=self.endpoint,
-        )
-        self._requests.append((self._pool(call), lease))
+    def _request_lease(self, request: session.RequestLease) -> None:
+        number = len(self._lease_ids)
+        self._lease_ids.append(request.id)
+        query = Query(number=number, what=LEASE_QUERY, endpoint=self.endpoint, **request._asdict())
         self.feed(router_session.QuerySubmitted(query))
 
     def _do(self, action: router_session.Action) -> None:
         match action:
             case router_session.EndQuery(number, Reply(body=body)):
-                pool, lease = self._requests[number]
-                if (terms := json.loads(body or b"")) is None:
-                    pool.leases = []
-                else:
-                    lease.terms = LeaseTerms(**terms)
-                    pool.leases = [lease, *pool.leases[:1]]
+                terms = LeaseTerms.from_reply(json.loads(body or b""))
+                self.leases.on_lease_reply(self._lease_ids[number], terms)
             case _:
                 super()._do(action)
-
-    def _on_tick(self) -> None:
-        if not self.alive:
-            return
-        now = self.world.now
-        for pool in self._pools.values():
-            pool.on_tick(now)
-        self._leases = {id: lease for id, lease in self._leases.items() if now < lease.expires_at}
-        self._connections = [link for link in self._connections if link.on_tick(now)]
-        for report in self.reports.take(now) if self.machine.is_attached else ():
-            self.feed(router_session.Reported(report))
-        self.world.after(TICK_INTERVAL_S, self._on_tick)

@@ -13,10 +13,12 @@ import math
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 
 from funker.client.transport import router_session
+from funker.gateway.leased import leases
 from funker.names.canaries import canary_of
 from funker.protocol.grants.limits import GRANT_TTL_S
 from funker.protocol.key_permissions import Key
@@ -30,7 +32,7 @@ from funker.spec import ScalePolicy
 from funker_runtime import events as runtime
 from funker_runtime.replica import MAX_WAIT_S
 from funker_runtime.settings import Settings
-from tests.effort import by_tier
+from tests.effort import case_count
 from tests.simulation import test_router as faults
 from tests.simulation.lease_world import (
     KILL_S,
@@ -54,7 +56,7 @@ from tests.simulation.world import (
 #: The isolation and the number of slots. A world's seed selects one.
 REPLICA_KINDS = [("none", 1), ("none", 3), ("process", 3)]
 #: The number of calls per gateway.
-CALLS = 1500
+CALLS = 200
 #: Faults are injected before this time, at which most calls have been made.
 LOAD_S = 3.0
 #: Longer than any message takes on a network without faults.
@@ -67,7 +69,7 @@ class SeededRuns:
     """Plays the worlds of one test, and checks them."""
 
     def __init__(self, first_seed: int) -> None:
-        self._seeds = range(first_seed, first_seed + by_tier(1, release=10))
+        self._seeds = range(first_seed, first_seed + case_count(10))
         self.leased = 0
         self.eligible = 0
 
@@ -87,13 +89,19 @@ class SeededRuns:
         self.eligible += world.eligible
 
 
+@pytest.fixture(autouse=True)
+def leases_for_light_loads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let 12 calls a second earn a lease. Further calls without a fault only cost CPU time."""
+    monkeypatch.setattr(leases, "MIN_SCORE", 6)
+
+
 @pytest.fixture
 def runs(request: pytest.FixtureRequest) -> SeededRuns:
     return SeededRuns(zlib.crc32(request.node.name.encode()))
 
 
 def add_load(world: LeasingWorld, *, gateways: int = 1, replicas: int = 3) -> None:
-    """Start replicas of `add`, gateways with 300 calls a second each, and a few routed calls."""
+    """Start replicas of `add`, gateways with 50 calls a second each, and a few routed calls."""
     world.scale("add", replicas)
     for _ in range(gateways):
         SimulatedGateway(world).add_clients(calls=CALLS)
@@ -200,7 +208,7 @@ def inject_while_busy(world: LeasingWorld, inject_fault: ConnectionFault) -> Non
     """Inject the fault into a few connections while they have pending calls."""
 
     def poll() -> None:
-        if busy := [connection for connection in world.open_connections if len(connection)]:
+        if busy := [connection for connection in world.open_connections if connection.unanswered]:
             inject_fault(world.random.choice(busy))
         elif not world.settled:
             world.after(0.001, poll)
@@ -348,7 +356,7 @@ def test_an_idempotent_call_is_retried_if_its_connection_or_replica_is_lost(
         add_load(world)
         world.settle()
         runs.check(world)
-        assert any(gateway.abandoned for gateway in world.gateways.values())
+        assert any(gateway.interrupted for gateway in world.gateways.values())
         assert not errors(world)
 
 
@@ -442,7 +450,7 @@ def hang_one_call(world: LeasingWorld, kill_after_s: float | None) -> str:
 CONTROLLER = Key("funker", "c" * 40, call=("*",), serve=("*",))
 GATEWAY = Key("funker-gateway", "g" * 40, call=("*",), for_others=True)
 ANN = Key("ann", "a" * 40, call=("add",), token="ann's token")
-RECALL_AT = 3.0
+RECALL_AT = 2.0
 
 
 class KeyedWorld(LeasingWorld):
@@ -455,9 +463,11 @@ class KeyedWorld(LeasingWorld):
         self.router = SimulatedRouter(self)
         self.router.load_catalogue()
         self.scale("add", 2)
-        SimulatedGateway(self).add_clients(
-            until=RECALL_AT + 1, credential=ANN.token, access_tag="tag"
-        )
+        gateway = SimulatedGateway(self)
+        add_clients = partial(gateway.add_clients, credential=ANN.token, access_tag="tag")
+        add_clients(until=RECALL_AT + 0.3)
+        # Calls without a gap show exactly when the recall takes effect.
+        self.after(RECALL_AT - 0.02, lambda: add_clients(2, until=RECALL_AT + 0.03, interval_s=0.0))
 
     def new_access(self) -> Access:
         return Access([CONTROLLER])
@@ -496,7 +506,7 @@ def test_no_call_starts_under_a_lease_after_its_recall(runs: SeededRuns, change:
         world.change_catalogue(RECALLS[change])
         world.settle()
         runs.check(world)
-        assert RECALL_AT - 0.1 < world.last_start_as_ann() < RECALL_AT + LATENCY_S
+        assert RECALL_AT - 0.02 < world.last_start_as_ann() < RECALL_AT + LATENCY_S
 
 
 def test_a_key_counts_as_valid_until_its_lease_expires_in_an_unreachable_replica(
@@ -505,7 +515,7 @@ def test_a_key_counts_as_valid_until_its_lease_expires_in_an_unreachable_replica
     for seed, settings in runs.seeds():
         world = KeyedWorld(seed, settings)
         (gateway,) = world.gateways.values()
-        gateway.add_clients(6, until=8, credential=ANN.token, access_tag="tag")
+        gateway.add_clients(6, until=RECALL_AT + 5, credential=ANN.token, access_tag="tag")
         world.run(until=RECALL_AT)
         for client in (gateway, *world.replicas):
             client.dealer.partition(10)
@@ -565,12 +575,12 @@ def saturate(world: LeasingWorld, gateways: int, *, are_jobs: bool) -> list[floa
     router = SimulatedRouter(world)
     world.scale("add", 1)
     for _ in range(gateways):
-        SimulatedGateway(world).add_clients(6 if gateways == 1 else 4, until=4, pause_s=0.0)
+        SimulatedGateway(world).add_clients(6 if gateways == 1 else 4, until=2, interval_s=0.0)
     caller = SimulatedCaller(world, gateways)
     caller.feed(router_session.RouterRecorded(router.epoch))
     submitted_at = {}
     for number in range(20):
-        world.run(until=2 + number / 20)
+        world.run(until=1.4 + number / 40)
         id = world.new_id()
         submitted_at[id] = world.now
         caller.submit(

@@ -1,18 +1,10 @@
-"""Makes a gateway's calls: under a lease if one has room, and otherwise through the router.
-
-Invariants:
-
-- A call never waits for a lease, so the router has the only queue that starts replicas.
-- A call is sent to one replica, once. It is then queued at the router only if that replica has
-  stated that the call hasn't run.
-- Only a complete result ends a call here. Every error and every stream comes from the router.
-- Every call gets one record: from the router, or through a report.
-"""
+"""Makes a gateway's calls: feeds events to `LeaseSession`, and executes its actions."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import secrets
 import time
@@ -21,12 +13,22 @@ from typing import Any
 
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.leased import leases
 from funker.gateway.leased.connection import ReplicaConnection
-from funker.gateway.leased.leases import TICK_INTERVAL_S, CallLease, LeasePool
-from funker.gateway.leased.reports import Reports, Response, SentCall
-from funker.protocol.errors import CallError
-from funker.protocol.messages import MAX_BODY, Accept, Call, Error, Output, Result
+from funker.gateway.leased.leases import TICK_INTERVAL_S
+from funker.gateway.leased.session import (
+    Abort,
+    Action,
+    Admit,
+    CancelAtRouter,
+    EndCall,
+    LeaseSession,
+    Report,
+    RequestLease,
+    Route,
+    SendToReplica,
+)
+from funker.protocol.errors import CallError, PayloadTooLarge
+from funker.protocol.messages import MAX_BODY, Call, Error, Message, Result
 from funker.service.tls_listener import TlsListener
 from funker.telemetry.leased_calls import LeaseTerms
 
@@ -39,144 +41,127 @@ class LeasedCaller:
     def __init__(self, router: LoopTransport, *, router_address: str, max_body: int) -> None:
         self._router = router
         self._router_address = router_address
-        self._max_answer = 0 if max_body == MAX_BODY else max_body
         self._loop = asyncio.get_running_loop()
-        self._pools: dict[tuple[str, str, str], LeasePool[ReplicaConnection]] = {}
-        self._leases: dict[str, CallLease[ReplicaConnection]] = {}
-        self._connections: list[ReplicaConnection] = []
+        self._session = LeaseSession(
+            new_lease_id=lambda: secrets.token_hex(16),
+            max_answer=0 if max_body == MAX_BODY else max_body,
+        )
+        # What the coroutine of each call that a replica has is waiting for, by id.
+        self._waiters: dict[str, asyncio.Future[Result | Route]] = {}
+        self._connections: dict[int, ReplicaConnection] = {}
+        self._peers = itertools.count()
         #: Opened for the first lease.
         self._listener: TlsListener | None = None
         self._listener_lock = asyncio.Lock()
-        self._reports = Reports()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._timer: asyncio.TimerHandle | None = None
 
     async def begin(self, call: Call) -> Result | Error | AsyncStreamReader:
         """Like `LoopTransport.begin_routed`, for a call that `may_use_lease`."""
-        key = call.function, call.credential, call.access_tag
-        now = time.monotonic()
-        outcome: Result | Error | AsyncStreamReader
-        if (pool := self._pools.get(key)) is None or (selected := pool.select(now)) is None:
-            outcome = await self._router.begin_routed(call)
-        else:
-            sent = self._send(call, *selected, now)
+        step: SendToReplica | Route | Result = self._session.on_submitted(call, time.monotonic())
+        if isinstance(step, SendToReplica):
+            waiter = self._send(call.id, step)
             try:
-                response = await sent.response
+                step = await waiter
             except asyncio.CancelledError:
-                if not sent.response.cancelled():
-                    self._abandon(sent, sent.response.result())
+                if not waiter.cancelled():
+                    self._discard(waiter.result())
                 raise
-            outcome = (
-                response if isinstance(response, Result) else await self._reroute(sent, response)
-            )
-        self._count(key, outcome)
+        outcome: Result | Error | AsyncStreamReader
+        if isinstance(step, Route):
+            outcome = await self._router.begin_routed(step.call, waits=step.waits)
+        else:
+            outcome = step
+        has_router = self._router.is_attached
+        request = self._session.on_outcome(call, outcome, time.monotonic(), has_router=has_router)
+        if request is not None:
+            self._execute([request])
+        if self._timer is None:
+            self._schedule_tick()
         return outcome
 
-    def _send(
-        self,
-        call: Call,
-        lease: CallLease[ReplicaConnection],
-        connection: ReplicaConnection,
-        now: float,
-    ) -> SentCall:
-        assert lease.terms is not None
-        response = self._loop.create_future()
-        sent = SentCall(call, lease.id, lease.terms, connection.replica, response, now)
-        connection.send(leases.for_replica(call, lease, max_answer=self._max_answer), sent)
-        return sent
+    def _send(self, id: str, send: SendToReplica) -> asyncio.Future[Result | Route]:
+        waiter = self._waiters[id] = self._loop.create_future()
+        try:
+            self._connections[send.peer].send(send.message)
+        except PayloadTooLarge:
+            self._wake(id, self._session.on_unsendable(send.peer, id))
+        return waiter
 
-    async def _reroute(
-        self, sent: SentCall, response: Response
-    ) -> Result | Error | AsyncStreamReader:
-        accepted_by = sent.replica if isinstance(response, Accept) else ""
-        spent_s = time.monotonic() - sent.sent_at
-        call = leases.for_router(sent.call, spent_s=spent_s, accepted_by=accepted_by)
-        return await self._router.begin_routed(call, waits=bool(accepted_by))
-
-    def _abandon(self, sent: SentCall, response: Response) -> None:
-        """Have the router cancel and record a running call whose client has disconnected."""
-        if isinstance(response, Accept):
-            self._loop.call_soon(self._start(self._reroute(sent, response)).cancel)
-
-    # The replicas' connections
-
-    def on_lease_accepted(self, accept: Accept, connection: ReplicaConnection) -> None:
-        if (lease := self._leases.get(accept.id)) is None or not accept.replica:
-            return
-        if not connection.replica:
-            connection.replica = accept.replica
-            connection.admit()
-            self._connections.append(connection)
-        lease.add(connection)
-
-    def on_response(self, sent: SentCall, response: Response) -> None:
-        if isinstance(response, Result):
-            self._reports.add(sent, response, time.monotonic())
-        if sent.response.cancelled():
-            self._abandon(sent, response)
+    def _wake(self, id: str, step: Result | Route) -> None:
+        waiter = self._waiters.pop(id)
+        if waiter.cancelled():
+            self._discard(step)
         else:
-            sent.response.set_result(response)
+            waiter.set_result(step)
 
-    def on_output(self, output: Output, replica: str) -> None:
-        self._reports.add_output(output, replica)
+    def _discard(self, step: Result | Route) -> None:
+        """Handle the next step of a call whose client has disconnected."""
+        if isinstance(step, Route):
+            self._execute(self._session.on_abandoned(step))
 
-    # Leases
+    def on_connected(self, connection: ReplicaConnection) -> None:
+        self._connections[connection.peer] = connection
 
-    def _count(self, key: tuple[str, str, str], outcome: object) -> None:
-        is_quick = leases.is_quick(outcome)
-        if (pool := self._pools.get(key)) is None:
-            if not is_quick:
-                return
-            pool = self._pools[key] = LeasePool()
-            self._timer = self._timer or self._loop.call_later(TICK_INTERVAL_S, self._on_tick)
-        if pool.on_outcome(time.monotonic(), is_quick=is_quick) and self._router.is_attached:
-            self._start(self._request_lease(pool, *key))
+    def on_message(self, peer: int, message: Message) -> None:
+        self._execute(self._session.on_message(peer, message, time.monotonic()))
 
-    async def _request_lease(
-        self, pool: LeasePool[ReplicaConnection], function: str, credential: str, access_tag: str
-    ) -> None:
+    def on_disconnected(self, peer: int) -> None:
+        self._connections.pop(peer, None)
+        self._execute(self._session.on_disconnected(peer, time.monotonic()))
+
+    def _on_tick(self) -> None:
+        self._timer = None
+        self._execute(self._session.on_tick(time.monotonic(), has_router=self._router.is_attached))
+        self._schedule_tick()
+
+    def _schedule_tick(self) -> None:
+        if not self._session.is_idle:
+            self._timer = self._loop.call_later(TICK_INTERVAL_S, self._on_tick)
+
+    def _execute(self, actions: list[Action]) -> None:
+        for action in actions:
+            match action:
+                case EndCall():
+                    self._wake(action.result.id, action.result)
+                case Route(call):
+                    self._wake(call.id, action)
+                case SendToReplica(peer, message):
+                    self._connections[peer].send(message)
+                case CancelAtRouter(call):
+                    task = self._start(self._router.begin_routed(call, waits=True))
+                    self._loop.call_soon(task.cancel)  # after the task has submitted the call
+                case RequestLease():
+                    self._start(self._request_lease(action))
+                case Report(served):
+                    self._router.report(served)
+                case Admit(peer):
+                    self._connections[peer].admit()
+                case Abort(peer):
+                    self._connections[peer].transport.abort()
+
+    async def _request_lease(self, request: RequestLease) -> None:
         if (listener := await self._listen()) is None:
             return
-        lease = CallLease[ReplicaConnection](secrets.token_hex(16), time.monotonic())
-        self._leases[lease.id] = lease
-        with contextlib.suppress(CallError):  # calls stay routed, as with a refusal
-            terms = await self._router.request_lease(
-                lease.id,
-                function,
-                credential=credential,
-                access_tag=access_tag,
+        with contextlib.suppress(CallError):  # the unanswered request expires
+            fields = await self._router.request_lease(
+                request.id,
+                request.function,
+                credential=request.credential,
+                access_tag=request.access_tag,
                 endpoint=str(listener.endpoint),
             )
-            if terms is None:
-                pool.leases = []
-            else:
-                lease.terms = LeaseTerms(*(terms[name] for name in LeaseTerms._fields))
-                pool.leases = [lease, *pool.leases[:1]]
+            self._session.on_lease_reply(request.id, LeaseTerms.from_reply(fields))
 
     async def _listen(self) -> TlsListener | None:
         async with self._listener_lock:
             try:
                 self._listener = self._listener or await TlsListener.open(
-                    self._router_address, lambda: ReplicaConnection(self)
+                    self._router_address, lambda: ReplicaConnection(self, next(self._peers))
                 )
             except OSError as error:
                 log.warning("all calls go through the router: can't listen for replicas: %s", error)
         return self._listener
-
-    def _on_tick(self) -> None:
-        now = time.monotonic()
-        self._pools = {key: pool for key, pool in self._pools.items() if pool.on_tick(now)}
-        self._leases = {id: lease for id, lease in self._leases.items() if now < lease.expires_at}
-        self._connections = [link for link in self._connections if link.on_tick(now)]
-        if self._router.is_attached:  # otherwise the calls wait, but no more than a lease's worth
-            self._report(now)
-        self._timer = None
-        if self._pools or self._leases or self._connections or self._reports:
-            self._timer = self._loop.call_later(TICK_INTERVAL_S, self._on_tick)
-
-    def _report(self, now: float, *, is_last: bool = False) -> None:
-        for served in self._reports.take(now, is_last=is_last):
-            self._router.report(served)
 
     def _start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(coroutine)
@@ -186,11 +171,11 @@ class LeasedCaller:
 
     def close(self) -> None:
         """Report the remaining calls, and close all connections."""
-        self._report(time.monotonic(), is_last=True)
+        self._execute(self._session.on_shutdown(time.monotonic()))
         for pending in (*self._tasks, self._timer):
             if pending is not None:
                 pending.cancel()
-        for connection in self._connections:
+        for connection in [*self._connections.values()]:
             connection.transport.close()
         if self._listener is not None:
             self._listener.close()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from bisect import insort
-from typing import Generic, Protocol, TypeVar
 
+from funker.gateway.leased.reports import SentCall
 from funker.protocol.grants.limits import GRANT_TTL_S, HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Call, Result
@@ -23,22 +23,31 @@ PENALTY = 4
 RENEWAL_INTERVAL_S = 1.0
 
 
-class Link(Protocol):
-    """A replica's connection."""
+class Link:
+    """The state of the connection `peer`, on which the replica `replica` has shown a lease."""
 
-    #: The name of the replica.
-    replica: str
-    #: The connection takes no calls until this time.
-    paused_until: float
+    def __init__(self, peer: int, replica: str) -> None:
+        self.peer = peer
+        self.replica = replica
+        #: The calls that wait for a response, by id.
+        self.unanswered: dict[str, SentCall] = {}
+        #: The connection takes no calls until this time.
+        self.paused_until = -math.inf
+        #: The ticks since the last message, or since the first of the unanswered calls.
+        self.silent_ticks = 0
 
-    def __len__(self) -> int:
-        """Return the number of calls that wait for a response."""
+    def pause(self, until: float) -> None:
+        self.paused_until = max(self.paused_until, until)
+
+    def retire(self) -> list[SentCall]:
+        """Take no more calls. Remove and return the unanswered ones."""
+        self.pause(math.inf)
+        unanswered = [*self.unanswered.values()]
+        self.unanswered.clear()
+        return unanswered
 
 
-L = TypeVar("L", bound=Link)
-
-
-class CallLease(Generic[L]):
+class CallLease:
     """A lease that was requested at the time `now`."""
 
     def __init__(self, id: str, now: float) -> None:
@@ -48,20 +57,20 @@ class CallLease(Generic[L]):
         #: None until the router has granted the lease.
         self.terms: LeaseTerms | None = None
         # The connections of the replicas that have accepted the lease.
-        self._links: list[L] = []
+        self._links: list[Link] = []
 
-    def add(self, link: L) -> None:
+    def add(self, link: Link) -> None:
         """Add a replica that has accepted the lease. All gateways prefer the same replicas."""
         insort(self._links, link, key=lambda link: link.replica)
 
-    def select(self, now: float) -> L | None:
+    def select(self, now: float) -> Link | None:
         """Return the first usable connection with the fewest full batches, if one has room."""
         if (terms := self.terms) is None or now >= self.expires_at:
             return None
         best = None
         fewest_batches = math.inf
         for link in self._links:
-            calls = len(link)
+            calls = len(link.unanswered)
             has_room = calls < terms.concurrency and now >= link.paused_until
             if has_room and calls // terms.batch_size < fewest_batches:
                 best = link
@@ -69,16 +78,16 @@ class CallLease(Generic[L]):
         return best
 
 
-class LeasePool(Generic[L]):
+class LeasePool:
     """The leases for calls with the same function, credential and access tag."""
 
     def __init__(self) -> None:
         #: Newest first. An older one stays in use until the replicas have accepted the newest.
-        self.leases: list[CallLease[L]] = []
+        self.leases: list[CallLease] = []
         self._score = 0.0
         self._requested_at = -math.inf
 
-    def select(self, now: float) -> tuple[CallLease[L], L] | None:
+    def select(self, now: float) -> tuple[CallLease, Link] | None:
         for lease in self.leases:
             if (link := lease.select(now)) is not None:
                 return lease, link
@@ -115,25 +124,3 @@ def is_quick(outcome: object) -> bool:
         and outcome.times.get("run", math.inf) <= MAX_QUICK_MS
         and len(outcome.body or b"") <= MAX_GRANTED_BODY_BYTES
     )
-
-
-def for_replica(call: Call, lease: CallLease[L], *, max_answer: int) -> Call:
-    """Return the CALL to send under a lease. A replica must not learn the credential."""
-    assert lease.terms is not None
-    return call.replace(
-        lease=lease.id,
-        function=lease.terms.function,
-        credential="",
-        access_tag="",
-        max_answer=max_answer,
-    )
-
-
-def for_router(call: Call, *, spent_s: float, accepted_by: str) -> Call:
-    """Return the CALL to send to the router after `spent_s` under a lease.
-
-    `accepted_by` names the replica that may have started the call. The router then only fetches the
-    outcome, unless the function's policy allows a retry.
-    """
-    deadline_ms = call.deadline_ms and max(1, call.deadline_ms - round(spent_s * 1000))
-    return call.replace(deadline_ms=deadline_ms, resend=bool(accepted_by), accepted_by=accepted_by)

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from funker.client.transport.direct_call import time_budget_s
 from funker.protocol.call_record import MAX_PATH_CHARS
-from funker.protocol.messages import Accept, Busy, Call, Output, Result, Served
+from funker.protocol.messages import Call, Output, Result, Served
 from funker.telemetry.leased_calls import LeasedCall, LeaseReport, LeaseTerms
 from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
-
-if TYPE_CHECKING:
-    from asyncio import Future
 
 #: How long a finished call waits for its output, which follows the result.
 OUTPUT_DELAY_S = 0.05
@@ -22,28 +18,19 @@ MAX_REPORT_CHARS = 32 * 1024
 #: Approximate size of a call's record without its texts.
 _RECORD_CHARS = 200
 
-Response = Result | Busy | Accept
-
 
 class SentCall:
-    """A call that was sent to `replica` under a lease. `response` gets the replica's response."""
+    """A call that was sent to `replica` under a lease."""
 
-    __slots__ = ("call", "lease_id", "replica", "response", "sent_at", "terms")
+    __slots__ = ("call", "lease_id", "replica", "sent_at", "terms")
 
     def __init__(
-        self,
-        call: Call,
-        lease_id: str,
-        terms: LeaseTerms,
-        replica: str,
-        response: Future[Response],
-        now: float,
+        self, call: Call, lease_id: str, terms: LeaseTerms, replica: str, now: float
     ) -> None:
         self.call = call
         self.lease_id = lease_id
         self.terms = terms
         self.replica = replica
-        self.response = response
         self.sent_at = now
 
     @property
