@@ -37,13 +37,9 @@ def log(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
     return print_line
 
 
-#: A campaign on a swarm takes minutes.
-SWARM = pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.release])
-
-
-@pytest.fixture(params=["local", SWARM])
+@pytest.fixture(params=["local", pytest.param("swarm", marks=pytest.mark.swarm)])
 def harness(request: pytest.FixtureRequest) -> Harness:
-    """Each backend."""
+    """Each backend, for a test whose outcome Docker can change."""
     harness: Harness = request.getfixturevalue(request.param)
     return harness
 

@@ -7,14 +7,15 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.effort import by_tier
 from tests.faults import plans
 from tests.faults.campaign import Campaign
 from tests.faults.harness import Harness
 from tests.faults.plans import Plan
 
-#: Seconds of load.
-SECONDS, STRESS_SECONDS = by_tier((10.0, 6.0), release=(30.0, 20.0))
+#: Seconds of load: for the first two faults, and for each kind of fault with the default seed.
+SMOKE_SECONDS, ALL_KINDS_SECONDS = 10.0, 40.0
+#: Seconds of load in which a replica, a worker and the router are killed with the default seed.
+STRESS_SECONDS = 16.0
 
 
 def campaign(
@@ -36,21 +37,26 @@ def campaign(
 
 
 @pytest.mark.smoke
+def test_no_call_is_lost_in_a_short_campaign(
+    local: Harness, seed: int, log: Callable[[str], None]
+) -> None:
+    campaign(local, plans.all_faults, seed, SMOKE_SECONDS, log)
+
+
 def test_no_call_is_lost_under_all_kinds_of_faults(
     harness: Harness, seed: int, log: Callable[[str], None]
 ) -> None:
-    campaign(harness, plans.all_faults, seed, SECONDS, log)
+    campaign(harness, plans.all_faults, seed, ALL_KINDS_SECONDS, log)
 
 
-@pytest.mark.release
+@pytest.mark.promise("at-most-once")
 def test_no_call_runs_twice_however_often_processes_are_killed(
     harness: Harness, seed: int, log: Callable[[str], None]
 ) -> None:
     campaign(harness, plans.stress, seed, STRESS_SECONDS, log)
 
 
-@pytest.mark.release
 def test_no_prefetched_call_runs_twice(
-    harness: Harness, seed: int, log: Callable[[str], None]
+    local: Harness, seed: int, log: Callable[[str], None]
 ) -> None:
-    campaign(harness, plans.prefetching, seed, STRESS_SECONDS, log)
+    campaign(local, plans.prefetching, seed, STRESS_SECONDS, log)

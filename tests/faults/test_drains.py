@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-import pytest
-
 from tests.faults.harness import Harness
 from tests.faults.judge import judge
 from tests.faults.swarm_harness import SwarmHarness
@@ -17,7 +15,6 @@ LONG_S = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
 REPLICAS = 4
 
 
-@pytest.mark.release
 def test_no_call_fails_during_deploys_scaling_and_drains(
     harness: Harness, function: str, log: Callable[[str], None]
 ) -> None:

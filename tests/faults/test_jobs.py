@@ -16,7 +16,6 @@ import pytest
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport.base import invoke
 from funker.spec import Triggers
-from tests.effort import by_tier
 from tests.faults import ledger, plans
 from tests.faults.harness import Harness
 from tests.faults.judge.operations import check_schedule
@@ -24,8 +23,9 @@ from tests.faults.local_harness import LocalHarness
 from tests.faults.test_campaign import campaign
 from tests.waiting import WAIT_TIMEOUT_S
 
-#: Seconds of load, and of the longest jobs. For a thorough run by hand, set the latter to 120.
-SECONDS = by_tier(8.0, release=20.0)
+#: Seconds of load in which the job service is both down and killed with the default seed.
+SECONDS = 28.0
+#: Seconds of the longest jobs. For a thorough run by hand, set 120.
 LONG_S = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
 #: Seconds between two scheduled runs. `funker.jobs` lists at most 1000 jobs at a time.
 SCHEDULE_INTERVAL_S = 2

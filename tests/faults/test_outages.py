@@ -5,8 +5,6 @@ from __future__ import annotations
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from tests.faults.harness import RECONCILER, ROUTER, Harness
 from tests.faults.judge import judge
 from tests.waiting import WAIT_TIMEOUT_S
@@ -41,7 +39,6 @@ def check_results(harness: Harness) -> None:
     assert verdict.outcomes == {"ok": CALLS}
 
 
-@pytest.mark.release
 def test_calls_that_end_during_a_controller_outage_run_once_and_return_their_results(
     local: Harness, function: str
 ) -> None:
@@ -52,7 +49,6 @@ def test_calls_that_end_during_a_controller_outage_run_once_and_return_their_res
     check_results(local)
 
 
-@pytest.mark.release
 def test_calls_survive_a_controller_outage_in_the_middle_of_a_deploy(
     harness: Harness, function: str
 ) -> None:

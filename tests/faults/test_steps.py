@@ -21,7 +21,6 @@ from funker.client.call_encoding import decode_result, encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.jobs.queue.store import Store
-from tests.effort import by_tier
 from tests.faults import load
 from tests.faults.harness import JOBS, PROGRAM, ROUTER
 from tests.faults.local_harness import LocalHarness
@@ -30,7 +29,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 
 #: The steps of every finished job. It also has one of `left won` and `right won`.
 STEPS = {"first", *(f"{branch} {part}" for branch in "abc" for part in (1, 2)), "last"}
-NUMBER, KILLS = by_tier((24, 8), release=(200, 60))
+NUMBER, KILLS = 24, 8
 HANDLER = """
 import asyncio, random
 import funker
@@ -92,7 +91,7 @@ class SecondJobProcess:
             self._start()
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.release)])
+@pytest.fixture
 def job_harness(
     request: pytest.FixtureRequest,
 ) -> Iterator[tuple[LocalHarness, SecondJobProcess | None]]:
@@ -106,7 +105,15 @@ def job_harness(
         second.kill()
 
 
-@pytest.mark.parametrize(("isolation", "count"), [("none", 2 * NUMBER), ("process", NUMBER)])
+@pytest.mark.parametrize(
+    ("job_harness", "isolation", "count"),
+    [
+        ("sqlite", "none", 2 * NUMBER),
+        ("sqlite", "process", NUMBER),
+        ("postgresql", "none", 2 * NUMBER),
+    ],
+    indirect=["job_harness"],
+)
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
     isolation: str,
     count: int,
