@@ -44,7 +44,9 @@ class Campaign:
         self._calls = calls
         self._log = log
         self._targets = list(plan.functions)
-        self._specs = {target.name: spec for target, spec in plan.functions.items()}
+        self._specs = {
+            target.name: spec | target.settings for target, spec in plan.functions.items()
+        }
         self._generation = 0
         self._began = 0.0
         self._injected: list[Fault] = []
@@ -127,9 +129,8 @@ class Campaign:
                     find = harness.worker if fault.kind == kinds.WORKER else harness.main_process
                     victim = harness.kill(lambda: find(fault.target, fault.pick))
                     record.replica = victim.variables.get("FUNKER_REPLICA", "")
-                    (record.slots,) = (
-                        target.slots for target in self._targets if target.name == fault.target
-                    )
+                    (target,) = (each for each in self._targets if each.name == fault.target)
+                    record.slots, record.sent_ahead = target.slots, target.sent_ahead
                 case kinds.ROUTER:
                     harness.kill_module(ROUTER)
                 case kinds.RECONCILER:
@@ -149,10 +150,10 @@ class Campaign:
                     record.node = harness.node(fault.pick)
                     on_node = harness.processes(record.node)
                     record.roles = [kinds.HAD_ROUTER] if processes.running(on_node, ROUTER) else []
-                    record.slots = sum(
-                        target.slots * len(processes.main_processes(on_node, target.name))
-                        for target in self._targets
-                    )
+                    for target in self._targets:
+                        replicas = len(processes.main_processes(on_node, target.name))
+                        record.slots += replicas * target.slots
+                        record.sent_ahead += replicas * target.sent_ahead
                     harness.partition(record.node, fault.amount)
 
     def _change(self, fault: PlannedFault) -> None:

@@ -110,6 +110,8 @@ class Fault:
     #: The slots of the replicas that were hit: in total, and by function if that is known.
     slots: int = 0
     slots_by_function: Mapping[str, int] | None = None
+    #: How many further calls these replicas may have been sent.
+    sent_ahead: int = 0
     #: The most requests that all callers together can have open.
     callers: int = 0
     #: For this many seconds after its end, a kill may still hit new calls.

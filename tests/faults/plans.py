@@ -31,7 +31,7 @@ STORE_TIMEOUT_S = 150.0
 class Plan:
     """A campaign without its seed and its length."""
 
-    #: Each function, with the fields of its spec.
+    #: Each function, with the fields of its spec beyond `Target.settings`.
     functions: Mapping[Target, dict[str, Any]]
     kinds: Sequence[str]
     #: Callers make at least this many calls per second.
@@ -49,23 +49,23 @@ def all_faults(harness: Harness, seed: int) -> Plan:
     at_most_once = Target(f"once-{seed}", idempotent=False, replicas=replicas)
     idempotent = Target(f"again-{seed}", idempotent=True, replicas=replicas)
     auto = Target(f"auto-{seed}", idempotent=False, replicas=replicas, scaled=True)
-    pool = Target(f"pool-{seed}", idempotent=False, replicas=2, slots=2)
-    persistent = Target(f"stays-{seed}", idempotent=False, replicas=2, slots=2)
+    pool = Target(f"pool-{seed}", idempotent=False, replicas=2, isolation="process", slots=2)
+    persistent = Target(f"stays-{seed}", idempotent=False, replicas=2, isolation="none", slots=2)
     functions: dict[Target, dict[str, Any]] = {
         at_most_once: {"replicas": replicas},
         idempotent: {"replicas": replicas, "calls": CallPolicy(idempotent=True, retries=5)},
         auto: {"scale": ScalePolicy(min=1, max=replicas)},
-        pool: {"replicas": 2, "isolation": "process", "slots": 2},
-        persistent: {"replicas": 2, "isolation": "none", "slots": 2},
+        pool: {"replicas": 2},
+        persistent: {"replicas": 2},
     }
     return Plan(functions, kinds=harness.kinds, rate=harness.rate)
 
 
 def stress(harness: Harness, seed: int) -> Plan:
     """As many calls as possible while processes are killed. No call may run twice."""
-    target = Target(f"stress-{seed}", idempotent=False, replicas=2, slots=4)
+    target = Target(f"stress-{seed}", idempotent=False, replicas=2, isolation="process", slots=4)
     return Plan(
-        {target: {"replicas": 2, "isolation": "process", "slots": 4}},
+        {target: {"replicas": 2}},
         kinds=[kind for kind in harness.kinds if kind in (*KILLS, ENGINE, PARTITION)],
         rate=STRESS_RATE,
         load={"callers": 16, "takes": (0.0, 0.02), "pause": 0.0},
@@ -76,10 +76,11 @@ def stress(harness: Harness, seed: int) -> Plan:
 def prefetching(harness: Harness, seed: int) -> Plan:
     """Short calls queue up for one slot, so the router prefetches, while processes are killed."""
     callers = 6
-    # The replica may hold a call of each caller.
-    target = Target(f"prefetch-{seed}", idempotent=False, replicas=1, slots=callers)
+    target = Target(
+        f"prefetch-{seed}", idempotent=False, replicas=1, isolation="none", callers=callers
+    )
     return Plan(
-        {target: {"replicas": 1, "isolation": "none"}},
+        {target: {"replicas": 1}},
         kinds=[kind for kind in harness.kinds if kind in KILLS],
         rate=STRESS_RATE,
         load={"callers": callers, "takes": (0.001, 0.003), "pause": 0.0},
@@ -89,12 +90,11 @@ def prefetching(harness: Harness, seed: int) -> Plan:
 
 def jobs_and_events(harness: Harness, seed: int, *, longest: float) -> Plan:
     """Jobs and events of several clients at once. Some jobs take `longest` seconds."""
-    quick = Target(f"quick-{seed}", idempotent=False, replicas=2, slots=4)
-    idempotent = Target(f"again-{seed}", idempotent=True, replicas=1, slots=4)
-    slow = Target(f"slow-{seed}", idempotent=False, replicas=1, slots=8)
-    specs = {
-        each: {"isolation": "process", "replicas": each.replicas, "slots": each.slots}
-        for each in (quick, idempotent, slow)
+    quick = Target(f"quick-{seed}", idempotent=False, replicas=2, isolation="process", slots=4)
+    idempotent = Target(f"again-{seed}", idempotent=True, replicas=1, isolation="process", slots=4)
+    slow = Target(f"slow-{seed}", idempotent=False, replicas=1, isolation="process", slots=8)
+    specs: dict[Target, dict[str, Any]] = {
+        each: {"replicas": each.replicas} for each in (quick, idempotent, slow)
     }
     specs[slow]["timeout"] = 2 * longest
     specs[quick]["triggers"] = Triggers(subscribe="orders.*")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from tests.faults.kinds import (
     DATABASE,
@@ -19,6 +21,7 @@ from tests.faults.kinds import (
     SCALE,
     WORKER,
 )
+from tests.faults.sent_ahead import calls_sent_ahead
 
 #: Seconds of load before the first fault, and after the last one.
 QUIET_S = 2.0
@@ -40,17 +43,36 @@ LASTING = (ROUTER_OUTAGE, JOBS_OUTAGE, DATABASE, ENGINE, PARTITION)
 
 @dataclass(frozen=True)
 class Target:
-    """A function under load."""
+    """A function under load. It is deployed with the `settings` that the judge assumes."""
 
     name: str
     #: Whether calls are retried after a fault.
     idempotent: bool
     #: The most replicas of the function.
     replicas: int
+    isolation: str = "container"
     #: Calls that a replica runs at once.
     slots: int = 1
     #: Whether the autoscaler sets the number of replicas.
     scaled: bool = False
+    #: The number of gateway processes through which it is called.
+    gateway_processes: int = 0
+    #: The most calls that its callers have open.
+    callers: float = math.inf
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The fields of the function's spec that decide how many calls a fault may cost."""
+        slots = {} if self.isolation == "container" else {"slots": self.slots}
+        return {"isolation": self.isolation, **slots}
+
+    @property
+    def sent_ahead(self) -> int:
+        """How many calls a replica may have beyond its slots."""
+        limit = calls_sent_ahead(
+            self.isolation, self.slots, gateway_processes=self.gateway_processes
+        )
+        return int(max(0, min(limit, self.callers - self.slots)))
 
 
 @dataclass(frozen=True)
@@ -102,10 +124,13 @@ def schedule(
 
 def calls_at_risk(fault: PlannedFault, targets: Sequence[Target]) -> int:
     """Return how many calls the fault may cost. Assumes one replica of each function per node."""
-    slots = {target.name: target.slots for target in targets if not target.idempotent}
-    if fault.kind == PARTITION:
-        return sum(slots.values()) if fault.amount > SHORT_PARTITION_S[1] else 0
-    return slots.get(fault.target, 0) if fault.kind in (REPLICA, WORKER) else 0
+    at_most_once = [target for target in targets if not target.idempotent]
+    if fault.kind == PARTITION and fault.amount > SHORT_PARTITION_S[1]:
+        return sum(target.slots + target.sent_ahead for target in at_most_once)
+    for target in at_most_once:
+        if target.name == fault.target and fault.kind in (REPLICA, WORKER):
+            return target.slots + (target.sent_ahead if fault.kind == REPLICA else 0)
+    return 0
 
 
 def _fault(

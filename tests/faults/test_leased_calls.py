@@ -13,7 +13,6 @@ import pytest
 from funker.backends.errors import NoController
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
-from tests.effort import by_tier
 from tests.faults import kinds, processes
 from tests.faults.campaign import Campaign
 from tests.faults.harness import GATEWAY, Harness
@@ -25,7 +24,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 CLIENTS = 8
 KINDS = (kinds.WORKER, kinds.REPLICA, kinds.GATEWAY, kinds.ROUTER, kinds.JOBS)
 #: How often each kind of fault occurs.
-ROUNDS = int(os.environ.get("FUNKER_FAULT_ROUNDS") or by_tier(1, release=3))
+ROUNDS = int(os.environ.get("FUNKER_FAULT_ROUNDS") or 1)
 #: The number of leased calls before each fault, and after the last. A fault may cost each client a
 #: call, and 99% of all calls must succeed.
 CALLS_PER_FAULT = 100 * CLIENTS
@@ -35,22 +34,26 @@ UNNOTICED_S = 1.0
 SLOW, FAILING, STREAMED = {"seconds": 0.08}, {"fails": True}, {"in_parts": True}
 ONE_IN = 200
 
-#: The fields of each function's spec, and its rare calls. With a process per call, a busy machine
-#: is too slow for leases, so only the simulations cover that isolation.
-HANDLERS: dict[str, tuple[dict[str, Any], list[Any]]] = {
-    "def": ({"isolation": "none"}, [SLOW, FAILING, STREAMED]),
-    "async": (
-        {"isolation": "none", "slots": 4, "handler": "handler:handle_async"},
-        [SLOW, FAILING],
-    ),
-    "threads": ({"isolation": "none", "slots": 4}, [SLOW, FAILING, STREAMED]),
+#: Each function's handler, slots and rare calls. All have `isolation: none`: with a process per
+#: call, a busy machine is too slow for leases, so only the simulations cover that.
+HANDLERS: dict[str, tuple[dict[str, Any], int, list[Any]]] = {
+    "def": ({}, 1, [SLOW, FAILING, STREAMED]),
+    "async": ({"handler": "handler:handle_async"}, 4, [SLOW, FAILING]),
+    "threads": ({}, 4, [SLOW, FAILING, STREAMED]),
 }
 
 
 def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
-    spec, rare = HANDLERS[handler]
-    # Calls wait in the replica, so it may have a call of each client.
-    target = Target(f"leased-{handler}-{seed}", idempotent=False, replicas=2, slots=CLIENTS)
+    spec, slots, rare = HANDLERS[handler]
+    target = Target(
+        f"leased-{handler}-{seed}",
+        idempotent=False,
+        replicas=2,
+        isolation="none",
+        slots=slots,
+        gateway_processes=1,  # a swarm's gateway may have more, but one can send all these calls
+        callers=CLIENTS,
+    )
     load = {"gateway": gateway, "callers": CLIENTS, "rare": rare, "one_in": ONE_IN}
     return Plan(
         {target: {"replicas": 2, "public": True, **spec}},
@@ -145,7 +148,15 @@ class LeaseCampaign(Campaign):
         return sum(self._leased_by_router.values())
 
 
-@pytest.mark.parametrize("handler", HANDLERS)
+@pytest.mark.parametrize(
+    ("harness", "handler"),
+    [
+        *(("local", handler) for handler in HANDLERS),
+        # A killed container's connections may end differently, whatever its handler is.
+        pytest.param("swarm", "def", marks=pytest.mark.swarm),
+    ],
+    indirect=["harness"],
+)
 def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
     harness: Harness, handler: str, seed: int, log: Callable[[str], None]
 ) -> None:

@@ -33,6 +33,7 @@ from funker_runtime import events as runtime
 from funker_runtime.replica import MAX_WAIT_S
 from funker_runtime.settings import Settings
 from tests.effort import case_count
+from tests.faults.sent_ahead import MAX_LEASED_CALLS, calls_sent_ahead
 from tests.simulation import test_router as faults
 from tests.simulation.lease_world import (
     KILL_S,
@@ -375,6 +376,38 @@ def test_no_call_is_lost_while_the_autoscaler_adds_and_removes_replicas(runs: Se
         runs.check(world)
         assert not errors(world)
         assert not world.replicas
+
+
+@pytest.mark.parametrize("gateways", [1, 2])
+def test_a_lost_replica_costs_no_more_calls_than_the_manual_says(
+    runs: SeededRuns, gateways: int
+) -> None:
+    for seed, settings in runs.seeds():
+        world = LeasingWorld(seed, settings, handler_failure_rate=0.0)
+        lose_replica_before_a_burst(world, gateways)
+        runs.check(world)
+        limit = settings.slots + calls_sent_ahead(
+            settings.isolation, settings.slots, gateway_processes=gateways
+        )
+        assert {error.code for error in errors(world).values()} == {"replica_lost"}
+        assert gateways * MAX_LEASED_CALLS <= len(errors(world)) <= limit
+
+
+def lose_replica_before_a_burst(world: LeasingWorld, gateways: int) -> None:
+    """Kill the only replica unnoticed. Then each gateway gets more calls than a lease allows."""
+    world.handler = lambda replica, call, slot: replica.return_after(0.0002, call, slot)
+    world.rare_call_rate = 0.0
+    SimulatedRouter(world)
+    world.scale("add", 1)
+    for _ in range(gateways):
+        SimulatedGateway(world).add_clients(12, until=2.45)
+    world.run(until=2.45)
+    for connection in world.connections:
+        connection.sever(is_silent=True)
+    world.replicas[0]._exit(flushed=False)
+    for gateway in world.gateways.values():
+        gateway.add_clients(MAX_LEASED_CALLS + 30, until=2.55)
+    world.settle()
 
 
 # Records

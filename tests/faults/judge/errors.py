@@ -179,7 +179,10 @@ class _FaultBudget:
 
     def _limit(self, excuse: ErrorExcuse) -> float:
         if self._is_by_slot(excuse):
-            return self.fault.slots + self._count_undelivered_results()
+            sent_ahead = (
+                self.fault.sent_ahead if self.fault.kind in excuses.SENT_AHEAD.faults else 0
+            )
+            return self.fault.slots + sent_ahead + self._count_undelivered_results()
         if excuse.budget is Budget.DURATION:
             first, last = excuse.window(self.fault)
             return self.fault.callers + (last - first) * self._rules.max_errors_per_s

@@ -13,6 +13,7 @@ from enum import Enum, auto
 
 from tests.faults import kinds, symptoms
 from tests.faults.ledger import Fault
+from tests.faults.sent_ahead import MAX_LEASED_CALLS, MAX_PREFETCHED_CALLS
 
 #: Seconds from the beginning of a fault until users notice nothing any more.
 RECOVERY_S = {
@@ -49,11 +50,11 @@ class Excuse:
 class Budget(Enum):
     """How many errors one fault excuses."""
 
-    #: One for each slot that was hit.
+    #: One for each slot that was hit, and for each call of `SENT_AHEAD`.
     SLOTS = auto()
     #: One for each caller.
     CALLERS = auto()
-    #: One for each slot on the node, or for each caller if a router was there.
+    #: The same for all replicas on the node, or one for each caller if a router was there.
     NODE = auto()
     #: The manual limits only the time. One for each caller, and `Rules.max_errors_per_s`.
     DURATION = auto()
@@ -122,7 +123,7 @@ _NO_ROUTER = (
 _LOST_NODE = (
     "a worker node's network for longer, or the node | for up to 100 s, broken HTTP connections, "
     "and `replica_lost` for calls from before the loss was detected, if they ran on that node or "
-    "nowhere: at most one for each slot, or for each caller if the router was there"
+    "nowhere: at most the calls of its replicas, or one for each caller if the router was there"
 )
 _UNVERIFIED = (
     "any lost node, during a deploy | for up to 100 s, a working version may fail its verification "
@@ -300,10 +301,18 @@ NO_RETRY = Excuse(
     faults=[kinds.ROUTER, kinds.RECONCILER, kinds.ROUTER_OUTAGE, kinds.AGENT_OUTAGE],
     seconds=15.0,
 )
-#: Beyond its slots, a replica loses the results that no router has fetched yet.
+#: Beyond its slots, a lost replica costs `Fault.sent_ahead` calls. A killed worker doesn't.
+SENT_AHEAD = Excuse(
+    sentence="routed, which includes all jobs | any | one for each slot. With `container`, a "
+    "replica has one slot | | prefetched by the router | `none` with one slot | "
+    f"{MAX_PREFETCHED_CALLS} in addition | | under a gateway's lease for calls | `process`, `none` "
+    f"| in addition, for each gateway process {MAX_LEASED_CALLS}, or one for each slot if that is "
+    "more. Also one for each slot, for the running calls that were handed over to the router |",
+    faults=[kinds.REPLICA, kinds.PARTITION, kinds.NODE_LOSS],
+)
+#: `errors` counts these in the ledger.
 UNDELIVERED_RESULTS = Excuse(
-    sentence="if their replica and the router die within moments of each other. They get an error "
-    "5 to 8 s after the next router starts to serve.",
+    sentence="A replica also loses the results that no router has fetched yet",
     faults=[kinds.REPLICA],
 )
 #: `operations` accepts further runs of an idempotent operation.

@@ -97,6 +97,14 @@ def test_a_lost_node_excuses_only_calls_that_ran_there(node, expected):
     ("symptom", "injected", "budget"),
     [
         pytest.param(REPLICA_LOST, fault(NODE_LOSS), 4, id="one for each slot"),
+        pytest.param(REPLICA_LOST, fault(NODE_LOSS, sent_ahead=3), 7, id="and those sent ahead"),
+        pytest.param(REPLICA_LOST, fault(kinds.REPLICA, sent_ahead=3), 7, id="to a killed replica"),
+        pytest.param(
+            symptoms.FUNCTION_CRASHED,
+            fault(kinds.WORKER, sent_ahead=3),
+            4,
+            id="but not to a killed worker",
+        ),
         pytest.param(CALLEE_LOST, fault(NODE_LOSS), 4, id="nested calls, too"),
         pytest.param(
             REPLICA_LOST,

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.faults.kinds import JOBS_OUTAGE, PARTITION
+from tests.faults.kinds import JOBS_OUTAGE, PARTITION, REPLICA, WORKER
 from tests.faults.schedule import (
     DOWNTIME_S,
     GAP_S,
     KINDS,
     LONG_PARTITION_S,
     QUIET_S,
+    PlannedFault,
     Target,
     calls_at_risk,
     schedule,
@@ -21,7 +23,7 @@ TARGETS = [
     Target("once", idempotent=False, replicas=3),
     Target("again", idempotent=True, replicas=3),
     Target("auto", idempotent=False, replicas=3, scaled=True),
-    Target("pool", idempotent=False, replicas=3, slots=2),
+    Target("pool", idempotent=False, replicas=3, isolation="process", slots=2),
 ]
 SEEDS = st.integers(0, 2**32)
 
@@ -91,3 +93,21 @@ def test_a_job_service_outage_lasts_up_to_a_minute_and_a_tenth_of_the_campaign(s
     assert all(
         one.amount <= 2 for one in schedule(seed, 20, TARGETS, kinds=[JOBS_OUTAGE], loss_budget=0)
     )
+
+
+@pytest.mark.parametrize(
+    ("fields", "replica_costs", "worker_costs"),
+    [
+        ({}, 1, 1),
+        ({"isolation": "none"}, 17, 1),
+        ({"isolation": "none", "callers": 6}, 6, 1),
+        ({"isolation": "process", "slots": 4, "callers": 2}, 4, 4),
+        ({"isolation": "process", "slots": 4, "gateway_processes": 1}, 72, 4),
+    ],
+)
+def test_what_a_kill_may_cost_follows_from_the_function_s_settings_and_callers(
+    fields, replica_costs, worker_costs
+) -> None:
+    targets = [Target("add", idempotent=False, replicas=1, **fields)]
+    costs = [calls_at_risk(PlannedFault(0.0, kind, "add"), targets) for kind in (REPLICA, WORKER)]
+    assert costs == [replica_costs, worker_costs]
