@@ -68,7 +68,7 @@ class CallLease:
         if (terms := self.terms) is None or now >= self.expires_at:
             return None
         best = None
-        fewest_batches = math.inf
+        fewest_batches = terms.concurrency  # more than any connection with room has
         for link in self._links:
             calls = len(link.unanswered)
             has_room = calls < terms.concurrency and now >= link.paused_until
