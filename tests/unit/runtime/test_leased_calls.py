@@ -381,3 +381,9 @@ def test_a_replica_exits_once_its_gateway_has_acknowledged_its_bye() -> None:
     harness.handle_event(Terminate())
     assert harness.receive(Ack(id=SESSION), peer=ROUTER) == []
     assert harness.receive(Ack(id=SESSION), peer=harness.gateway) == [Exit(0)]
+
+
+def test_a_leased_call_that_waits_is_not_queued_twice_and_starts_when_a_slot_is_free() -> None:
+    harness = LeasedReplica()
+    assert [started(harness.send(id)) for id in (FIRST, SECOND, FIRST)] == [[FIRST], [], []]
+    assert [started(harness.finish()) for _ in range(2)] == [[SECOND], []]

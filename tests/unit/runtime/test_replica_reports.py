@@ -356,3 +356,33 @@ def test_a_replica_for_one_call_recommends_a_health_check_if_it_loads_slowly(loa
         replica.on(event, load_s)
         (answer,) = messages(replica.on(Received(b"bob", Ping(number=1)), load_s), Pong)
         assert answer.health_check == check
+
+
+def test_a_pool_s_crash_is_reported_with_its_uptime():
+    replica = ConnectedReplica(isolation="process")
+    replica.now += 1.5
+    (crashed,) = messages(replica.handle_event(PoolDied("exited", "", is_crash=True)), Crashed)
+    assert crashed.uptime_ms == 1500
+
+
+def test_a_stopping_replica_exits_once_it_has_returned_its_last_call():
+    replica = without_worker()
+    replica.receive(a_call())
+    replica.handle_event(Terminate())
+    assert (len(messages(replica.advance(2), Busy)), replica.state) == (1, State.DRAINING)
+
+
+def test_the_drain_timeout_stops_only_calls_that_still_run_and_names_its_option():
+    running, finished = with_call(drain_timeout=1), with_call(drain_timeout=1)
+    finished.handle_event(RETURNED)
+    for replica, lines in [(running, 1), (finished, 0)]:
+        replica.handle_event(Terminate())
+        assert len(log(replica.advance(1))) == lines
+    (error,) = messages(running.handle_event(EXITED), Error)
+    assert (error.code, "--drain-timeout" in error.hint) == ("replica_lost", True)
+
+
+def test_a_result_that_is_too_large_is_not_followed_by_its_output():
+    replica = with_call(max_body=2)
+    replica.handle_event(Returned("", b"", size=3))
+    assert replica.handle_event(Died("exited", "printed")) == []

@@ -260,9 +260,7 @@ def test_a_stream_waits_a_minute_for_a_router(order):
 def test_a_stream_that_has_found_a_router_again_goes_on_after_that_minute():
     caller = with_started_stream()
     reconnect(caller)
-    caller.advance(1)
-    caller.now += STREAM_RECONNECT_TIMEOUT_S - 1
-    assert outcomes(caller.receive_pong()) == []
+    assert outcomes(caller.advance_with_pongs(STREAM_RECONNECT_TIMEOUT_S)) == []
 
 
 @pytest.mark.parametrize("event", [MessageReceived(chunk(0, b"a")), Disconnected()])

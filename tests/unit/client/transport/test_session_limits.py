@@ -223,9 +223,9 @@ def test_a_new_epoch_on_the_same_connection_is_a_failover_even_if_the_router_kno
 
 
 def test_a_job_is_sent_as_soon_as_its_router_is_recorded():
-    caller = SessionHarness()
-    assert calls(caller.submit(keep_ms=1000)) == []
-    assert len(calls(caller.feed(RouterRecorded("one")))) == 1
+    caller = with_running_call()
+    assert calls(caller.submit(OTHER_ID, keep_ms=1000)) == []
+    assert OTHER_ID in [call.id for call in calls(caller.feed(RouterRecorded("one")))]
 
 
 def test_a_job_that_was_handed_off_is_neither_delivered_nor_acknowledged_nor_cancelled():

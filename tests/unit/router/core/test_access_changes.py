@@ -17,6 +17,7 @@ from tests.unit.router.core.harness import (
     REPLICA_1,
     RouterHarness,
     dispatched,
+    error,
     errors,
 )
 
@@ -43,7 +44,9 @@ def router():
 def test_a_call_with_an_outdated_tag_is_refused(router):
     tag, _ = set_http_settings(router, WITH_PUBLIC_PATH)
     set_http_settings(router, {})
-    assert errors(router.submit_call(access_tag=tag)) == [(CALLER, STALE_ACCESS, True)]
+    sent = router.submit_call(access_tag=tag)
+    assert errors(sent) == [(CALLER, STALE_ACCESS, True)]
+    assert (error(sent).id, error(sent).hint) == (ID, "try again")
 
 
 @pytest.mark.parametrize(
@@ -81,6 +84,7 @@ def test_a_lease_is_recalled_when_its_tag_is_outdated(router):
     router.receive(REPLICA_1, Part(id=ID, replica="add.one", body=b"address"))
     assert set_http_settings(router, WITH_PUBLIC_PATH)[1] == []
     assert set_http_settings(router, {})[1] == [(CALLER, Cancel(id=ID))]
+    assert set_http_settings(router, {})[1] == [], "it is recalled once"
 
 
 def test_a_tag_is_not_outdated_before_the_first_catalogue(router):

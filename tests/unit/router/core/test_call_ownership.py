@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.key_permissions import JOBS, Key
-from funker.protocol.messages import Accept, Ack, Cancel, Part, Result
+from funker.protocol.messages import Accept, Ack, Cancel, Part, Result, Served
 from funker.router.core.functions.access import fingerprint
 from funker.router.core.functions.catalogue import Catalogue
+from funker.telemetry.proxy_stats import ProxyStats, RequestRecord
 from tests.unit.router.core.harness import (
     EARLIER_ROUTERS,
     ID,
@@ -175,3 +176,32 @@ def test_calls_of_a_function_that_appears_in_a_cached_catalogue_still_wait_for_t
     assert [router.phase(id) for id in (ID, OTHER_ID)] == ["retrying"] * 2
     router.feed(CATALOGUE._replace(functions={"add": ("sum",)}))
     assert len(dispatched(router.advance(0.25))) == 1
+
+
+def test_a_call_that_may_have_run_is_not_safe_to_retry_when_its_key_is_removed():
+    router = router_with_keys(free=0)
+    router.submit_call(ANN, resend=True)
+    router.feed(CATALOGUE._replace(keys=KEYS[1:]))
+    assert errors(router.receive(ADD, a_ready())) == [(ANN, "unauthorized", False)]
+
+
+def test_the_request_of_a_lease_is_logged_under_the_name_of_its_key():
+    router = router_with_keys(visits=True)
+    router.submit_call(ANN, visit=True, stream=100)
+    stats = ProxyStats()
+    stats.records.append(RequestRecord("request", 200, 1))
+    router.receive(ANN, Served(id=ID, body=stats.to_json()))
+    assert router.last_record.caller == "ann"
+
+
+@pytest.mark.parametrize(
+    ("function", "ticket", "is_grant"),
+    [(JOBS, "secret", True), (JOBS, "", False), ("add", "secret", False)],
+)
+def test_only_a_ticket_of_the_job_service_outlives_its_key(function, ticket, is_grant):
+    keys = [KEYS[0]._replace(call=(function,)), KEYS[2]._replace(serve=(function,)), *KEYS[3:]]
+    router = router_with_keys(CATALOGUE._replace(keys=keys), function=function)
+    router.submit_call(ANN, function=function)
+    router.receive(ADD, Result(id=ID, ticket=ticket))
+    router.feed(CATALOGUE._replace(keys=keys[1:]))
+    assert router.core.grants.outlive_key("ann", router.now) == is_grant

@@ -342,3 +342,48 @@ def test_the_debug_log_follows_a_call_through_its_phases(caplog):
     ]
     assert caplog.messages == [f"call {ID} of add: {step}" for step in steps]
     assert {(record.function, record.call) for record in caplog.records} == {("add", ID)}
+
+
+def test_the_usage_of_a_failed_call_counts_although_its_error_is_not_a_result():
+    router = with_replica(prefetch=1)
+    router.submit_call()
+    router.now += 0.5
+    router.receive(REPLICA_1, FAILED.replace(process={"cpu_us": 1000, "uncontended_us": 4000}))
+    assert (router.status().service_s, router.status().uncontended_s) == (0.5, 0.004)
+
+
+@pytest.mark.parametrize("fields", [{}, {"keep_ms": 600_000, "seen": 1}])
+def test_an_unacknowledged_error_is_kept_until_the_deadline_and_repeated_afterwards(fields):
+    router = with_answered_call(REFUSED, deadline_ms=100_000, **fields)
+    router.now += 99
+    assert (router.advance(0), router.phase()) == ([], "answered")
+    assert (REPLICA_1, Ack(id=ID)) in router.advance(1.5)
+    assert error(router.submit_call(resend=True)) == REFUSED
+
+
+def test_a_resend_of_a_call_whose_result_has_expired_is_ignored():
+    router = with_answered_call(deadline_ms=1000)
+    router.advance(1.5)
+    assert (router.phase(), router.submit_call(resend=True)) == (None, [])
+
+
+def test_a_late_accept_of_an_ended_call_takes_no_slot():
+    router = with_sent_call()
+    router.receive(CALLER, Ack(id=ID))
+    router.receive(REPLICA_1, Accept(id=ID))
+    assert router.status().inflight == 0
+
+
+def test_the_acks_of_a_batch_for_several_replicas_all_arrive():
+    router = with_sent_call(REPLICA_2)
+    router.submit_call(id=OTHER_ID)
+    for replica, id in [(REPLICA_1, ID), (REPLICA_2, OTHER_ID)]:
+        router.receive(replica, Result(id=id))
+    assert router.receive(CALLER, BOTH) == [(REPLICA_1, Ack(id=ID)), (REPLICA_2, Ack(id=OTHER_ID))]
+
+
+def test_a_deferred_ack_goes_out_with_the_next_call():
+    router = with_two_outcomes(prefetch=1, many_acks=True)
+    router.receive(CALLER, BOTH)
+    router.receive(REPLICA_1, Result(id=THIRD_ID))
+    assert (REPLICA_1, BOTH) in router.submit_call(id="4d" * 16)

@@ -6,7 +6,19 @@ import pytest
 
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import ProtocolError
-from funker.protocol.messages import Accept, Ack, Bye, Cancel, Error, Part, Result, Served, encode
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Bye,
+    Cancel,
+    Error,
+    More,
+    Part,
+    Result,
+    Served,
+    encode,
+)
+from funker.router.core import leases
 from funker.router.core.events import CountCalls, read_event
 from funker.router.core.functions.catalogue import Catalogue
 from funker.telemetry.proxy_stats import (
@@ -318,3 +330,32 @@ def test_a_lease_is_recalled_once_and_not_after_its_end() -> None:
     assert recalled_positions(router.submit_call()) == [2]
     assert recalled_positions(router.submit_call(id=OTHER_ID)) == [1]
     assert recalled_positions(router.receive(REPLICA_1, Result(id=f"{0:032x}"))) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "peer", "message"),
+    [
+        ({}, REPLICA_1, Part(id=ID, body=b"a chunk")),
+        ({"visit": True}, REPLICA_1, More(id=ID, room=1)),
+        ({"visit": True}, REPLICA_2, Part(id=ID, body=b"address")),
+    ],
+    ids=["a streamed result", "no address yet", "another replica"],
+)
+def test_nothing_but_its_replica_s_address_makes_a_call_a_lease_to_recall(
+    fields, peer, message
+) -> None:
+    router = with_queued_call(stream=100, **fields)
+    router.join_replica(visits=True)
+    router.join_replica(REPLICA_2, visits=True, free=0)
+    router.receive(REPLICA_1, Accept(id=ID))
+    router.receive(peer, message)
+    assert recalled_positions(router.submit_call(id=OTHER_ID)) == []
+
+
+def test_only_the_latest_leases_are_remembered_for_late_reports(monkeypatch) -> None:
+    monkeypatch.setattr(leases, "MAX_REMEMBERED_LEASES", 2)
+    router = with_leases(*[CALLER] * 3)
+    for id in (f"{number:032x}" for number in range(3)):
+        router.receive(CALLER, Ack(id=id))
+        router.receive(CALLER, report(RequestRecord(id[-1], 200, 1, waited_ms=1)).replace(id=id))
+    assert [(r.id, r.run_ms, r.cold_ms) for r in router.records] == [("1", 0, None), ("2", 0, None)]

@@ -13,8 +13,10 @@ from tests.unit.router.core.harness import (
     CALLER,
     EARLIER_ROUTERS,
     ID,
+    OTHER_ID,
     REPLICA_1,
     REPLICA_2,
+    THIRD_ID,
     RouterHarness,
     bye,
     dispatched,
@@ -223,3 +225,32 @@ def test_a_call_that_only_its_replica_has_reported_is_found_by_its_resend(messag
     router.join_replica()
     router.receive(REPLICA_1, message)
     assert queried(router.submit_call(**RESEND)) == [(REPLICA_1, ID)]
+
+
+def test_a_draining_replica_is_kept_for_an_outcome_that_no_caller_has_claimed_yet():
+    router = with_log_entry()
+    router.join_replica(free=0, held=(ID,), once=True)
+    router.receive(REPLICA_1, Result(id=ID))
+    assert queried(router.submit_call(**RESEND)) == [(REPLICA_1, ID)]
+
+
+def test_an_adopted_call_has_no_times_of_an_earlier_dispatch():
+    router = with_sent_call()
+    router.receive(REPLICA_1, Busy(id=ID))
+    router.join_replica(REPLICA_2, free=0, held=(ID,))
+    router.receive(REPLICA_2, Result(id=ID))
+    assert (router.phase(), router.status().service_s) == ("answered", None)
+
+
+def test_a_recovered_job_keeps_its_class_and_its_priority():
+    router = with_log_entry(None)
+    router.submit_call(id=OTHER_ID, keep_ms=60_000)
+    router.submit_call(**RESEND, keep_ms=60_000, priority=5)
+    del router.dispatch_log[ID]
+    router.advance(0.25)
+    router.submit_call(id=THIRD_ID)
+    assert [id for _, id in dispatched(router.join_replica(slots=3, free=3))] == [
+        THIRD_ID,
+        ID,
+        OTHER_ID,
+    ]

@@ -324,3 +324,25 @@ def test_an_unnamed_sleep_is_not_matched_with_one_that_the_handler_has_passed(la
         handler.replay.unblock()
     handler.ready()
     assert [*handler.replay.open] == [open_name]
+
+
+def test_a_replayed_step_does_not_begin_again_before_its_outcome_is_delivered():
+    handler = Handler(entry("a")).reach("a")
+    assert (handler.ready(), handler.outcomes()) == ([], ["a"])
+
+
+def test_a_removed_wait_does_not_keep_an_unnamed_sleep_from_its_entry():
+    journal = [
+        entry("wait", kind="wait", **WAITING),
+        entry("sleep", kind="sleep", position=1, **WAITING),
+    ]
+    handler = Handler(*journal).reach("sleep after a", kind="sleep", is_unnamed=True)
+    handler.replay.unblock()
+    assert [*handler.replay.open] == ["sleep"]
+
+
+def test_a_failure_that_the_handler_has_not_reached_again_is_not_replayed():
+    handler = Handler(entry("a", 1, kind="child", **RETRIED), entry("refund", 2, 1))
+    handler.replay.unblock()
+    with pytest.raises(ReplayDiverged, match="already done 'refund'"):
+        handler.replay.unblock()

@@ -230,3 +230,73 @@ def test_avoidance_ends_after_ten_minutes_even_during_a_nested_call(after_s, is_
         router.call(*chain)
     router.skip(after_s)
     assert bool(router.status("a").circle) == is_avoided
+
+
+def test_after_a_deadlock_a_nested_call_comes_before_calls_that_nothing_waits_for():
+    router = after_recovery(4)
+    router.skip(5)
+    for chain in ("a5", "a6", "a7", "a8", "a6 a6.1"):
+        router.call(*chain.split())
+    assert router.finish("a7") == ["a6.1"]
+
+
+def test_the_end_of_a_deep_chain_gets_the_next_slot_and_its_need_is_remembered():
+    router = after_recovery(4)
+    router.skip(5)
+    assert [router.call(*chain.split()) for chain in ("a5", "a5 a6", "a6 a7")] == [
+        ["a5"],
+        ["a6"],
+        ["a7"],
+    ]
+    for name in ("a7", "a6"):
+        router.finish(name)
+    assert router.call("a8") + router.call("a9") == ["a8"]
+
+
+def test_a_nested_call_that_waits_for_a_reserved_slot_starts_once_the_oldest_chain_has_ended():
+    router = after_recovery(3)
+    router.skip(5)
+    for chain in ("a5", "a6", "a6 a6.1"):
+        router.call(*chain.split())
+    assert (router.running(), router.skip(10)) == (["a5", "a6"], [])
+    assert router.finish("a5") == ["a6.1"]
+
+
+def test_a_new_deadlock_long_after_the_last_one_gets_five_seconds_again():
+    router = after_recovery(1)
+    router.skip(10)
+    for chain in ("a5", "a5 a5.1"):
+        router.call(*chain.split())
+    assert (router.skip(4.5), router.wait(0.5)) == ([], ["a5.1"])
+
+
+def test_a_chain_through_other_functions_is_broken_at_its_end():
+    router = Router(a=2, b=2, c=2)
+    for chain in ("a1", "a2", "a1 b1", "a2 b2", "b1 c1", "b2 c2", "c1 a1.1", "c2 a2.1"):
+        router.call(*chain.split())
+    assert (router.wait(5.25), router.status("c").circle) == (["a2.1"], ())
+    assert [router.finish(name) for name in ("c2", "b2", "a2")] == [[], [], ["a1.1"]]
+
+
+def test_a_deep_chain_that_needs_more_slots_than_exist_fails_at_its_end():
+    router = Router(a=1, b=1)
+    for chain in ("a1", "a1 b1", "b1 a2"):
+        router.call(*chain.split())
+    assert router.wait(5.25) == ["a2"]
+
+
+def test_a_call_that_nothing_waits_for_does_not_hide_a_deadlock():
+    router = Router(a=1, b=1)
+    for chain in ("a1", "a9", "b1", "a1 b2", "b1 a2"):
+        router.call(*chain.split())
+    assert router.wait(5.25) == ["a2"]
+    assert router.failures["a2"].message.startswith("a and b wait for each other")
+
+
+def test_a_slot_whose_call_no_caller_has_claimed_will_be_free_again():
+    router = with_recursion(2)
+    held = (id_of("a1"), id_of("a2"), id_of("unclaimed"))
+    router.receive(
+        b"a", Ready(function="a", replica="a", session=id_of("a"), slots=3, free=0, held=held)
+    )
+    assert router.skip(10) == []

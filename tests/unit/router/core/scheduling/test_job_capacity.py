@@ -141,3 +141,13 @@ def test_a_job_that_can_only_fail_is_let_through_to_get_its_error():
     assert (capacity(router, 5), capacity(router, 5, "unknown")) == ((1, 0), (1, 64))
     router.feed(Catalogue({"mail": ()}, unrouted={"mail"}))
     assert capacity(router, 5, "mail") == (1, 0)
+
+
+def test_the_run_time_of_a_canary_s_job_counts_for_its_function():
+    router = router_with(share=1.0)
+    router.join_replica(function="add--next")
+    assert capacity(router) == (1, 0)
+    router.submit_call(**JOB)
+    router.now += 1 / 16
+    router.receive(REPLICA_1, Result(id=ID))
+    assert capacity(router) == (1, 3)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.messages import Ack, Busy, Health, Result
+from funker.protocol.messages import Ack, Busy, Error, Health, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.scheduling.prefetch import (
@@ -169,3 +169,19 @@ def test_a_replica_out_of_the_rotation_is_not_refilled_while_it_runs_calls(state
     unhealthy = Health(failures=9, problem="status 500")
     router.receive(REPLICA_1, bye(REPLICA_1, *held) if state == "draining" else unhealthy)
     assert finish(router, 1) == []
+
+
+def test_nothing_is_prefetched_while_a_job_waits_for_its_turn() -> None:
+    router = with_busy_replica()
+    finish(router, 0)
+    router.submit_call(id=IDS[39], keep_ms=60_000)
+    router.advance_with_pings(1, CALLER, replicas=[REPLICA_1])
+    router.receive(REPLICA_1, Result(id=IDS[1], times={"run": 0}))
+    assert router.phase(IDS[6]) == "queued"
+
+
+def test_a_refusal_does_not_show_that_a_replica_makes_progress() -> None:
+    router = with_busy_replica()
+    finish(router, 0)
+    refusal = Error(id=IDS[1], code="bad_request", message="no", retry_safe=True)
+    assert dispatched(router.receive(REPLICA_1, refusal)) == []
