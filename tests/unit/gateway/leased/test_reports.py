@@ -109,3 +109,13 @@ def test_the_output_of_an_unknown_call_is_dropped():
     add(reports, 1)
     (served,) = reports.take(1.0)
     assert LeaseReport.from_json(served.body).calls[0].output == ""
+
+
+def test_output_is_forgotten_once_it_is_reported():
+    reports = Reports()
+    add(reports, 1)
+    reports.add_output(Output(id=call_id(1), text="hi"), "add.1")
+    take(reports, 1.0)
+    add(reports, 1)
+    (served,) = reports.take(1.0)
+    assert LeaseReport.from_json(served.body).calls[0].output == ""

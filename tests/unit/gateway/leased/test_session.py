@@ -533,3 +533,12 @@ def test_an_unanswered_request_needs_ticks_until_it_expires():
     assert not session.is_idle
     tick(session, GRANT_TTL_S)
     assert session.is_idle
+
+
+def test_an_open_connection_needs_ticks_after_its_lease_has_expired():
+    session = with_lease()
+    for _ in range(10):
+        tick(session, GRANT_TTL_S)
+    assert not session.is_idle
+    session.on_disconnected(FIRST, GRANT_TTL_S)
+    assert session.is_idle
