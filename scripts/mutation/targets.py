@@ -53,11 +53,21 @@ AREAS: dict[str, list[Group]] = {
         Group("funker/reconciler/api", "deploy_permissions preview_permissions", ""),
     ],
     "at-most-once": [
-        Group("funker/router/core", "call_state recovery", f"{_ROUTER} simulation/test_router.py"),
+        Group(
+            "funker/router/core",
+            "call_state recovery router state/open_calls state/liveness",
+            f"{_ROUTER} simulation/test_router.py",
+        ),
         Group("funker/router/core", "leases takeover", _ROUTER),
         Group("funker/router/core", "call_leases", f"{_LIMITS} simulation/test_call_leases.py"),
+        Group(
+            "funker/gateway/leased",
+            "session leases",
+            "unit/gateway/leased simulation/test_call_leases.py",
+        ),
         Group("funker/protocol", "retry_policy", _ROUTER),
-        Group("funker/protocol", "call_ledger", _REPLICA),
+        Group("funker/protocol", "call_ledger heartbeat", _REPLICA),
+        Group("funker/service", "builtin_session", "simulation/test_service_in_any_order.py"),
         Group(
             "funker/client/transport",
             "router_session",
@@ -76,7 +86,7 @@ AREAS: dict[str, list[Group]] = {
         Group(
             "funker/router/core",
             "scheduling/scheduler scheduling/prefetch scheduling/load_shedding "
-            "scheduling/job_capacity state/queue state/job_load",
+            "scheduling/job_capacity state/queue state/job_load state/replicas",
             f"{_ROUTER} simulation/test_job_scheduling.py",
         ),
         Group("funker/router/core/scheduling", "deadlocks", "simulation/test_deadlocks.py"),
@@ -85,13 +95,14 @@ AREAS: dict[str, list[Group]] = {
     "rollouts": [
         Group("funker/reconciler/rollout", "judge tracker regression", _ROLLOUTS),
         Group("funker/deploy", "rollout_steps rollback_target", _ROLLOUTS),
-        Group("funker/spec", "rollout", _ROLLOUTS),
+        Group("funker/spec", "rollout canary", _ROLLOUTS),
         Group("funker/router/core/state", "crash_history", ""),
     ],
     "adoption": [
         Group(
             "funker/spec/adoption",
-            "settings labels dependencies traefik/routing traefik/obstacles traefik/priorities",
+            "settings labels dependencies traefik/routing traefik/obstacles traefik/priorities "
+            "traefik/route_copy traefik/provider",
             "unit/spec/adoption",
         ),
         Group("funker/reconciler/adopted", "supervisor drain", "unit/reconciler/adopted"),

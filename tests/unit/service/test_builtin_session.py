@@ -241,3 +241,42 @@ def test_the_wait_for_the_ack_of_a_bye_is_short(function: SessionHarness) -> Non
     assert not function.session.is_done
     function.advance(BYE_ACK_TIMEOUT_S)
     assert function.session.is_done
+
+
+def test_unacknowledged_outcomes_may_be_twice_as_many_as_the_slots(
+    function: SessionHarness,
+) -> None:
+    states = []
+    for first in (0, 2):
+        ids = [f"{number:032x}" for number in (first, first + 1)]
+        assert all(isinstance(function.receive(a_call(id))[0], StartHandler) for id in ids)
+        for id in ids:
+            assert function.finish_call(Result(id=id)) == [Result(id=id, replica="here")]
+        states += [pong.state for pong in function.receive(Ping(number=1))]
+    assert states == ["idle", "busy"]
+    assert function.receive(a_call()) == [Busy(id=ID, session=SESSION)]
+
+
+def test_an_unknown_call_is_not_cancelled_and_an_open_session_is_not_done(
+    function: SessionHarness,
+) -> None:
+    assert (function.receive(Cancel(id=ID)), function.session.is_done) == ([], False)
+
+
+def test_accept_and_the_end_of_the_wait_for_bye_s_ack_are_not_early(
+    function: SessionHarness,
+) -> None:
+    function.receive(a_call())
+    assert function.session.due() == function.now + ACCEPT_DELAY_S
+    function.finish_call()
+    function.receive(Ack(id=ID))
+    function.session.close(function.now)
+    assert function.session.due() == function.now + BYE_ACK_TIMEOUT_S
+    assert function.connect() == [Ping(number=0)], "the next router needn't learn of it"
+
+
+@pytest.mark.parametrize("loss", ["disconnected", "timed_out"])
+def test_nothing_is_sent_or_due_without_a_connection(function: SessionHarness, loss: str) -> None:
+    getattr(function.session, loss)()
+    assert function.receive(Pong(number=0, epoch="one", known=False)) == []
+    assert function.session.due() == float("inf")

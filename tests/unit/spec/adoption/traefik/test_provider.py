@@ -59,3 +59,34 @@ def test_the_document_is_the_same_in_any_order_and_after_a_json_round_trip():
 
 def test_the_empty_document_has_no_sections():
     assert document() == {}
+
+
+def test_chains_and_error_pages_refer_to_their_copies():
+    routes = {
+        "routers": {},
+        "middlewares": {
+            "all": {"chain": {"middlewares": ["oops", "login@file"]}},
+            "oops": {"errors": {"status": ["500"], "service": "pages"}},
+            "bare": {"errors": {"status": ["500"]}},
+        },
+        "services": {"pages": {"name": "shop_pages", "port": 81, "passHostHeader": False}},
+    }
+    http = document(ProvidedService("wiki", 80, routes, "signed"))["http"]
+    assert http["middlewares"]["wiki.all"] == {
+        "chain": {"middlewares": ["wiki.oops", "login@file"]}
+    }
+    assert http["middlewares"]["wiki.oops"] == {
+        "errors": {"status": ["500"], "service": "wiki.pages"}
+    }
+    assert http["middlewares"]["wiki.bare"] == routes["middlewares"]["bare"]
+    assert [
+        http["services"][name]["loadBalancer"] for name in ("wiki.pages", "wiki.funker.tasks")
+    ] == [
+        {"servers": [{"url": "http://tasks.shop_pages:81"}], "passHostHeader": False},
+        {"servers": [{"url": "http://tasks.wiki:80"}], "passHostHeader": True},
+    ]
+
+
+def test_traefik_checks_the_gateway_every_two_seconds():
+    balancer = document(provided("wiki"))["http"]["services"]["funker-gateway"]["loadBalancer"]
+    assert balancer["healthCheck"] == {"path": "/up", "interval": "2s", "timeout": "1900ms"}

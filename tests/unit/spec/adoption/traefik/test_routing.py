@@ -386,3 +386,60 @@ def test_only_services_that_both_lead_to_the_gateway_may_share_a_traefik_service
 def test_a_service_that_is_no_plain_http_load_balancer_is_not_copied(wiki, obstacle):
     result = routing(wiki)
     assert (result.routes, obstacle in str(result.obstacles[0])) == (None, True)
+
+
+ERROR_PAGES = (
+    "routers.wiki.middlewares=oops",
+    "middlewares.oops.errors.status=500",
+    "middlewares.oops.errors.service=pages",
+)
+PAGES = "services.pages.loadbalancer"
+
+
+def test_the_load_balancer_of_error_pages_is_rebuilt():
+    routes = routing(
+        adopted("wiki", *ERROR_PAGES), shop_pages=plain("pages", f"{PAGES}.passhostheader=false")
+    ).routes
+    assert routes["middlewares"]["oops"]["errors"]["service"] == "pages"
+    assert routes["services"] == {
+        "pages": {"name": "shop_pages", "port": 80, "passHostHeader": False}
+    }
+
+
+@pytest.mark.parametrize(
+    "others",
+    [
+        {"pages": plain("pages", f"{PAGES}.sticky.cookie=true")},
+        {"pages": plain("pages", f"{PAGES}.serverstransport=tls@file")},
+        {"pages": plain("pages", f"{PAGES}.server.scheme=https")},
+        {"pages": plain("pages", "services.pages.middlewares=zip@file")},
+        {"pages": labels(f"{PAGES}.server.url=http://pages")},
+        {"pages": plain("pages"), "twin": labels(f"{PAGES}.server.port=80")},
+    ],
+    ids=["sticky", "transport", "https", "middlewares", "no port", "two services"],
+)
+def test_only_a_plain_load_balancer_of_one_service_is_rebuilt(others):
+    result = routing(adopted("wiki", *ERROR_PAGES), **others)
+    assert_findings(result.obstacles, "Funker can't copy the Traefik service pages")
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        (ERROR_PAGES, "as in pages@file"),
+        (ERROR_PAGES[:2], ""),
+        ([USES_AUTH], "as in auth@file"),
+        ([USES_AUTH, "middlewares.auth.basicauth.usersfile=/users"], ""),
+        (["routers.a@b.rule=Host(`a`)"], "contains @"),
+        (
+            [
+                USES_AUTH,
+                "middlewares.auth.chain.middlewares=a",
+                "middlewares.a.chain.middlewares=auth",
+            ],
+            "Remove auth from it",
+        ),
+    ],
+)
+def test_a_reference_that_cannot_be_copied_is_named(lines, expected):
+    assert_findings(routing(adopted("wiki", *lines)).obstacles, expected)
