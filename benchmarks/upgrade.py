@@ -1,9 +1,9 @@
 """`funker up` with a new image under HTTP load, on a private swarm of three nodes. Needs root.
 
-The swarm starts with the previous release, a web app and a function. Then three upgrades follow:
+The swarm starts with the newest release, a web app and a function. Then three upgrades follow:
 
-1. the previous release's own `up`, to another image of that release, for comparison;
-2. this clone's `up`, from the previous release. The web app still has the old runtime;
+1. the newest release's own `up`, to another image of that release, for comparison;
+2. this clone's `up`, from the newest release. The web app still has the old runtime;
 3. this clone's `up` to another image of this clone, after `funker rebuild`.
 
 The web app and the function get 10 requests per second each, and `/healthz` gets 20, which show
@@ -27,7 +27,7 @@ import docker
 from benchmarks.report import Report, Target, at_most, main
 from tests.cluster import new_lab
 from tests.http_load import under_load
-from tests.releases import PREVIOUS, ROOT, funker, unpacked
+from tests.releases import NEWEST, RELEASES, ROOT, funker, unpacked
 from tests.running_controller import node_addresses, nodes_of, other_image, write_apps
 
 PORT = 8080
@@ -53,7 +53,7 @@ def measure(report: Report, *, gateways: str) -> None:
         environ = {**inherited, **cluster.env, "FUNKER_BACKEND": "swarm"}
         release = Path(directory) / "release"
         release.mkdir()
-        old = functools.partial(funker, unpacked(PREVIOUS, release), environ)
+        old = functools.partial(funker, unpacked(RELEASES[NEWEST], release), environ)
         new = functools.partial(funker, ROOT, environ)
         old("up", "--registry", cluster.registry, "--http", str(PORT), "--gateways", gateways)
         for command in write_apps(Path(directory)):
@@ -61,8 +61,8 @@ def measure(report: Report, *, gateways: str) -> None:
         target = CLOSED_TARGETS[gateways]
 
         image = other_image(manager, cluster.registry)
-        upgrade(report, f"`up` of {PREVIOUS}", manager, lambda: old("up", "--image", image), None)
-        upgrade(report, f"from {PREVIOUS}", manager, lambda: new("up"), target)
+        upgrade(report, f"`up` of {NEWEST}", manager, lambda: old("up", "--image", image), None)
+        upgrade(report, f"from {NEWEST}", manager, lambda: new("up"), target)
         new("rebuild", "--all")
         image = other_image(manager, cluster.registry)
         upgrade(report, "from this release", manager, lambda: new("up", "--image", image), target)

@@ -1,7 +1,7 @@
 """Measures a web app behind Funker, compared with the same app behind other proxies and none.
 
 requests    per second, with wrk, over 16 and 64 connections; and the proxy's CPU time per request
-releases    the CPU time of the whole controller per request, beside that of the previous release
+releases    the CPU time of the whole controller per request, beside that of the newest release
 files       a download and an upload of 1 GiB, and the gateway's memory usage during them
 WebSocket   the round-trip time of a message to the app
 
@@ -45,7 +45,7 @@ from benchmarks.rig.processes import free_port, responds, running
 from benchmarks.rig.swarm import APP, PROGRAMS
 from benchmarks.rivals import installed, traefik
 from benchmarks.streams import peak, tree
-from tests.releases import PREVIOUS, ROOT, funker, unpacked
+from tests.releases import NEWEST, RELEASES, ROOT, funker, unpacked
 
 CONNECTIONS = (16, 64)
 #: Seconds of each load. Short turns, because other work on the machine comes and goes.
@@ -62,8 +62,8 @@ CADDY = "Caddy"
 TRAEFIK = "Traefik"
 #: Targets with 16 connections: ratios to other proxies' requests per second, by backend.
 MIN_RATE_RATIOS = {"local": {TRAEFIK: 0.9, WATCHDOG: 1.3}, "swarm": {WATCHDOG: 1.0}}
-#: Target: a multiple of the previous release's CPU time for a request.
-OF_PREVIOUS_RELEASE = 1.05
+#: Target: a multiple of the newest release's CPU time for a request.
+OF_NEWEST_RELEASE = 1.05
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
 WRK_BUSY = 0.8
 #: Targets, as ratios to the app without a proxy: a file's speed, and a message's round trip. The
@@ -116,7 +116,7 @@ def measure(report: Report, *, backend: str, turns: int, mebibytes: int) -> None
     if backend == "swarm":
         on_swarm(report, turns)
     else:
-        beside_previous_release(report, turns)
+        beside_newest_release(report, turns)
         locally(report, turns, mebibytes)
 
 
@@ -189,11 +189,11 @@ def locally(report: Report, turns: int, mebibytes: int) -> None:
         messages(report, routes, turns)
 
 
-def beside_previous_release(report: Report, turns: int) -> None:
+def beside_newest_release(report: Report, turns: int) -> None:
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fk-")))
         (directory / "release").mkdir()
-        sources = {PREVIOUS: unpacked(PREVIOUS, directory / "release"), OURS: ROOT}
+        sources = {NEWEST: unpacked(RELEASES[NEWEST], directory / "release"), OURS: ROOT}
         routes = {
             name: stack.enter_context(controller(source, directory / name))
             for name, source in sources.items()
@@ -206,14 +206,14 @@ def beside_previous_release(report: Report, turns: int) -> None:
                 rate = json.loads(subprocess.check_output(load))["rate"]
                 time.sleep(SETTLE_S)
                 costs[name].append((cpu_us(route) - before) / (rate * RELEASE_SECONDS))
-    floor = percentile(costs[PREVIOUS][1:], 50)  # the first turn fills caches
+    floor = percentile(costs[NEWEST][1:], 50)  # the first turn fills caches
     report.add(
         "16 connections: CPU time of the whole controller for a request",
         percentile(costs[OURS][1:], 50),
         "µs",
         floor=floor,
-        floor_is=f"release {PREVIOUS}",
-        target=at_most(OF_PREVIOUS_RELEASE * floor, f"{OF_PREVIOUS_RELEASE:g} of it"),
+        floor_is=f"release {NEWEST}",
+        target=at_most(OF_NEWEST_RELEASE * floor, f"{OF_NEWEST_RELEASE:g} of it"),
     )
 
 

@@ -20,22 +20,26 @@ RELEASES = {
     "0.2.0-4": "711148d",
     "0.2.0-5": "18e26e0",
 }
-#: The first release has no jobs, no projects and no gateway.
-FIRST = RELEASES["0.1.0-1"]
-#: Releases that have jobs, but no workflows.
-WITHOUT_WORKFLOWS = (RELEASES["0.1.0-2"], RELEASES["0.2.0-1"], RELEASES["0.2.0-2"])
-#: The release before the latest. The benchmarks compare with it, and upgrade from it.
-PREVIOUS = RELEASES["0.2.0-3"]
+#: The names of the releases that upgrades start from. The benchmarks compare with the newest.
+OLDEST, *_, NEWEST = RELEASES
+#: The last release whose router needs a connection for each built-in function.
+WITHOUT_CHANNELS = RELEASES["0.2.0-3"]
 #: The last release whose reconciler keeps the state of rollouts only in memory.
 WITHOUT_ROLLOUT_RECORDS = RELEASES["0.2.0-4"]
 #: Releases whose routers and replicas support neither streams nor large bodies.
 WITHOUT_STREAMS = (RELEASES["0.1.0-2"],)
 
 
-def unpacked(release: str, directory: Path) -> Path:
-    """Unpack a release from this clone's history into a directory, and return the directory."""
+def since(first: str) -> list[str]:
+    """Return the names of this release and of all later ones."""
+    names = [*RELEASES]
+    return names[names.index(first) :]
+
+
+def unpacked(commit: str, directory: Path) -> Path:
+    """Unpack a commit from this clone's history into a directory, and return the directory."""
     packed = subprocess.run(
-        ["git", "-C", ROOT, "archive", release], capture_output=True, check=False
+        ["git", "-C", ROOT, "archive", commit], capture_output=True, check=False
     )
     if packed.returncode:
         pytest.skip(f"this clone has no history: {packed.stderr.decode().strip()}")

@@ -15,7 +15,8 @@ import psycopg
 import pytest
 
 from tests.command_line import FUNKER, Funker
-from tests.journeys.test_upgrade import machine, run_release, swarm, write_handler
+from tests.journeys.installed_release import run_release, write_handler
+from tests.journeys.test_upgrade import machine, swarm
 from tests.journeys.waiting_workflows import ORDER, Order
 from tests.postgres import programs, server
 from tests.releases import WITHOUT_ROLLOUT_RECORDS, unpacked
@@ -58,7 +59,7 @@ def delayed_job(machine, **environ):
     return machine.funker.ok("submit", "remind", "--delay", "1h").stdout.strip()
 
 
-def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, tmp_path):
+def test_workflows_of_an_earlier_release_finish_in_postgresql(machine, database, tmp_path):
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     funker = machine.funker.ok

@@ -1,151 +1,60 @@
-"""Functions, keys, jobs and waiting calls survive an upgrade from an older release."""
+"""What an earlier release has stored, or left running, survives an upgrade to this clone."""
 
 from __future__ import annotations
 
 import contextlib
 import os
-import subprocess
-import sys
-import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 import docker
 import pytest
 
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.jobs.db import schema
+from funker.jobs.queue.store import Store
 from funker.spec.canary import weight_of
 from tests.cluster import another_lab
-from tests.command_line import COMMAND_TIMEOUT_S, Finished, Funker
+from tests.command_line import COMMAND_TIMEOUT_S
 from tests.integration.local.conftest import Machine, TemporaryMachine
+from tests.journeys import upgraded_state as state
 from tests.journeys.access import App
-from tests.journeys.waiting_workflows import ORDER, Order
-from tests.ports import free_port
-from tests.releases import FIRST, PREVIOUS, WITHOUT_ROLLOUT_RECORDS, WITHOUT_WORKFLOWS, unpacked
-from tests.waiting import WAIT_TIMEOUT_S, until
-
-SOURCE = """
-import os
-def handle(x=1):
-    return f"{os.environ['GREETING']} {x}"
-"""
-WITH_STEPS = """
-import time, funker
-def handle(nap):
-    charged_at = funker.step("charge", time.time)
-    if nap:
-        funker.sleep(nap)
-    return [charged_at, funker.wait_for("approval", within="1h")]
-"""
-
-
-@pytest.fixture(
-    params=[
-        *(pytest.param(old, marks=pytest.mark.release) for old in WITHOUT_WORKFLOWS[:-1]),
-        WITHOUT_WORKFLOWS[-1],
-    ]
+from tests.journeys.installed_release import (
+    LocalInstallation,
+    SwarmInstallation,
+    finish,
+    run_release,
+    start_python,
 )
-def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    return unpacked(request.param, tmp_path)
+from tests.ports import free_port
+from tests.releases import NEWEST, OLDEST, RELEASES, WITHOUT_ROLLOUT_RECORDS, since, unpacked
+from tests.waiting import until
+
+BOTH, LOCAL, SWARM = ("local", "swarm"), ("local",), ("swarm",)
+#: Each kind of state, the first release that has it, and its backends. They are created in this
+#: order, and checked in reverse. Those that wait for only a short time come last.
+STATES = [
+    (state.sleeping_adopted_service, "0.2.0-5", SWARM),
+    (state.function, "0.1.0-1", BOTH),
+    (state.key, "0.1.0-2", BOTH),
+    (state.finished_and_distant_jobs, "0.1.0-2", BOTH),
+    (state.earlier_version, "0.2.0-1", BOTH),
+    (state.workflow_with_children, "0.2.0-4", BOTH),
+    (state.workflows_on_both_sides_of_a_patch, "0.2.0-5", BOTH),
+    (state.canary, "0.2.0-4", BOTH),
+    (state.schedule, "0.1.0-2", BOTH),
+    (state.workflows_between_steps, "0.2.0-3", BOTH),
+    (state.delayed_job, "0.1.0-2", BOTH),
+    (state.queued_call, "0.1.0-2", LOCAL),
+]
 
 
 @pytest.fixture
 def machine() -> Iterator[Machine]:
     with TemporaryMachine() as machine:
         yield machine
-
-
-def python_path(release: Path) -> str:
-    return f"{release}:{release}/runtime/python"
-
-
-def run_release(release: Path, environ: Mapping[str, str], *words: str | Path) -> Finished:
-    """Run a command of an old release."""
-    done = subprocess.run(
-        [sys.executable, "-m", "funker.cli.main", *map(str, words)],
-        cwd=release,
-        env={**environ, "PYTHONPATH": python_path(release)},
-        capture_output=True,
-        timeout=COMMAND_TIMEOUT_S,
-        check=False,
-    )
-    out, err = done.stdout.decode(), done.stderr.decode()
-    assert done.returncode == 0, err
-    return Finished(done.returncode, out, err, done.stdout)
-
-
-def test_functions_keys_jobs_and_calls_survive_an_upgrade(release: Path, machine: Machine) -> None:
-    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(run_release, release, environ)
-    before("up")
-    flags = ("--isolation", "process", "-e", "GREETING=hello", "--min", "0", "--schedule", "@daily")
-    before("deploy", machine.write(SOURCE, "greet"), *flags)
-    before("keys", "create", "ann", "--call", "greet")
-    done = before("submit", "greet", "x=2").stdout.strip()
-    assert before("jobs", "result", done).stdout == "hello 2"
-    later = before("submit", "greet", "x=3", "--delay", "1h").stdout.strip()
-
-    before("deploy", machine.write(SOURCE, "late"), "-e", "GREETING=at last")
-    before("scale", "late", "0")
-    with subprocess.Popen(
-        [sys.executable, "-c", "import funker; print(funker.call('late', x=5))"],
-        cwd=release,
-        env={**environ, "PYTHONPATH": python_path(release)},
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as program:
-        machine.until_queued("late")
-        # The old controller still runs, as in any upgrade.
-        machine.funker.ok("--backend", "local", "up", "--http", "off")
-        machine.funker.ok("scale", "late", "1")
-        assert program.communicate(timeout=WAIT_TIMEOUT_S) == ("at last 5\n", None)
-    assert machine.call("greet", x=4) == "hello 4"
-    assert machine.funker.ok("jobs", "result", done).stdout == "hello 2"
-    (waiting,) = machine.funker.ok("jobs", "ls", "--state", "waiting", "--json").json
-    assert waiting["id"] == later
-    assert machine.backend.find("greet").spec.triggers.schedule == "@daily"
-    assert "ann" in [key["name"] for key in machine.funker.ok("keys", "ls", "--json").json]
-
-    store = next(machine.root.rglob("jobs.db"))
-    program = f"from funker.jobs.store import Store; Store({str(store)!r})"
-    older = subprocess.run(
-        [sys.executable, "-c", program], cwd=release, capture_output=True, text=True, check=False
-    )
-    assert "version 3" in older.stderr
-
-
-def test_jobs_that_wait_between_steps_survive_an_upgrade(machine: Machine, tmp_path: Path) -> None:
-    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(run_release, unpacked(PREVIOUS, tmp_path), environ)
-    before("up")
-    before("deploy", machine.write(WITH_STEPS, "order"), "--isolation", "process")
-    waiting, sleeping = (before("submit", "order", f"nap={s}").stdout.strip() for s in (0, 15))
-    until(lambda: "approval" in before("jobs", "steps", waiting).stdout, "the wait")
-    until(lambda: "sleep" in before("jobs", "steps", sleeping).stdout, "the sleep")
-    charged_by = time.time()
-
-    machine.funker.ok("--backend", "local", "up", "--http", "off")
-
-    for job in (waiting, sleeping):
-        machine.funker.ok("jobs", "answer", job, "approval", '{"by": "ann"}')
-        charged_at, approval = machine.funker.ok("jobs", "result", job).json
-        assert charged_at < charged_by, "the step ran again"
-        assert approval == {"by": "ann"}
-
-
-def test_workflows_that_wait_for_children_survive_an_upgrade(
-    machine: Machine, tmp_path: Path
-) -> None:
-    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
-    before("up")
-    before("deploy", machine.write(ORDER, "order"), "--isolation", "process")
-    order = Order(before)
-
-    machine.funker.ok("--backend", "local", "up", "--http", "off")
-
-    order.finish(machine.funker.ok)
 
 
 @pytest.fixture
@@ -160,76 +69,52 @@ def swarm() -> Iterator[Mapping[str, str]]:
         yield {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
 
 
-def write_handler(handler: str, directory: Path) -> Path:
-    directory.mkdir()
-    (directory / "handler.py").write_text(handler)
-    return directory
+@pytest.fixture
+def site(request: pytest.FixtureRequest, backend: str, release: str, tmp_path: Path):
+    """The release with a running controller, on the backend."""
+    if backend == "local":
+        yield LocalInstallation(release, request.getfixturevalue("machine"), tmp_path)
+        return
+    environ = request.getfixturevalue("swarm")
+    with contextlib.closing(Engine(Endpoint(environ["DOCKER_HOST"]))) as engine:
+        yield SwarmInstallation(release, environ, engine, tmp_path)
 
 
-@pytest.mark.swarm
-def test_a_swarm_s_job_that_waits_between_steps_survives_an_upgrade(
-    swarm: Mapping[str, str], tmp_path: Path
-) -> None:
-    before, funker = partial(run_release, unpacked(PREVIOUS, tmp_path), swarm), Funker(swarm)
-    before("up")
-    before("deploy", write_handler(WITH_STEPS, tmp_path / "order"), "--isolation", "process")
-    job = before("submit", "order", "nap=0").stdout.strip()
-    until(lambda: "approval" in before("jobs", "steps", job).stdout, "the wait")
-    charged_by = time.time()
-
-    assert "updated the service funker_jobs" in funker.ok("up").stdout
-
-    funker.ok("jobs", "answer", job, "approval", '{"by": "ann"}')
-    charged_at, approval = funker.ok("jobs", "result", job).json
-    assert charged_at < charged_by, "the step ran again"
-    assert approval == {"by": "ann"}
+def on_swarm(release: str):
+    return pytest.param("swarm", release, marks=[pytest.mark.swarm, pytest.mark.nodes])
 
 
-@pytest.mark.release
-@pytest.mark.swarm
-@pytest.mark.parametrize("commit", [FIRST, *WITHOUT_WORKFLOWS])
-def test_a_swarm_s_functions_and_jobs_survive_an_upgrade(
-    commit: str, swarm: Mapping[str, str], tmp_path: Path
-) -> None:
-    before, funker = partial(run_release, unpacked(commit, tmp_path), swarm), Funker(swarm)
-    before("up")
-    source = write_handler(SOURCE, tmp_path / "greet")
-    before("deploy", source, "--isolation", "process", "-e", "GREETING=hello")
-    waiting = [
-        before("submit", "greet", f"x={number}", "--delay", "90s").stdout.strip()
-        for number in range(3 if commit != FIRST else 0)  # the first release has no jobs
-    ]
-    funker.ok("up")
-    assert funker.ok("call", "greet", "x=5").stdout == "hello 5"
-    for number, job in enumerate(waiting):
-        assert funker.ok("jobs", "result", job).stdout == f"hello {number}"
+@pytest.mark.promise("upgrade")
+@pytest.mark.parametrize(("backend", "release"), [("local", NEWEST), on_swarm(NEWEST)])
+def test_a_function_a_key_and_a_waiting_job_survive_an_upgrade(site) -> None:
+    with state.function(site), state.key(site), state.delayed_job(site):
+        site.upgrade()
 
 
-def start_canary(funker, machine, stack):
-    """Deploy `greet`, and start a canary whose command keeps running. Return that command."""
-    source = machine.write(SOURCE, "greet")
-    funker("deploy", source, "--isolation", "none", "-e", "GREETING=old")
-    words = ("deploy", source, "--isolation", "none", "-e", "GREETING=new", "--canary", "90%")
-    command = stack.enter_context(ThreadPoolExecutor(1)).submit(funker, *words)
-    functions = machine.backend.functions
-    until(lambda: any(weight_of(item.labels) and item.running for item in functions()), "a canary")
-    return command
-
-
-def test_a_canary_started_by_the_last_release_is_promoted_after_an_upgrade(
-    machine: Machine, tmp_path: Path
-) -> None:
-    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
-    before = partial(run_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
-    before("up")
+@pytest.mark.parametrize(
+    ("backend", "release"),
+    [*(("local", release) for release in RELEASES), on_swarm(OLDEST), on_swarm(NEWEST)],
+)
+def test_all_state_of_a_release_survives_an_upgrade(site, backend: str, release: str) -> None:
     with contextlib.ExitStack() as stack:
-        command = start_canary(before, machine, stack)
-        machine.funker.ok("--backend", "local", "up", "--http", "off")
-        until(lambda: [machine.call("greet") for _ in range(10)] and command.done(), "a decision")
-    assert "promoted: 0 of" in command.result().stderr
-    assert [*machine.backend.deployed()] == ["greet"]
-    assert [version.number for version in machine.backend.versions("greet")] == [2, 1]
-    assert machine.call("greet") == "new 1"
+        for kind, first, backends in STATES:
+            if release in since(first) and backend in backends:
+                stack.enter_context(kind(site))
+        site.upgrade()
+
+
+@pytest.mark.parametrize("release", ["0.1.0-2", "0.2.0-1", "0.2.0-2"])
+def test_a_release_without_workflows_refuses_its_job_store_after_an_upgrade(
+    release: str, tmp_path: Path
+) -> None:
+    source, store = unpacked(RELEASES[release], tmp_path), str(tmp_path / "jobs.db")
+    opens_store = ("-c", f"from funker.jobs.store import Store; Store({store!r})")
+    finish(start_python(source, os.environ, *opens_store))
+
+    Store(store).close()
+
+    with pytest.raises(AssertionError, match=f"version {schema.VERSION}"):
+        finish(start_python(source, os.environ, *opens_store))
 
 
 def test_commands_work_with_a_controller_that_stores_no_rollouts(
@@ -238,8 +123,12 @@ def test_commands_work_with_a_controller_that_stores_no_rollouts(
     port = free_port()
     environ = {**machine.environ, "FUNKER_BACKEND": "local"}
     run_release(unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ, "up", "--http", str(port))
-    with contextlib.ExitStack() as stack:
-        command = start_canary(machine.funker.ok, machine, stack)
+    deploy = ("deploy", machine.write(state.GREET, "greet"), "--isolation", "none", "-e")
+    machine.funker.ok(*deploy, "GREETING=old")
+    with ThreadPoolExecutor(1) as thread:
+        command = thread.submit(machine.funker.ok, *deploy, "GREETING=new", "--canary", "90%")
+        functions = machine.backend.functions
+        until(lambda: any(weight_of(f.labels) and f.running for f in functions()), "a canary")
         until(lambda: [machine.call("greet") for _ in range(10)] and command.done(), "a decision")
     assert "promoted: 0 of" in command.result().stderr
 

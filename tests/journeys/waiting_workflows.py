@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 
 from tests.waiting import until
@@ -47,4 +46,4 @@ class Order:
 
 
 def _activities(funker):
-    return {job["id"]: job["says"] for job in json.loads(funker("jobs", "ls", "--json").stdout)}
+    return {job["id"]: job["says"] for job in funker("jobs", "ls", "order", "--json").json}

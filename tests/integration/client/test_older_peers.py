@@ -15,7 +15,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.protocol.key_files import router_keys
 from funker.protocol.messages import JSON
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
-from tests.releases import PREVIOUS, WITHOUT_STREAMS, unpacked
+from tests.releases import WITHOUT_CHANNELS, WITHOUT_STREAMS, unpacked
 
 COUNT = """
     def handle(to=3):
@@ -78,7 +78,7 @@ def test_an_older_replica_neither_streams_nor_gets_streams(
         funker.function("count")(large)
 
 
-@pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
+@pytest.mark.parametrize("release", [WITHOUT_CHANNELS, None], ids=["older", "current"])
 async def test_built_in_functions_share_a_connection_if_the_router_has_channels(
     router, release, tmp_path_factory
 ):

@@ -78,7 +78,6 @@ def test_functions_of_the_oldest_release_serve_without_their_old_interpreters(ma
     assert function.labels["team"] == "shop"
 
 
-@pytest.mark.release
 def test_a_missing_environment_is_installed_again(running_machine, tmp_path: Path) -> None:
     running_machine.deploy(ADD)
     (manifest,) = running_machine.state.code.glob("*.json")
@@ -87,7 +86,6 @@ def test_a_missing_environment_is_installed_again(running_machine, tmp_path: Pat
     assert [running_machine.call(x=number, y=1) for number in range(3)] == [1, 2, 3]
 
 
-@pytest.mark.release
 def test_a_failed_reinstallation_is_reported(machine) -> None:
     machine.state.create()
     _store(machine, "add", "handler.py", ADD)
@@ -120,13 +118,7 @@ def test_unknown_stored_fields_survive_scale_and_deploy(running_machine) -> None
     assert (stored["spec"]["timeout"], stored["funker"] != "99.1") == (7, True)
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [
-        pytest.param({"format": 99}, marks=pytest.mark.release),
-        {"spec": {"isolation": "unheard-of"}},
-    ],
-)
+@pytest.mark.parametrize("fields", [{"format": 99}, {"spec": {"isolation": "unheard-of"}}])
 def test_a_function_of_a_later_release_stays_and_names_the_release(
     running_machine, fields: dict[str, Any]
 ) -> None:
@@ -157,7 +149,6 @@ def test_a_function_of_a_later_release_stays_and_names_the_release(
     assert not (running_machine.state.functions / "add.json").exists()
 
 
-@pytest.mark.release
 def test_a_snapshot_of_a_later_release_names_the_release(running_machine) -> None:
     running_machine.deploy(ADD)
     (manifest,) = running_machine.state.code.glob("*.json")

@@ -33,7 +33,7 @@ from funker.util import process_log
 from tests.deployed import deployed
 from tests.limits import NEVER_S
 from tests.ports import free_port
-from tests.releases import PREVIOUS, unpacked
+from tests.releases import WITHOUT_CHANNELS, unpacked
 from tests.unit.cli.fake_backend import FakeBackend
 from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
@@ -279,7 +279,7 @@ async def test_the_reconciler_sends_all_functions_to_the_router(reconciler_log, 
     assert len(fleet.threads) == 1
 
 
-@pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
+@pytest.mark.parametrize("release", [WITHOUT_CHANNELS, None], ids=["older", "current"])
 async def test_a_watcher_follows_changes_across_a_failover(
     reconciler_log, router, fleet, release, tmp_path_factory
 ):
