@@ -21,7 +21,7 @@ def provide(node: Node) -> None:
     if node.number != first.number:
         api.copy_image(BASE_IMAGE, first.socket, node.socket)
         return
-    repository, tag = BASE_IMAGE.split(":")
+    repository, tag = BASE_IMAGE.rsplit(":", 1)
     with node.lab.release.image.open("rb") as tar:
         response = api.request(
             node.socket,

@@ -34,6 +34,9 @@ LAST_LINES = 60
 SOCKET = "/var/run/docker.sock"
 #: Bytes for a node's images and containers. The file is sparse and grows with them.
 DATA_SIZE = 40 << 30
+#: The engines' proxy is a closed port, so they reach no registry outside the lab, and no test
+#: depends on one. Containers don't inherit it, so apt and pip work in builds.
+CLOSED_PROXY = "http://127.0.0.1:3"
 
 # Runs in the engine's own mount namespace, so that the engine's mounts disappear with the engine.
 # /run is separate, because engines keep locks and plugin sockets there. /usr comes from the lab's
@@ -237,6 +240,9 @@ def _launch(node: Node) -> None:
         "NODE_NAME": node.name,
         "NODE_PROGRAMS": str(node.lab.release.programs),
     }
+    if not os.environ.get("FUNKER_LAB_ONLINE"):
+        # The loopback is always exempt.
+        environment |= {"HTTPS_PROXY": CLOSED_PROXY, "NO_PROXY": node.lab.subnet}
     with node.log.open("wb") as log:
         engine = subprocess.Popen(
             [*enter, *unshare, "sh", "-c", START, "sh", *_options(node)],

@@ -23,7 +23,8 @@ DEFAULT_DIRECTORY = Path("/var/lib/funker-lab")
 PACKAGES_RECORD = DEFAULT_DIRECTORY / "installed-packages"
 LOCK = Path("/run/lock/funker-lab.lock")
 REGISTRY_PORT = 5000
-BASE_IMAGE = "funker-lab/base:latest"
+#: Its registry is a closed port. For a name without one, Swarm and Funker would ask Docker Hub.
+BASE_IMAGE = "127.0.0.1:9/lab-base:latest"
 #: Characters. A Unix socket's path has at most 107 bytes, and containerd's sockets add 60 to this
 #: directory.
 MAX_DIRECTORY_LENGTH = 45

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import docker
 import pytest
+from private_engine.state import BASE_IMAGE
 from suite_runner import leftovers
 
 from tests.cluster import require_lab
@@ -91,7 +92,7 @@ def test_a_lab_leaves_the_machine_as_it_was_even_after_its_engine_crashed(
     assert lab.state == state, "a second `up` has changed a healthy lab"
     slot = state["slot"]
     client = lab.client()
-    container = client.containers.run("funker-lab/base", ["sleep", "1000"], detach=True)
+    container = client.containers.run(BASE_IMAGE, ["sleep", "1000"], detach=True)
     client.close()
     assert traces(slot)
 
