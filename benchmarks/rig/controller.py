@@ -17,6 +17,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.images import controller_image
 from funker.protocol.key_files import ROUTER_NAME
+from tests.image_names import local_image
 from tests.releases import ROOT
 
 #: The module of the router's process.
@@ -25,7 +26,7 @@ PORT = 5571
 #: The user that runs functions in containers.
 UID = 10001
 COMPILED_DOCKERFILE = "scripts/compiled.Dockerfile"
-COMPILED_IMAGE = "funker-bench-controller:compiled"
+COMPILED_IMAGE = local_image("compiled-controller")
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,7 @@ import pytest
 from funker.backends.local.backend import Local
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.protocol.status import FunctionStatus, RouterStatus
+from tests.image_names import local_image
 from tests.journeys.conftest import LocalPlatform, Platform
 from tests.journeys.website import Website
 from tests.ports import free_port
@@ -86,7 +87,7 @@ class SwarmHosting:
 
     def deploy_arguments(self, source: Path, app: str, ledger: Path) -> tuple[str, ...]:
         base = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
-        tag = f"websites/{source.name}:1"  # deploys may run side by side
+        tag = local_image(source.name)  # deploys may run side by side
         self._docker.images.build(path=str(source), tag=tag, buildargs={"BASE": base}, rm=True)
         user = ("--user", "root") if app == "nginx" else ()
         return (

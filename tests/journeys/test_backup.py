@@ -22,6 +22,7 @@ import pytest
 
 from tests.cluster import Cluster, another_lab
 from tests.command_line import Finished, Funker
+from tests.image_names import local_image
 from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.notification_servers import address_for_containers, webhook
 from tests.ports import free_port
@@ -247,8 +248,8 @@ def caddy_image(manager: docker.DockerClient) -> str:
         header.size = len(text)
         tar.addfile(header, io.BytesIO(text))
     context.seek(0)
-    manager.images.build(fileobj=context, custom_context=True, tag="test/caddy:1", rm=True)
-    return "test/caddy:1"
+    manager.images.build(fileobj=context, custom_context=True, tag=local_image("caddy"), rm=True)
+    return local_image("caddy")
 
 
 def remove_containers(manager: docker.DockerClient) -> int:
@@ -321,12 +322,12 @@ def test_a_backup_of_two_nodes_is_restored_on_nodes_with_other_addresses(
         installation.variables = {"FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
         lost, lost_cluster, lost_manager = old.enter_context(swarm(engine, nodes=2))
         assert lost.host != installation.host
-        shared_images.copy(["test/registry:1"], manager, lost_manager)
+        shared_images.copy([local_image("registry")], manager, lost_manager)
         share(caddy_image(lost_manager), lost_cluster, lost_manager)
         # The manager has neither the jobs nor the certificates.
         variables = {
-            "FUNKER_REGISTRY_IMAGE": "test/registry:1",
-            "FUNKER_CADDY_IMAGE": "test/caddy:1",
+            "FUNKER_REGISTRY_IMAGE": local_image("registry"),
+            "FUNKER_CADDY_IMAGE": local_image("caddy"),
             "FUNKER_JOBS_PLACEMENT": "node.hostname==node2",
             "FUNKER_CADDY_PLACEMENT": "node.hostname==node2",
         }

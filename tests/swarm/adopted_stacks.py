@@ -29,12 +29,13 @@ import requests
 from docker.models.containers import Container
 
 from tests.command_line import Funker
+from tests.image_names import local_image
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 PROGRAMS = Path(__file__).parent / "programs/adopted"
 TRAEFIK = "traefik=3.7.1"
 #: Debian's servers. Only the second node has this image.
-SERVERS_IMAGE = "funker-lab/servers"
+SERVERS_IMAGE = local_image("servers")
 #: The network of the proxies, and the config with `app.py`.
 PROXY_NETWORK, APP_CONFIG = "proxy", "app.py"
 #: The user `ada` with the password `secret`, as `htpasswd` prints it.

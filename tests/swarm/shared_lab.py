@@ -15,6 +15,7 @@ import docker.errors
 from docker import DockerClient
 
 from tests.cluster import Cluster
+from tests.image_names import LOCAL_PREFIX
 from tests.swarm import shared_images
 from tests.waiting import until
 
@@ -85,7 +86,7 @@ class SharedLab:
     def _restore_images(self, node: DockerClient, images: list[str]) -> None:
         # By repository, because containerd's store also lists a digest for each tag.
         kept = [f"{image.rpartition(':')[0]}{separator}" for image in images for separator in ":@"]
-        remove_image_names(node, lambda name: not name.startswith((*kept, "test/")))
+        remove_image_names(node, lambda name: not name.startswith((*kept, LOCAL_PREFIX)))
         if missing := [image for image in images if not node.api.images(image)]:
             shared_images.copy(missing, self._source, node)
 

@@ -15,6 +15,7 @@ from funker.images.builder import Image, build
 from funker.images.errors import BaseImageError, BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import progress_handler
+from tests.image_names import local_image
 
 ROOT = Path(__file__).resolve().parents[2]
 CLASSIC = {"FUNKER_BACKEND": "swarm", "FUNKER_BUILDER": "classic"}
@@ -139,9 +140,9 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
 def test_an_image_s_labels_record_its_base_source_platform_and_handler(
     engine: DockerClient, function, build_here: Build, name: str
 ) -> None:
-    image = build_here(function({"app.py": HANDLER}), handler="app:handle", tag=f"test/{name}:1")
+    image = build_here(function({"app.py": HANDLER}), handler="app:handle", tag=local_image(name))
 
-    attributes = engine.images.get(f"test/{name}:1").attrs
+    attributes = engine.images.get(local_image(name)).attrs
     config = attributes["Config"]
     labels = config["Labels"]
 
@@ -315,7 +316,7 @@ def test_a_base_image_that_cannot_be_pulled_fails_with_a_hint(function, build_he
 def test_the_project_s_image_runs_the_funker_command_unprivileged(
     engine: DockerClient, names: Names
 ) -> None:
-    tag = f"test/{names('command')}:1"
+    tag = local_image(names("command"))
     buildargs = {"BASE": BASE, "COMMIT": "0123456789ab"}
     engine.images.build(path=str(ROOT), buildargs=buildargs, tag=tag, rm=True, forcerm=True)
     for dangling in engine.images.list(filters={"dangling": True}):

@@ -16,6 +16,7 @@ import pytest
 from funker.backends.swarm.relay.process import RELAY_LABEL
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from tests.command_line import FUNKER
+from tests.image_names import local_image
 
 SLEEPER = """\
 import time
@@ -75,9 +76,9 @@ def test_an_image_that_exists_is_deployed_by_its_name(funker, examples, name):
     assert (deployed.json["name"], deployed.json["outcome"]) == (name, "created")
     assert funker.ok("call", name, "x=2", "y=2").stdout == "4\n"
 
-    missing = funker("deploy", "--image", f"funker/{name}:none", name)
+    missing = funker("deploy", "--image", local_image(name), name)
     assert missing.code == 125
-    assert f"no image funker/{name}:none" in missing.stderr
+    assert f"no image {local_image(name)}" in missing.stderr
 
 
 @pytest.mark.parametrize(

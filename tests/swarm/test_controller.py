@@ -18,6 +18,7 @@ from docker.models.containers import Container
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
 from funker.reconciler.rollout.judge import STABLE_AFTER_S
+from tests.image_names import local_image
 from tests.swarm.conftest import task_of
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -242,7 +243,7 @@ def test_ls_counts_busy_and_queued_calls_which_end_when_their_caller_dies(
 def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
     funker, examples: Path, names: Names, caller, docker_command: Callable[..., None]
 ) -> None:
-    image = f"test/{names('add')}:1"
+    image = local_image(names("add"))
     funker.ok("build", examples / "add", "--name", names("add"), "-t", image)
     stack = names("shop")
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=image))
@@ -267,7 +268,7 @@ def test_a_stack_s_version_that_cannot_load_is_rolled_back(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "handler.py").write_text("import nothing_such\n")
-    good, bad, stack = f"test/{names('add')}:1", f"test/{names('bad')}:1", names("shop")
+    good, bad, stack = local_image(names("add")), local_image(names("bad")), names("shop")
     for source, image in ((examples / "add", good), (tmp_path, bad)):
         funker.ok("build", source, "--name", names("add"), "-t", image)
     call = ("call", f"{stack}_add", "x=2", "y=3")
@@ -295,7 +296,7 @@ def test_in_each_of_two_stacks_a_short_name_means_its_own_function(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "handler.py").write_text(SIBLING)
-    image, stacks = f"test/{names('whose')}:1", [names("shop"), names("blog")]
+    image, stacks = local_image(names("whose")), [names("shop"), names("blog")]
     funker.ok("build", tmp_path, "--name", names("whose"), "-t", image)
     for stack in stacks:
         docker_command(

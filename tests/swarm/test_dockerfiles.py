@@ -19,6 +19,7 @@ import pytest
 
 from funker.images import builder
 from tests.certificates import make_certificate
+from tests.image_names import local_image
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -212,7 +213,7 @@ def test_buildkit_and_the_classic_builder_build_a_function_from_a_git_repository
 
 
 def test_an_image_s_only_exposed_port_is_used(engine, funker, names, control_plane):
-    name, image = names("web"), f"test/{names('image')}:1"
+    name, image = names("web"), local_image(names("image"))
     builder.run(engine, dockerfile=f"FROM {BASE}\nUSER 7\nEXPOSE 8000\n{SERVE}\n", tag=image)
     deploy = ["deploy", "--image", image, name, "--public", "--read-only", "--json"]
     assert "a web app on its exposed port, 8000" in funker.ok(*deploy).stderr

@@ -19,6 +19,7 @@ from docker.models.services import Service
 from docker.types import EndpointSpec, NetworkAttachmentConfig, RestartPolicy, SecretReference
 
 from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.image_names import local_image
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 
@@ -167,7 +168,7 @@ def test_node_markdown_uses_its_library(deploy: Callable[..., Example]) -> None:
 def start_redis(engine: DockerClient, name: str, secret: str, network: str) -> Service:
     """Start Debian's Redis as a service on the network."""
     recipe = io.BytesIO(REDIS.encode())
-    image, _ = engine.images.build(fileobj=recipe, tag=f"test/{name}:1", rm=True)
+    image, _ = engine.images.build(fileobj=recipe, tag=local_image(name), rm=True)
     (found,) = engine.secrets.list(filters={"name": secret})
     service: Service = engine.services.create(
         image.id,

@@ -112,7 +112,9 @@ def test_the_admin_api_deploys_an_openfaas_image(
     The engine already has the image, and lists its name without the registry.
     """
     name = names("greet")
-    image = f"docker.io/{watchdog_image(engine, name)}"
+    # Funker asks no registry about a name that begins with `funker/`.
+    engine.api.tag(watchdog_image(engine, name), f"funker/{name}", "1")
+    image = f"docker.io/funker/{name}:1"
     assert admin_api("deploy", config={"name": name, "image": image}) == {
         "name": name,
         "created": True,

@@ -14,6 +14,7 @@ from docker import DockerClient
 
 from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.certificates import make_certificate
+from tests.image_names import local_image
 from tests.journeys import checklist
 from tests.swarm.conftest import Names, task_of
 from tests.swarm.test_control_plane import UNCHANGED, describe_ended_tasks, stack_deploy, tasks
@@ -64,7 +65,7 @@ def caddy(
     directory = tmp_path_factory.mktemp("caddy")
     (directory / "Dockerfile").write_text(DOCKERFILE)
     (directory / "acme.caddyfile").write_text(ACME)
-    tag = f"test/{module_names('caddy')}:1"
+    tag = local_image(module_names("caddy"))
     engine.images.build(path=str(directory), tag=tag, rm=True, forcerm=True)
     return tag
 

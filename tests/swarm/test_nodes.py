@@ -20,6 +20,7 @@ from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
 from funker.spec import FunctionSpec
+from tests.image_names import local_image
 from tests.swarm.temporary_services import lasting_services
 from tests.waiting import until
 
@@ -265,7 +266,7 @@ def registry_image(manager: docker.DockerClient, cluster) -> str:
         'ENTRYPOINT ["docker-registry", "serve", "/settings.yml"]\n'
     )
     created, _ = manager.images.build(
-        fileobj=io.BytesIO(text.encode()), tag="test/registry:1", rm=True, forcerm=True
+        fileobj=io.BytesIO(text.encode()), tag=local_image("registry"), rm=True, forcerm=True
     )
     return str(created.id)
 

@@ -22,6 +22,7 @@ from funker.images.builder import Image
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.registry import PushError, push
 from tests.command_line import Funker
+from tests.image_names import local_image
 from tests.ports import free_port
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
@@ -244,7 +245,7 @@ def registry(engine: DockerClient, names: Names) -> str:
         'CMD ["docker-registry", "serve", "/etc/docker/registry/config.yml"]\n'
     )
     image, _ = engine.images.build(
-        fileobj=io.BytesIO(text.encode()), tag=f"test/{name}:1", rm=True, forcerm=True
+        fileobj=io.BytesIO(text.encode()), tag=local_image(name), rm=True, forcerm=True
     )
     container = engine.containers.run(
         image, name=name, detach=True, ports={"5000/tcp": ("127.0.0.1", 0)}

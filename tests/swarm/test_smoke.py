@@ -17,6 +17,7 @@ from docker import DockerClient
 from funker.images import builder
 from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.command_line import Funker
+from tests.image_names import local_image
 from tests.ports import free_port
 from tests.swarm.conftest import Names
 from tests.waiting import WAIT_TIMEOUT_S, until
@@ -116,7 +117,7 @@ def shop(url: str, module_names: Names) -> str:
 @pytest.fixture(scope="module")
 def deploy_shop(funker: Funker, engine: DockerClient, shop: str) -> tuple[str, ...]:
     """Deploy an image that knows nothing of Funker, and return the command."""
-    base, image = os.environ.get("FUNKER_BASE") or DEFAULT_BASE, f"theirs/{shop}:1"
+    base, image = os.environ.get("FUNKER_BASE") or DEFAULT_BASE, local_image(shop)
     command = json.dumps(["python3", "-c", SERVER])
     builder.run(engine, dockerfile=f"FROM {base}\nCMD {command}", tag=image)
     scaling = ("--min", "0", "--idle", "2s", "--max", "2", "--slots", "1", "--timeout", "5m")

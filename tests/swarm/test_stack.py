@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 import pytest
 from docker import DockerClient
 
+from tests.image_names import local_image
 from tests.swarm.conftest import task_of
 
 #: Seconds from the start of a web app's service to its first response, at most.
@@ -131,7 +132,9 @@ def shop(
     module_names: Names,
 ) -> Shop:
     name, stack = module_names("shop"), examples / "stack"
-    images = {service: f"test/{module_names(service)}:1" for service in ("price", "receipt", "web")}
+    images = {
+        service: local_image(module_names(service)) for service in ("price", "receipt", "web")
+    }
     for service in ("price", "receipt"):
         funker.ok("build", stack / service, "--name", module_names(service), "-t", images[service])
     docker_command("build", "-t", images["web"], stack / "web")
@@ -155,7 +158,7 @@ def build(
     """Build an image from a handler's code, and return the image's name."""
 
     def build(code: str) -> str:
-        source, image = tmp_path_factory.mktemp("price"), f"test/{module_names('price')}:1"
+        source, image = tmp_path_factory.mktemp("price"), local_image(module_names("price"))
         (source / "handler.py").write_text(code)
         funker.ok("build", source, "--name", module_names("price"), "-t", image)
         return image

@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+from tests.image_names import local_image
 from tests.journeys.access import APP, App
 from tests.waiting import until
 
@@ -15,7 +16,7 @@ from tests.waiting import until
 def stack(funker, control_plane, names, docker_command):
     """Yields the app of a stack, and a function that deploys a version of it."""
     name, key = names("shop"), names("key")
-    image = f"test/{name}:1"
+    image = local_image(name)
     funker.ok(
         "build", APP, "--name", name, "--port", "8000", "--command", "python3 app.py", "-t", image
     )

@@ -9,6 +9,7 @@ import pytest
 
 from funker.images import builder, web_image
 from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.image_names import local_image
 from tests.waiting import until
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
@@ -25,7 +26,7 @@ CMD ["8000"]
 
 @pytest.fixture(scope="module")
 def original(engine, module_names):
-    tag = f"theirs/{module_names('web')}:1"
+    tag = local_image(module_names("web"))
     builder.run(engine, dockerfile=DOCKERFILE, tag=tag)
     return tag
 
@@ -37,7 +38,7 @@ def stack(engine, control_plane, names, docker_command):
 
     def deploy(image, labels=None, *, memory="200M", **fields):
         service = {
-            "image": image,
+            "image": engine.images.get(image).id,  # for `funker/NAME`, Swarm would ask Docker Hub
             "networks": ["funker"],
             "secrets": ["funker-client-key"],
             "stop_grace_period": "105s",

@@ -9,6 +9,7 @@ from docker import DockerClient
 
 from funker.images import builder
 from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.image_names import local_image
 from tests.swarm.conftest import Names
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
@@ -40,7 +41,7 @@ def watchdog_image(engine: DockerClient, name: str) -> str:
         f"FROM {BASE}\nCOPY watchdog /usr/bin/fwatchdog\nRUN chmod 755 /usr/bin/fwatchdog\n"
         'ENTRYPOINT []\nCMD ["fwatchdog"]\n'
     )
-    image = f"theirs/{name}:1"
+    image = local_image(name)
     builder.run(engine, dockerfile=dockerfile, extra={"watchdog": WATCHDOG.encode()}, tag=image)
     return image
 

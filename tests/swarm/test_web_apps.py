@@ -14,6 +14,7 @@ from docker import DockerClient
 
 from funker.images import builder, web_image
 from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.image_names import local_image
 from tests.swarm.conftest import Names
 
 if TYPE_CHECKING:
@@ -84,7 +85,7 @@ def image(engine: DockerClient, module_names: Names) -> Callable[[str], str]:
     """Build an image from a Dockerfile, and return its name."""
 
     def build(dockerfile: str) -> str:
-        tag = f"theirs/{module_names('web')}:1"
+        tag = local_image(module_names("web"))
         builder.run(engine, dockerfile=dockerfile, tag=tag)
         return tag
 
