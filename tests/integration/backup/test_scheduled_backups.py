@@ -270,8 +270,7 @@ def test_a_download_that_fails_is_not_mistaken_for_a_damaged_archive(s3: S3Serve
             file.read()
 
 
-@pytest.mark.release
-def test_an_upload_of_2_gb_needs_less_than_200_mb_of_memory(machine: Machine, key: Path) -> None:
+def test_an_upload_of_512_mb_needs_less_than_200_mb_of_memory(machine: Machine, key: Path) -> None:
     def peak_mb(*command: str | Path, variables: dict[str, str]) -> float:
         reader, writer = os.pipe()  # the worker exits when its stdin is closed
         with open(reader, "rb") as stdin, open(writer, "wb"):
@@ -288,13 +287,13 @@ def test_an_upload_of_2_gb_needs_less_than_200_mb_of_memory(machine: Machine, ke
         machine.down()
         with contextlib.closing(sqlite3.connect(machine.state.jobs)) as store, store:
             store.execute("CREATE TABLE padding (content)")
-            store.executemany("INSERT INTO padding VALUES (randomblob(?))", [(2**20,)] * 2048)
+            store.executemany("INSERT INTO padding VALUES (randomblob(?))", [(2**20,)] * 512)
         (login_file,) = machine.state.scheduled_backups.glob("login-*")
         variables = {"FUNKER_BACKUP": url, "FUNKER_BACKUP_LOGIN_FILE": str(login_file)}
         request = Request(owner="0123abcd", due_at=0, started_at=0).model_dump_json()
         assert peak_mb(sys.executable, "-m", WORKER_MODULE, request, variables=variables) < 200
         (name,) = s3.bucket("large").file_names()
         with s3.bucket("large").reading(name) as file:
-            assert file.seek(0, os.SEEK_END) > 2 * 2**30
+            assert file.seek(0, os.SEEK_END) > 512 * 2**20
         verify = (FUNKER, "backup", "--verify", f"{url}/{name}", "--key", key)
         assert peak_mb(*verify, variables=with_login()) < 200

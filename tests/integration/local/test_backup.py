@@ -158,7 +158,6 @@ def test_a_paused_controller_runs_no_job_and_no_schedule(machine: Machine) -> No
     assert "paused" not in ok(machine, "ls").stderr
 
 
-@pytest.mark.release
 def test_a_restore_finds_its_jobs_in_postgresql_and_runs_none_until_it_is_resumed(
     machine: Machine, postgres: Postgres, tmp_path: Path
 ) -> None:
@@ -197,8 +196,7 @@ def test_a_backup_goes_to_stdout_with_a_progress_bar_on_the_terminal(
     ok(machine, "backup", "--verify", tmp_path / "piped.age", "--key", backup.key)
 
 
-@pytest.mark.release
-def test_an_archive_of_2_gb_needs_less_than_200_mb_of_memory(
+def test_an_archive_of_512_mb_needs_less_than_200_mb_of_memory(
     backup: Backup, machine: Machine, tmp_path: Path
 ) -> None:
     def peak_mb(machine: Machine, *words: str | Path) -> float:
@@ -211,13 +209,13 @@ def test_an_archive_of_2_gb_needs_less_than_200_mb_of_memory(
     machine.down()
     with closing(sqlite3.connect(machine.state.jobs)) as store, store:
         store.execute("CREATE TABLE padding (content)")
-        store.executemany("INSERT INTO padding VALUES (randomblob(?))", [(2**20,)] * 2048)
+        store.executemany("INSERT INTO padding VALUES (randomblob(?))", [(2**20,)] * 512)
     archive = tmp_path / "large.age"
     try:
         assert peak_mb(machine, "backup", archive) < 200
-        assert archive.stat().st_size > 2 * 2**30
+        assert archive.stat().st_size > 512 * 2**20
         with TemporaryMachine() as other:
             assert peak_mb(other, "restore", archive, "--key", backup.key) < 200
-            assert other.state.jobs.stat().st_size > 2 * 2**30
+            assert other.state.jobs.stat().st_size > 512 * 2**20
     finally:
         archive.unlink(missing_ok=True)

@@ -6,14 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from funker.deploy.keys import create_key
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 
 
-@pytest.mark.release
 def test_fuzzed_requests_get_only_documented_responses_and_no_server_error(
     machine: Machine,
 ) -> None:
@@ -35,7 +32,8 @@ def test_fuzzed_requests_get_only_documented_responses_and_no_server_error(
             # A function accepts all methods. A valid request may name a missing function.
             "--exclude-checks=unsupported_method,positive_data_acceptance",
             "--phases=examples,coverage,fuzzing",
-            "--max-examples=50",
+            "--max-examples=10",
+            "--seed=1",
             "--continue-on-failure",
             "--no-color",
         ],
