@@ -34,8 +34,8 @@ NODE = Path(sys.executable).with_name("node")
 def running_machine(shared_machine, tmp_path: Path):
     """One controller for all of these tests, with Node.js on the PATH, and a pinned uv.
 
-    Funker chooses the versions of Poetry, Pipenv, pnpm and Yarn 2 or later. Their tests are marked
-    `release`, and check the versions that users get on that day.
+    Funker chooses the versions of Poetry, Pipenv, pnpm and Yarn 2 or later. So their tests check
+    the versions that users get on that day.
     """
     (tmp_path / "constraints.txt").write_text(f"uv=={metadata.version('uv')}\n")
     shared_machine.environ["PIP_CONSTRAINT"] = str(tmp_path / "constraints.txt")
