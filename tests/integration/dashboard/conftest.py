@@ -14,6 +14,7 @@ from playwright.sync_api import Browser, Page
 from tests.browser import print_problems
 from tests.integration.dashboard.shop import Shop
 from tests.integration.local.conftest import TemporaryMachine
+from tests.waiting import until
 
 #: The rules for accessible pages that axe checks.
 AXE = "axe-core@4.14.1"
@@ -23,12 +24,21 @@ ALL_RIGHTS = ("*", "funker.jobs", "funker.fleet")
 
 @pytest.fixture(scope="module")
 def shop() -> Iterator[Shop]:
-    """`price` counts as slow for about five minutes, so tests that need that come first."""
+    """The sample shop. Tests that need its problems also use `current_problems`."""
     with TemporaryMachine() as machine:
         shop = Shop(machine)
         shop.open()
         shop.make_traffic()
+        failed_jobs = ("jobs", "ls", "--state", "dead", "--json")
+        until(lambda: len(machine.funker.ok(*failed_jobs).json) == 2, "the failed jobs")
         yield shop
+
+
+@pytest.fixture
+def current_problems(shop: Shop) -> None:
+    """Continue the shop's metrics up to now, because only the last minutes show a problem."""
+    shop.backfill()
+    until(lambda: "Slow because of price" in shop.machine.funker.ok("ls").stdout, "the diagnosis")
 
 
 OpenUrl = Callable[..., Page]

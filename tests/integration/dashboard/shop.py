@@ -71,6 +71,9 @@ class Shop:
         self.machine = machine
         self.port = free_port()
         self.url = f"http://localhost:{self.port}"
+        self._rng = random.Random(7)
+        #: The first minute that has no backfilled metrics yet, counted from the Unix epoch.
+        self._next_minute = int((time.time() - HISTORY_S) // MINUTE_S)
 
     def open(self, *, at_full_minute: bool = False) -> None:
         """Deploy the functions, and backfill a day of metrics."""
@@ -88,9 +91,17 @@ class Shop:
         if at_full_minute:
             time.sleep(MINUTE_S - time.time() % MINUTE_S)
         self._backdate()
-        with contextlib.closing(Store(str(machine.state.jobs))) as store:
-            RollupStore(store).add([*rollup_history(time.time())], "past")
+        self.backfill()
         machine.backend.up({})
+
+    def backfill(self) -> None:
+        """Store the metrics of all complete minutes that have none yet."""
+        minutes = range(self._next_minute, int(time.time() // MINUTE_S))
+        if not minutes:
+            return
+        with contextlib.closing(Store(str(self.machine.state.jobs))) as store:
+            RollupStore(store).add([*_rollup_history(self._rng, minutes)], "past")
+        self._next_minute = minutes.stop
 
     def deploy(self, name: str, code: str, *options: str) -> None:
         source = self.machine.write(code, name)
@@ -132,20 +143,18 @@ _DEPLOY_MESSAGES: Mapping[tuple[str, int], str] = {
 }
 
 
-def rollup_history(now: float) -> Iterator[Rollup]:
-    """Yield the minutes of a day, with traffic as in a shop."""
-    rng = random.Random(7)
-    this = int(now // MINUTE_S)
-    for ago in range(24 * 60, 0, -1):
-        at, is_broken = (this - ago) * MINUTE_S, ago <= BROKEN_FOR_MINUTES
-        busy = 0.6 + 0.4 * abs(((this - ago) / 720) % 2 - 1)
+def _rollup_history(rng: random.Random, minutes: range) -> Iterator[Rollup]:
+    """Yield these minutes, with traffic as in a shop."""
+    for minute in minutes:
+        at, is_broken = minute * MINUTE_S, minutes.stop - minute <= BROKEN_FOR_MINUTES
+        busy = 0.6 + 0.4 * abs((minute / 720) % 2 - 1)
         calls = max(1, round(rng.gauss(40, 6) * busy))
         price = 310 if is_broken else 48
         yield _rollup(rng, "price", 3 if is_broken else 2, at, calls, price)
         yield _rollup(rng, "stock", 1, at, calls, 6, errors=(rng.random() < 0.5 and 2) or 0)
         others = {"price": calls * price, "stock": calls * 6}
         yield _rollup(rng, "checkout", 1, at, calls, price + 30, others=others)
-        if ago % 3 == 0:
+        if minute % 3 == 0:
             errors = 4 if is_broken else 0
             yield _rollup(rng, "invoice", 2 if is_broken else 1, at, 4, 90, errors=errors)
 

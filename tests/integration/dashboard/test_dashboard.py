@@ -24,6 +24,7 @@ def row(page: Page, name: str) -> str:
     return page.get_by_role("row").filter(has=page.get_by_role("link", name=name)).inner_text()
 
 
+@pytest.mark.usefixtures("current_problems")
 def test_the_cause_of_a_slow_function_is_found_in_two_clicks(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
@@ -96,6 +97,7 @@ def test_failed_jobs_can_be_retried_and_a_schedule_run_now(
     expect(page.locator(".jobs").get_by_role("link", name="report")).to_have_count(1)
 
 
+@pytest.mark.usefixtures("current_problems")
 def test_a_restricted_key_sees_only_its_functions_and_permitted_actions(
     shop: Shop, open_dashboard: OpenDashboard, console: Console
 ) -> None:
@@ -151,6 +153,7 @@ def test_html_from_functions_is_escaped(
     assert page.locator("img").count() == 0
 
 
+@pytest.mark.usefixtures("current_problems")
 def test_the_dashboard_works_by_keyboard(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
@@ -171,6 +174,7 @@ def test_the_dashboard_works_by_keyboard(
 
 
 @pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1440)])
+@pytest.mark.usefixtures("current_problems")
 def test_no_page_has_accessibility_violations_or_horizontal_overflow(
     shop: Shop,
     open_dashboard: OpenDashboard,

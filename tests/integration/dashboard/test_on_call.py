@@ -22,6 +22,7 @@ def token(shop: Shop) -> str:
     return shop.token("ann", *ALL_RIGHTS)
 
 
+@pytest.mark.usefixtures("current_problems")
 def test_ls_names_the_cause_of_each_problem(shop: Shop) -> None:
     listed = shop.machine.funker.ok("ls").stdout
     statuses = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
@@ -149,6 +150,7 @@ def test_a_graph_shows_a_short_incident_and_clips_a_single_outlier(
         assert {"v2", "v3"} <= {*words}
 
 
+@pytest.mark.usefixtures("current_problems")
 def test_after_a_rollback_slow_functions_are_shown_as_recovering(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:
