@@ -15,7 +15,6 @@ import pytest
 from funker.backends.local.control_plane import lifecycle
 from tests import engine_guard, warm_python
 from tests.command_line import Funker
-from tests.effort import by_tier
 from tests.postgres import Postgres, programs, server
 from tests.swarm import kept_controller
 
@@ -43,25 +42,9 @@ def pytest_configure() -> None:
                 Path("/proc/self/autogroup").write_text("-8")
 
 
-@pytest.hookimpl(trylast=True)  # after the hooks of suites, which mark tests, too
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave the tests marked `release` to `scripts/test release`."""
-    left_out = by_tier({item for item in items if _is_for_release(item)}, release=set())
-    config.hook.pytest_deselected(items=[item for item in items if item in left_out])
-    items[:] = [item for item in items if item not in left_out]
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
     kept_controller.before_teardown(nextitem)
-
-
-def _is_for_release(item: pytest.Item) -> bool:
-    """Whether the test is marked `release`, or is the swarm's case of `release(on="swarm")`."""
-    return any(
-        "on" not in mark.kwargs or item.get_closest_marker(mark.kwargs["on"])
-        for mark in item.iter_markers("release")
-    )
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,7 +1,6 @@
-"""Sets the number of cases that a test runs in each test tier.
+"""Sets the number of random cases of an in-process test. The seeds are fixed.
 
-`scripts/test` and `scripts/test full` run a few cases, and `scripts/test release` runs more. The
-seeds are fixed in all tiers. To run a test only in that tier, mark it `release`.
+The release job `in-process` runs more cases, and so does `FUNKER_TESTS=release scripts/test unit`.
 """
 
 from __future__ import annotations
@@ -20,8 +19,3 @@ def by_tier(usual: T, *, release: T) -> T:
 def case_count(number: int) -> int:
     """Return the number for a release, and a tenth for other runs."""
     return by_tier(max(1, number // 10), release=number)
-
-
-def pause(seconds: float) -> float:
-    """Return the seconds between two calls of a load. For a release, loads don't pause."""
-    return by_tier(seconds, release=0.0)
