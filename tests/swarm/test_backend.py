@@ -40,7 +40,6 @@ from funker.protocol.messages import BYTES, MAX_BODY
 from funker.spec import FunctionSpec, Network
 
 Names = Callable[..., str]
-Deploy = Callable[..., str]
 
 HANDLER = """
 import sys, time

@@ -18,9 +18,6 @@ from funker.backends.swarm.engine.client import connect
 from funker.images.plan import LABEL_BASE, TAG_DIGITS
 from tests.waiting import until
 
-#: Seconds for one job on each node.
-STEP_TIMEOUT_S = 60
-
 
 @pytest.mark.usefixtures("control_plane")
 def test_pruning_removes_old_images_unless_a_service_or_version_uses_them(

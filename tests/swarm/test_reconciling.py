@@ -33,7 +33,6 @@ from tests.swarm.forwarder import forwarding
 if TYPE_CHECKING:
     from tests.swarm.conftest import Cluster
 
-Names = Callable[..., str]
 Docker = Callable[..., None]
 
 #: Seconds until a wait fails the test.
