@@ -72,8 +72,8 @@ LOCAL = Place(
 SWARM = Place(
     "swarm", (*ON_BOTH_BACKENDS, "tests/swarm"), "swarm and not nodes", 3, on_engines=True
 )
-#: These tests start further swarms of up to three nodes, so fewer run at once.
-NODES = Place("nodes", ("tests/journeys", "tests/swarm"), "nodes", 2, on_engines=True)
+#: Each process of these tests also starts a swarm of up to three nodes.
+NODES = Place("nodes", ("tests/journeys", "tests/swarm"), "nodes", 3, on_engines=True)
 PLACES = (IN_PROCESS, LOCAL, SWARM, NODES)
 
 
