@@ -39,7 +39,7 @@ def main(arguments: list[str]) -> int:
         parser.error(f"no such user: {', '.join(unknown)}")
     plan = _plan(options)
     if options.release and not plan.is_complete:
-        shortest = make_plan(options.backend, seed=plan.seed)
+        shortest = make_plan(options.backend, seed=plan.seed, is_short=options.short)
         parser.error(
             f"--release needs all users, {MIN_NODES} nodes on a swarm, and at least "
             f"--minutes {shortest.seconds / 60:.1f} --calm {shortest.calm_s / 60:.1f}"
@@ -69,6 +69,11 @@ def _parser(user_names: list[str]) -> argparse.ArgumentParser:
         "--release",
         action="store_true",
         help=f"use the seed {RELEASE_SEED}, and refuse a run that can't give each check data",
+    )
+    parser.add_argument(
+        "--short",
+        action="store_true",
+        help="all users and faults, but no wait for leaks, or for an outage's notifications",
     )
     parser.add_argument("--seed", type=int, help="default: random")
     parser.add_argument(
@@ -107,6 +112,7 @@ def _plan(options: argparse.Namespace) -> Plan:
         seconds=None if options.minutes is None else 60 * options.minutes,
         calm_s=None if options.calm is None else 60 * options.calm,
         users=options.users,
+        is_short=options.short,
     )
 
 

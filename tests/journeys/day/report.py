@@ -34,6 +34,8 @@ def describe_plan(plan: Plan) -> str:
         f"--seed {plan.seed} --minutes {plan.seconds / 60:.3g} --calm {plan.calm_s / 60:.3g} "
         f"--load {plan.load:.2g}"
     )
+    if plan.is_short:
+        options += " --short, which doesn't cover leaks or an outage's notifications"
     if not plan.is_complete:
         return f"{options}: a partial run, in which some checks will have no data"
     return f"{options}: takes up to {plan.max_seconds / 60:.0f} minutes while a check has no data"

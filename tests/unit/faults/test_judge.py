@@ -30,7 +30,8 @@ def correct_ledger(plan=PLAN):
     ledger = Ledger(faults=[OUTAGE], notifications=[PROBLEM, RESOLVED], controller_log=["started"])
     for number, kind in enumerate(FAULTS[plan.backend]):
         began = plan.calm_s + number * FAULT_INTERVAL_S[plan.backend]
-        ledger.faults.append(fault(kind, began, began + 30))
+        duration_s = 30 if plan.backend == "swarm" else 1  # a node's downtime, or a kill
+        ledger.faults.append(fault(kind, began, began + duration_s))
     for at in times:
         is_failing = OUTAGE.began < at < OUTAGE.ended
         add_operation(ledger, at=at, nodes=["node1"], jobs=[f"job-{at}"])

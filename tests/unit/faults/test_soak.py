@@ -15,7 +15,7 @@ from tests.faults.processes import Process
 from tests.faults.swarm_harness import SwarmHarness
 from tests.journeys.day import users
 from tests.journeys.day.__main__ import main
-from tests.journeys.day.plan import FAULTS, make_plan
+from tests.journeys.day.plan import FAULTS, SLOW_CHECKS, make_plan
 from tests.journeys.day.user import User
 from tests.journeys.day.users import operator
 
@@ -48,6 +48,16 @@ def test_the_default_plan_leaves_a_release_job_15_minutes_for_setup_and_teardown
 def test_a_complete_plan_needs_all_users_three_nodes_and_enough_time(options, is_complete):
     plan = make_plan("swarm", seed=1, **options)
     assert (plan.is_complete, plan.rules(0.0).may_lack_data) == (is_complete, not is_complete)
+
+
+@pytest.mark.parametrize("backend", FAULTS)
+def test_a_short_plan_requires_each_fault_and_all_checks_but_leaks_and_notifications(backend):
+    usual, short = (
+        make_plan(backend, seed=1, is_short=value).rules(0.0) for value in (False, True)
+    )
+    assert (short.required_faults, short.may_lack_data) == (usual.required_faults, False)
+    assert {*usual.required_checks} - {*short.required_checks} == SLOW_CHECKS
+    assert not short.required_processes
 
 
 @pytest.mark.parametrize("arguments", ["--minutes 5", "chat", "--backend swarm --nodes 2"])

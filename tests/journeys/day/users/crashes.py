@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 
+from tests.faults.judge.notifications import MIN_OUTAGE_S
 from tests.faults.kinds import BAD_VERSION
 from tests.journeys.day.user import User
 
@@ -29,6 +30,11 @@ class CrashLoopUser(User):
     def set_up(self) -> None:
         self._steps = 0
         self._last_note = ""
+
+    def first_step_s(self, stagger_s: float) -> float:
+        # A rollback is reported at once, and would delay the outage's message by five minutes.
+        plan = self.soak.plan
+        return MIN_OUTAGE_S if plan.is_complete and not plan.is_short else stagger_s
 
     def step(self) -> None:
         options = ("--isolation", ISOLATIONS[self._steps % len(ISOLATIONS)])
