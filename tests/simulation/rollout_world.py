@@ -283,7 +283,7 @@ class _Rollout:
         return True
 
 
-class _DeployClock:
+class DeployClock:
     """The time of a deploy that waits for old replicas. Some stop in time, and some don't."""
 
     def __init__(self, backend):
@@ -305,7 +305,7 @@ class World:
         self.random = random
         self.faults = Faults(random)
         self.backend = Backend(self.faults)
-        monkeypatch.setattr(access_change, "time", _DeployClock(self.backend))
+        monkeypatch.setattr(access_change, "time", DeployClock(self.backend))
         self.now = 0.0
         self._started = time.time()
         self.restart_router()

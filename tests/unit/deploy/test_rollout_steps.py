@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from funker.backends import access_change
 from funker.backends.errors import DeployFailed, EngineUnavailable, Overtaken, Unverified
 from funker.deploy.rollout_steps import advance, restore_stack, run_step
 from funker.names.canaries import canary_of
@@ -14,7 +15,7 @@ from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id, version_id
 from funker.spec.versions import DeployInfo, find_rolled_back
-from tests.simulation.rollout_world import Backend, Faults
+from tests.simulation.rollout_world import Backend, DeployClock, Faults
 
 NOW = time.time()
 CANARY = canary_of("add")
@@ -37,8 +38,9 @@ def raising(error):
 
 
 @pytest.fixture
-def backend():
+def backend(monkeypatch):
     backend = Backend(Faults(random.Random(0)))
+    monkeypatch.setattr(access_change, "time", DeployClock(backend))
     backend.deploy(version("old"))
     return backend
 
