@@ -409,3 +409,10 @@ def test_reports_add_up_and_keep_the_memory_of_each_call() -> None:
     (logged,) = router.report(CALL._replace(process={"memory": 7}))
     assert (logged.record.memory, logged.record.start_ms, logged.record.attempt) == (7, 0, 1)
     assert router.status().leased == 2
+
+
+def test_a_lease_is_recalled_by_the_next_sweep_after_a_restriction() -> None:
+    router = LeasingRouter()
+    router.request_lease()
+    router.core._replicas.pool("add").policy = CallPolicy(max_inflight=1)
+    assert router.advance(0.5) == [(REPLICA, Cancel(id=LEASE_ID))]

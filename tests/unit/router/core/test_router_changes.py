@@ -7,19 +7,28 @@ import pytest
 from funker.protocol.key_permissions import Key, gateway_key
 from funker.protocol.messages import Ack, Cancel, Crashed, Health, Ping, Probed, Query
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.upstreams import PROBES_QUERY, UPSTREAMS_QUERY, Upstream, UpstreamReport
+from funker.protocol.upstreams import (
+    PROBES_QUERY,
+    UPSTREAMS_QUERY,
+    Upstream,
+    UpstreamReport,
+    UpstreamTask,
+)
 from funker.router.core.functions.access import fingerprint
 from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges
+from funker.router.core.state.liveness import LOST_AFTER_S, SUSPECT_AFTER_S
 from funker.telemetry.job_backlog import Backlog
 from tests.unit.router.core.harness import (
     CALLER,
     ID,
     OTHER_ID,
     REPLICA_1,
+    REPLICA_2,
     RouterHarness,
     a_ready,
     bye,
     dispatched,
+    error,
     errors,
     load_failed,
     with_queued_call,
@@ -200,3 +209,75 @@ def test_a_key_that_may_not_serve_a_function_can_neither_join_nor_report_a_failu
     for message in (a_ready(), load_failed()):
         assert errors(router.receive(GATEWAY, message)) == [(GATEWAY, "unauthorized", False)]
     assert (router.core.access.refused, router.status().failing) == (2, None)
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_the_tasks_in_a_cached_catalogue_count_as_stale(is_cached):
+    task = UpstreamTask("t1", "wiki.1.t1", "node1", "10.0.1.5", is_running=True)
+    router = RouterHarness()
+    upstreams = {"wiki": WIKI._replace(tasks=(task,))}
+    router.feed(CATALOGUE._replace(upstreams=upstreams, is_cached=is_cached))
+    assert [target.is_stale for target in router.core.probe_targets(router.now)] == [is_cached]
+
+
+def test_queued_calls_fail_once_the_last_replica_is_lost_and_no_other_can_load():
+    router = with_replica()
+    router.receive(REPLICA_2, load_failed(REPLICA_2))
+    router.advance(SUSPECT_AFTER_S + 0.25)
+    router.attach_caller()
+    assert router.submit_call() == []
+    failure = error(router.advance_with_pings(LOST_AFTER_S, CALLER))
+    assert (failure.code, failure.replica) == ("init_failed", "add.two")
+
+
+def test_one_sweep_removes_all_replicas_that_are_lost():
+    router = with_replica()
+    for replica in (REPLICA_1, REPLICA_2):
+        router.join_replica(replica)
+    counts = set()
+    for _ in range(100):
+        router.advance(0.125)
+        counts.add(len(router.status().replicas))
+    assert counts == {2, 0}
+
+
+@pytest.mark.parametrize(
+    ("node", "next_node", "has_crashed"), [("a", "a", True), ("a", "b", False), ("", "", False)]
+)
+def test_a_silent_replica_has_crashed_if_another_has_since_joined_from_its_node(
+    node, next_node, has_crashed
+):
+    router = RouterHarness()
+    router.join_replica(node=node)
+    router.advance(1)
+    router.join_replica(REPLICA_2, node=next_node)
+    replica = router.core._replicas.get(REPLICA_1)
+    assert replica.has_crashed == has_crashed
+    replica.draining = True
+    assert not replica.has_crashed
+
+
+@pytest.mark.parametrize("fields", [{}, {"probe": True}, {"visit": True}])
+def test_a_lease_or_probe_is_never_overdue(fields):
+    router = with_replica()
+    router.join_replica(REPLICA_2, visits=True)
+    router.attach_caller()
+    assert dispatched(router.submit_call(**fields))
+    pool = router.core._replicas.pool("add")
+    assert pool._run_times(router.now + 5) == ([] if fields else [5])
+    assert router.status().waiting_s is None
+
+
+def test_a_call_that_expires_in_a_moving_queue_is_refused_as_overload():
+    router = with_queued_call()
+    router.submit_call(id=OTHER_ID)
+    router.join_replica()
+    expired = router.core._scheduler.expired_error(router.core._open[OTHER_ID], router.now)
+    assert (expired.code, "1 have started" in expired.message) == ("queue_full", True)
+
+
+def test_a_queued_call_is_recorded_under_the_full_name_of_its_function():
+    router = RouterHarness()
+    router.feed(Catalogue({"shop_add": ("add",)}))
+    router.submit_call()
+    assert router.core.record(ID).function == "shop_add"

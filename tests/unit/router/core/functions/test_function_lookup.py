@@ -9,6 +9,7 @@ from funker.protocol.messages import Error
 from funker.router.core.functions.catalogue import Catalogue
 from tests.unit.router.core.harness import (
     CALLER,
+    ID,
     REPLICA_1,
     RouterHarness,
     bye,
@@ -52,3 +53,12 @@ def test_a_function_counts_as_routed_for_a_minute_after_a_replica_has_joined(aft
 def test_a_problem_of_the_job_service_does_not_fail_calls_of_other_functions():
     router = with_queued_call()
     assert router.feed(NO_JOBS) == router.submit_call(id="2d" * 16) == []
+
+
+def test_a_queued_call_is_not_refused_access_because_of_another_error():
+    router = with_queued_call()
+    router.feed(Catalogue({"add": ()}))
+    lookup, call = router.core._lookup, router.core._open[ID]
+    lookup.unrouted = {"add"}
+    assert lookup.function_of(call, router.now).code == "router_unavailable"
+    assert lookup.recheck_access(call, router.now) is None
