@@ -259,8 +259,8 @@ def test_a_silent_replica_has_crashed_if_another_has_since_joined_from_its_node(
 
 @pytest.mark.parametrize("fields", [{}, {"probe": True}, {"visit": True}])
 def test_a_lease_or_probe_is_never_overdue(fields):
-    router = with_replica()
-    router.join_replica(REPLICA_2, visits=True)
+    router = RouterHarness()
+    router.join_replica(visits=True)
     router.attach_caller()
     assert dispatched(router.submit_call(**fields))
     pool = router.core._replicas.pool("add")
