@@ -36,7 +36,8 @@ def ci(seed: str, *, cores: int) -> Plan:
     listing.parent.mkdir(exist_ok=True)
     listing.write_text("".join(f"{test}\n" for test in chosen))
     files = sorted({*map(file_of, chosen), *_files_with_mark("promise")})
-    cases = plan.parallel(files, (LOCAL, SWARM), cores=cores, filters=[f"--promises-and={listing}"])
+    places = (LOCAL, replace(SWARM, marks="swarm"))  # a promise may need a second engine
+    cases = plan.parallel(files, places, cores=cores, filters=[f"--promises-and={listing}"])
     return replace(cases, with_check=True, may_skip=False)
 
 
