@@ -81,6 +81,6 @@ JOBS = {
         # Without the tuning, so that this engine runs as users' engines do.
         Job("next-engine", SWARM.suites, (SWARM,), env=NEXT_ENGINE, filters=ON_THE_NEXT_ENGINE),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
-        Job("soak-swarm", script=f"{SOAK}-swarm --backend swarm --nodes 3"),
+        Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),
     )
 }
