@@ -463,7 +463,7 @@ class Replica:
 
     def _end_leased_calls(self, runs: Iterable[Run], now: float) -> None:
         """Hand over the leased calls among these that have started, and reject the others."""
-        for run in [run for run in runs if run.is_leased and run.outcome is None]:
+        for run in [run for run in runs if run.is_leased]:
             if run.started_at is None:
                 self._reject_call(run, now)
             else:

@@ -262,8 +262,9 @@ def test_no_confirmation_is_needed_if_nothing_is_served_or_nothing_narrows(
 
 
 def test_a_version_is_not_written_if_another_command_has_widened_the_access_again():
-    with pytest.raises(Overtaken, match="the access of add was changed"):
+    with pytest.raises(Overtaken, match="the access of add was changed") as raised:
         access_change.access_after_write("add", AccessState(PUBLIC, PUBLIC), PRIVATE)
+    assert raised.value.hint == "Deploy again."
 
 
 @pytest.mark.parametrize(
@@ -368,3 +369,10 @@ def test_a_deploy_says_what_it_waits_for(backend):
         "add: narrowing its access first",
         "add: waiting for old replicas, before its access widens",
     ]
+
+
+def test_without_old_replicas_access_widens_without_asking_the_router(backend, monkeypatch):
+    monkeypatch.delattr(propagation, "router_status")
+    backend.state = WITHHELD
+    backend.old_replicas = lambda _: OldReplicas()
+    assert access_change.lift(backend, "add") == []

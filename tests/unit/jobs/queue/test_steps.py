@@ -562,3 +562,8 @@ def test_a_pause_without_a_body_waits_for_the_steps_of_its_call(store: Store, jo
     steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=60)
     pause = Result(id=job.id, content_type=PAUSE)
     assert steps.after_call(store, job, pause, NOW).due_at == NOW + 60
+
+
+def test_a_binary_result_with_the_content_type_of_a_pause_is_kept(store: Store, job: Job) -> None:
+    ended = steps.after_call(store, job, Result(id=job.id, content_type=PAUSE, body=b"\xff"), NOW)
+    assert (ended.state, ended.answer) == (State.DONE, b"\xff")

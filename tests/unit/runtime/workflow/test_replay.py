@@ -346,3 +346,9 @@ def test_a_failure_that_the_handler_has_not_reached_again_is_not_replayed():
     handler.replay.unblock()
     with pytest.raises(ReplayDiverged, match="already done 'refund'"):
         handler.replay.unblock()
+
+
+def test_a_removed_step_is_accepted_if_the_handler_has_reached_a_wait_without_an_order():
+    wait = entry("approved", kind="wait", begun_after=None, **WAITING)
+    handler = Handler(entry("removed", 1), wait).reach("approved", kind="wait")
+    assert (handler.ready_once_idle(), handler.replay.is_live) == (["approved"], True)

@@ -300,3 +300,26 @@ def test_a_slot_whose_call_no_caller_has_claimed_will_be_free_again():
         b"a", Ready(function="a", replica="a", session=id_of("a"), slots=3, free=0, held=held)
     )
     assert router.skip(10) == []
+
+
+def test_an_unclaimed_call_will_free_its_share_of_max_inflight():
+    router = with_recursion(slots=9, max_inflight=2)
+    held = (id_of("a1"), id_of("a2"), id_of("unclaimed"))
+    router.receive(
+        b"a", Ready(function="a", replica="a", session=id_of("a"), slots=9, free=6, held=held)
+    )
+    assert router.skip(10) == []
+
+
+def test_calls_that_wait_for_a_reserved_slot_are_no_deadlock_while_the_oldest_chain_runs():
+    router = Router(a=1, b=2, c=1)
+    for chain in ("a1", "b1", "b2", "a1 b3", "b1 a2", "b2 a3"):
+        router.call(*chain.split())
+    assert router.wait(5.25) == ["a3"]
+    while running := router.running():
+        router.finish(running[-1])
+    router.skip(5)
+    for chain in ("a5", "b5", "c1", "b5 c2", "c1 b6"):
+        router.call(*chain.split())
+    assert (router.running(), router.skip(10)) == (["a5", "b5", "c1"], [])
+    assert [router.status(name).circle for name in "bc"] == [("a", "b"), ()]
