@@ -39,7 +39,10 @@ _REPLICA = (
     "simulation/test_replica_in_any_order.py simulation/test_leased_calls_in_any_order.py "
     "simulation/test_direct_calls.py"
 )
-_STEPS = "unit/jobs/queue/test_steps.py unit/jobs/queue/test_journal.py simulation/test_steps.py"
+_STEPS = (
+    "unit/jobs/queue/test_step_rules.py unit/jobs/queue/test_steps.py "
+    "unit/jobs/queue/test_journal.py simulation/test_steps.py"
+)
 
 AREAS: dict[str, list[Group]] = {
     "access": [
