@@ -4,7 +4,7 @@ import itertools
 import re
 import shlex
 
-from tests.docs.pages import ROOT
+from tests.releases import ROOT
 
 PAGE = ROOT / "docs/guides/production.md"
 

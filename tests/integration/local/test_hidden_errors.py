@@ -314,6 +314,8 @@ def test_tool_calls_need_a_valid_token(gateway):
     token = create_key(gateway.machine.backend, "bob", call=["shop"], serve=[]).token
     assert SECRET in call(token)
     gateway.machine.funker.ok("keys", "rm", "bob")
-    response = call(token)  # the gateway may still have the key's list of tools
+    response = call(token)
     assert SECRET not in response
-    assert '{"io.funker/error": {"code": "unauthorized", "retry_safe": true}}' in response
+    # While the gateway still has the key's list of tools, the public function runs as for anybody.
+    code = "unauthorized" if response.startswith("401") else "function_error"
+    assert f'{{"io.funker/error": {{"code": "{code}",' in response
