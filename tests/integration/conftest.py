@@ -298,9 +298,10 @@ def _environment(token: str, reports: HandlerReports) -> dict[str, str]:
 
 def _assert_no_process_remains(token: str) -> None:
     survivors = [pid for pid in processes.processes_with_token(token) if not processes.is_gone(pid)]
+    statuses = [Path(f"/proc/{pid}/stat").read_text() for pid in survivors]  # state and parent
     for pid in survivors:
         os.kill(pid, signal.SIGKILL)
-    assert not survivors, "the test has left processes running"
+    assert not survivors, f"the test has left processes running: {statuses}"
 
 
 @pytest.fixture
