@@ -77,5 +77,8 @@ def print_report(verdicts: Mapping[Mutant, Verdict]) -> None:
 
 
 if __name__ == "__main__":
-    with temporary_bytecode():
-        sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))
+    try:
+        with temporary_bytecode():
+            sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))
+    except KeyboardInterrupt:
+        sys.exit(130)

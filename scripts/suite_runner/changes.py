@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
-from posixpath import dirname
+from pathlib import PurePosixPath
 
 from suite_runner.plan import SELECTION, is_below
 from suite_runner.reports import is_document, is_test_file
@@ -23,12 +23,9 @@ def tests_of(changed: str, test_files: Sequence[str]) -> list[str]:
         for tests in all_tests
     ]
     if changed.startswith(("funker/", "runtime/")):
-        package = changed.split("/")[1]
-        patterns += [
-            "tests/simulation/*",
-            f"tests/unit/{package}/*",
-            f"tests/integration/{package}/*",
-        ]
+        package, module = changed.split("/")[1], PurePosixPath(changed).stem
+        mirrors = ("simulation/*", f"unit/{package}/*", f"integration/{package}/*")
+        patterns += [f"tests/{tests}" for tests in (*mirrors, f"*/test_{module}.py")]
     return [file for file in test_files if any(fnmatchcase(file, each) for each in patterns)]
 
 
@@ -36,9 +33,7 @@ def _tests_beside(changed: str, test_files: Sequence[str]) -> list[str]:
     """Return a test file itself, or the tests in the nearest directory of a helper that has any."""
     if is_test_file(changed):
         return [changed] if changed in test_files else []
-    directory = dirname(changed)
-    while directory != "tests":
-        if files := [file for file in test_files if is_below(file, [directory])]:
+    for directory in PurePosixPath(changed).parents[:-2]:  # without `tests` itself
+        if files := [file for file in test_files if is_below(file, [str(directory)])]:
             return files
-        directory = dirname(directory)
     return []

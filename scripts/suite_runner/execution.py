@@ -70,7 +70,7 @@ def execute(plan: Plan, *, engine: str, may_rerun: bool) -> Outcome:
     Raises LabError if the virtualenv can't be created, the named engine can't be used, or a plan
     that may skip nothing lacks a tool or an engine.
     """
-    outcome = Outcome()
+    outcome = Outcome(remarks=[*plan.remarks])
     with ExitStack() as cleanup, ThreadPoolExecutor(1) as setup, ExitStack() as running:
         token = running.enter_context(leftovers.stopped_afterwards())
         cleanup.enter_context(

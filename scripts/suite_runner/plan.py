@@ -110,6 +110,8 @@ class Plan:
     is_compiled: bool = False
     #: Whether a missing tool or engine only skips the tests that need it. Otherwise the plan fails.
     may_skip: bool = True
+    #: What the plan leaves out, for the last lines of the output.
+    remarks: tuple[str, ...] = ()
 
     @property
     def engines(self) -> int:

@@ -54,9 +54,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if file := config.getoption("--promises-and"):
         listed = {*Path(file).read_text().splitlines()}
-        items[:] = [
-            item for item in items if item.nodeid in listed or item.get_closest_marker("promise")
-        ]
+        unlisted = (item for item in items if item.nodeid not in listed)
+        others = {item for item in unlisted if not item.get_closest_marker("promise")}
+        config.hook.pytest_deselected(items=[*others])
+        items[:] = [item for item in items if item not in others]
 
 
 class Recorder:

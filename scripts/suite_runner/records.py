@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
+
+from private_engine.errors import LabError
 
 from suite_runner import plan
 from suite_runner.plan import Run
@@ -31,6 +34,7 @@ class PassedCase(NamedTuple):
 
 
 def passed_cases(clone: Path) -> list[PassedCase]:
+    """Return the cases that have passed on main. Raises LabError."""
     rows = _read(clone / PASSED)
     return [PassedCase(test, place, float(setup), float(rest)) for test, place, setup, rest in rows]
 
@@ -66,7 +70,14 @@ def record(clone: Path, run: Run, report: Report) -> None:
 
 
 def _read(file: Path) -> list[list[str]]:
-    return [line.split("\t") for line in file.read_text("utf-8").splitlines()[1:]]
+    hint = "take the file from main, and record your tests again"
+    if not file.exists():
+        raise LabError(f"{file} is missing", hint=hint)
+    lines = file.read_text("utf-8", errors="replace").splitlines()[1:]
+    for number, line in enumerate(lines, start=2):
+        if not re.fullmatch(r"[^\t]+\t[a-z-]+(\t\d+(\.\d+)?){2}", line):
+            raise LabError(f"line {number} of {file} isn't a row of the table", hint=hint)
+    return [line.split("\t") for line in lines]
 
 
 def _write(file: Path, header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:

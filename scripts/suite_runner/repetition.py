@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import ExitStack
 
 import workspace
+from private_engine.errors import LabError
 
 from suite_runner.execution import execute
 from suite_runner.plan import Plan
@@ -21,6 +22,8 @@ BUSY_WORK = "import os\nparent = os.getppid()\nwhile os.getppid() == parent: sum
 
 def repeat(plan: Plan, *, times: int) -> int:
     """Return 1 if a test has failed in any run. Raises LabError if an engine can't start."""
+    if times < 1:
+        raise LabError("nothing would run", hint="give a number of at least 1")
     failed: Counter[str] = Counter()
     with ExitStack() as cleanup:
         if plan.engines:

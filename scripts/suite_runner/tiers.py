@@ -9,10 +9,14 @@ from private_engine.errors import LabError
 
 from suite_runner import changes, ci_cases, plan, records
 from suite_runner.plan import IN_PROCESS, LOCAL, SWARM, Plan
-from suite_runner.reports import file_of
+from suite_runner.reports import file_of, is_test_file
 
 #: Relative to the clone.
 SLICE_FILE = "build/ci-slice.txt"
+LEFT_OUT_BY_QUICK = (
+    "not run unless PostgreSQL is installed: the unit tests on PostgreSQL",
+    "not run: lint, types, and tests with browsers and swarms: `scripts/test ci` or `changed`",
+)
 
 
 def quick(*, cores: int) -> Plan:
@@ -21,7 +25,8 @@ def quick(*, cores: int) -> Plan:
     targets = [*IN_PROCESS.suites, *_files_with_mark("smoke")]
     runs = plan.parallel(targets, (IN_PROCESS, smoke), cores=cores).runs
     # The summary names what is missing, so each skipped test needn't be listed.
-    return Plan(runs, (*plan.HANG_DETECTION, "-rfE"), {"FUNKER_TESTS": "quick"}, {"curl": "curl"})
+    options, env = (*plan.HANG_DETECTION, "-rfE"), {"FUNKER_TESTS": "quick"}
+    return Plan(runs, options, env, tools={"curl": "curl"}, remarks=LEFT_OUT_BY_QUICK)
 
 
 def ci(seed: str, *, cores: int) -> Plan:
@@ -49,15 +54,16 @@ def changed(base: str, *, cores: int) -> Plan:
         raise LabError(f"{base} isn't a commit of this clone", hint="try `changed main`") from None
     differing = workspace.git("diff", "--name-only", "--no-renames", "-z", common)
     untracked = workspace.git("ls-files", "--others", "--exclude-standard", "-z")
-    test_files, selected = _test_files(), set[str]()
+    test_files, selected, remarks = _test_files(), set[str](), []
     for file in filter(None, (differing + untracked).split("\0")):
         if tests := changes.tests_of(file, test_files):
             selected.update(tests)
-        elif (workspace.ROOT / file).exists():
-            print(f"no tests are assigned to {file}: name the suites that it can affect")
+        elif not is_test_file(file):  # a deleted test file needs no tests
+            selected.update(_files_with_mark("promise"))
+            remarks.append(f"{file} may affect any test, but only the promises' files ran for it")
     if not selected:
-        raise LabError(f"no tested file differs from {base}", hint="name an earlier commit")
-    return plan.parallel(sorted(selected), cores=cores)
+        raise LabError(f"nothing to test differs from {base}", hint="name an earlier commit")
+    return replace(plan.parallel(sorted(selected), cores=cores), remarks=tuple(remarks))
 
 
 def _test_files() -> list[str]:

@@ -1,6 +1,6 @@
 """`scripts/test changed`, `ci` and `--record`, in a small repository."""
 
-ROUTER_TESTS = "tests/integration/router/test_router.py"
+ROUTER_TESTS = "tests/conformance/test_router.py"
 TESTS = """
 import pytest
 
@@ -32,10 +32,17 @@ def test_changed_selects_the_tests_of_committed_and_uncommitted_changes(project)
 
 
 def test_changed_does_not_pass_without_having_run_a_test(project):
-    project.write("unknown.cfg", "")
+    assert project.run("changed", "main")[0] == 1
+    assert project.run("again", "tests/records", "0")[0] == 1
+
+
+def test_changed_says_last_that_a_shared_file_may_affect_other_tests(project):
+    project.write("tests/conformance/test_it.py", TESTS)
+    project.commit()
+    project.write("tests/waiting.py", "")
     code, lines = project.run("changed", "main")
-    assert code == 1
-    assert lines[0].startswith("no tests are assigned to unknown.cfg")
+    assert any("2 passed" in line for line in lines)
+    assert (code, lines[-1].startswith("tests/waiting.py may affect any test")) == (0, True)
 
 
 def test_a_case_joins_the_slice_once_it_has_passed_on_main(project):

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from private_engine.errors import LabError
 from suite_runner import plan, records
 from suite_runner.plan import Run
 from suite_runner.reports import Report
@@ -71,3 +72,11 @@ def test_the_rows_of_a_deleted_file_go(clone):
     (clone / A).unlink()
     records.record(clone, Run(plan.LOCAL, (B,)), report(f"{B}::one"))
     assert recorded(clone) == [f"{B}::one"]
+
+
+@pytest.mark.parametrize("line", ["<<<<<<< HEAD", f"{A}::one\tlocal\tabc\t1.0", ""])
+def test_a_damaged_row_is_refused_with_its_line(clone, line):
+    with (clone / records.PASSED).open("a") as table:
+        table.write(f"{line}\n")
+    with pytest.raises(LabError, match=r"line 5 of .*passed\.tsv"):
+        records.passed_cases(clone)

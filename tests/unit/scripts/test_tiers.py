@@ -68,6 +68,11 @@ def test_tools_are_installed_only_for_the_tests_that_use_them(target, needs_brow
         ("funker/router/server.py", "integration/router/test_server.py", "swarm/test_builder.py"),
         ("funker/router/server.py", "simulation/test_router.py", "unit/cli/test_main.py"),
         ("funker/spec/adoption/labels.py", "swarm/test_adopted.py", "swarm/test_builder.py"),
+        (
+            "funker/gateway/api/openfaas.py",
+            "integration/local/test_openfaas.py",
+            "docs/test_pages.py",
+        ),
         ("docs/guides/jobs.md", "docs/test_pages.py", "simulation/test_router.py"),
         ("tests/faults/test_jobs.py", "faults/test_jobs.py", "faults/test_steps.py"),
         ("tests/faults/judge/any.py", "faults/test_steps.py", "swarm/test_faults.py"),

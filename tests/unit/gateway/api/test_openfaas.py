@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from funker.gateway.api.openfaas import config_of, status_of
+import pytest
+from starlette.requests import Request
+
+from funker.gateway.api.openfaas import OPERATIONS, config_of, status_of
+from funker.protocol.errors import Unauthorized
 from funker.spec import FunctionConfig
 from funker.spec.openfaas import FunctionDeployment
 
@@ -64,3 +68,23 @@ def test_a_function_scaled_to_zero_counts_as_available() -> None:
     function |= {"name": "env", "labels": {}, "env": {}, "constraints": [], "secrets": []}
     function |= {"limits": {}, "reservations": {}, "read_only": False, "replicas": 0, "running": 0}
     assert status_of(function, 0).available_replicas == 1
+
+
+class FleetWithoutToken:
+    """The router refuses each request."""
+
+    async def send(self, _):
+        raise Unauthorized("no token")
+
+    async def call_counts(self):
+        raise Unauthorized("no token")
+
+
+@pytest.mark.parametrize("operation", OPERATIONS, ids=lambda each: f"{each.method} {each.path}")
+async def test_no_operation_answers_unless_the_router_accepts_the_token(operation) -> None:
+    fields = {**DEPLOYMENT, "name": "env", "functionName": "env", "replicas": 1, "value": "secret"}
+    body = operation.body(**fields) if operation.body else None
+    parameters = {"name": "env", "namespace": "openfaas-fn"}
+    request = Request({"type": "http", "query_string": b"name=env", "path_params": parameters})
+    with pytest.raises(Unauthorized):
+        await operation.handler(FleetWithoutToken(), body, request)

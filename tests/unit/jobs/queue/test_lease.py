@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -85,3 +87,16 @@ async def test_a_process_whose_transaction_hangs_releases_its_lease_until_it_rec
     await busy
     assert await asyncio.wait_for(process.lease.wait_until_held(), WAIT_TIMEOUT_S) > term
     assert not process.lease.is_current(term), "other processes may have taken over in the gap"
+
+
+async def test_a_renewal_after_a_stall_of_the_event_loop_begins_a_new_term(monkeypatch) -> None:
+    """The renewal's result may be handled before the overdue timer."""
+    monkeypatch.setattr(lease_module, "LOCAL_LEASE_TTL_S", 0.01)
+    expired = asyncio.Event()
+    lease = Lease(SimpleNamespace(store=SimpleNamespace(is_shared=True)), expired.set)
+    lease._extend(time.monotonic())
+    time.sleep(0.02)
+    monkeypatch.setattr(lease_module, "LOCAL_LEASE_TTL_S", 60.0)
+    lease._extend(time.monotonic())
+    assert expired.is_set()
+    assert await lease.wait_until_held() == 2

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.jobs.triggers.cron import MISSED_AFTER_S, due_runs
+from funker.jobs.queue.store import Store
+from funker.jobs.triggers.cron import MISSED_AFTER_S, add_runs, due_runs
 from funker.spec import Triggers
 
 CHECK_TIMES = st.lists(st.integers(1, 7200), max_size=30).map(
@@ -52,3 +55,11 @@ def test_missed_runs_can_be_skipped() -> None:
 def test_setting_the_clock_back_repeats_no_run() -> None:
     triggers = Triggers(schedule="@every 1m", missed="all", overlap=True)
     assert due_runs(triggers, last=7200, now=3600, is_running=False) == []
+
+
+def test_a_process_that_adds_runs_holds_the_lock_of_a_shared_store(postgres) -> None:
+    held = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+    with closing(Store(postgres.schema())) as store, store.transaction() as connection:
+        assert connection.exec_driver_sql(held).scalar() == 0
+        add_runs(store, {"report": Triggers(schedule="@hourly")}, 1_766_000_000)
+        assert connection.exec_driver_sql(held).scalar() == 1
