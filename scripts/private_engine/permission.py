@@ -61,12 +61,19 @@ def require(*, private_engine: bool) -> None:
 
 
 def ensure_commands(wanted: dict[str, str]) -> None:
-    """Install the packages of missing commands. `wanted` maps commands to packages."""
-    missing = [package for command, package in wanted.items() if not shutil.which(command)]
+    """Install the packages of missing commands. `wanted` maps commands to packages.
+
+    In both, `|` separates alternatives.
+    """
+
+    def exists(command: str) -> bool:
+        return any(map(shutil.which, command.split(" | ")))
+
+    missing = [package for command, package in wanted.items() if not exists(command)]
     if missing:
         install(missing)
     for command, package in wanted.items():
-        if not shutil.which(command):
+        if not exists(command):
             raise LabError(f"{package} is installed, but there is no {command} on the PATH")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -23,8 +23,6 @@ from suite_runner.reports import REPORT_VARIABLE, Report, read_report
 PYTEST = ("python", "-m", "pytest", "-p", "suite_runner.pytest_plugin")
 #: pytest's exit codes for invalid arguments, and if no test is selected.
 USAGE_ERROR, NO_TESTS = 4, 5
-#: In order of preference. The first takes half the CPU time, but Ubuntu has no such package.
-BROWSERS = ("chromium-headless-shell", "chromium")
 
 
 @dataclass(frozen=True)
@@ -133,22 +131,14 @@ def _rerun(code: int, first: Report, pytest: list[str], engines: Engines, outcom
 
 
 def _provide_tools(plan: Plan) -> list[str]:
-    """Install the plan's tools, and return a remark on each failure. Raises NotPossible."""
-    problems = [_install(plan.tools)]
-    if plan.needs_browser:
-        preferred, fallback = ({browser: browser} for browser in BROWSERS)
-        problems.append(_install(preferred) and _install(fallback))
-    if any(problems) and not plan.may_skip:
-        raise NotPossible(f"tests would be skipped: {'; '.join(filter(None, problems))}")
-    return [f"tests without their tools: not run: {problem}" for problem in problems if problem]
-
-
-def _install(tools: Mapping[str, str]) -> str:
+    """Install the plan's tools, and return a remark if that fails. Raises LabError."""
     try:
-        ensure_commands(dict(tools))
+        ensure_commands(dict(plan.tools))
     except LabError as error:
-        return f"{error.message} ({error.hint})"
-    return ""
+        if not plan.may_skip:
+            raise
+        return [f"tests without their tools: not run: {error.message} ({error.hint})"]
+    return []
 
 
 def _provide_engines(plan: Plan, named: str, cleanup: ExitStack) -> Engines:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-#: The manual's tests, the promises, and the tests of each part of the source.
+#: The manual's tests, the promises, the tools, and the tests of each part of the source.
 SELECTION = tomllib.loads((Path(__file__).parents[2] / "tests/selection.toml").read_text("utf-8"))
 #: Longest first, so that no long suite starts last when suites run in parallel.
 SUITES = (
@@ -15,28 +15,7 @@ SUITES = (
     "unit",
 )  # fmt: skip
 ON_BOTH_BACKENDS = ("tests/faults", "tests/docs", "tests/contract", "tests/journeys")
-WITH_WEB_SERVERS = ("tests/integration", "tests/docs", "tests/journeys")
 
-#: By command, the Debian packages that the tests below some paths need.
-TOOLS = {
-    ("tests",): {"curl": "curl"},
-    (*WITH_WEB_SERVERS, "tests/unit"): {"pg_lsclusters": "postgresql"},
-    WITH_WEB_SERVERS: {
-        "caddy": "caddy",
-        "certutil": "libnss3-tools",
-        "docker-registry": "docker-registry",
-        "go": "golang-go",
-        "haproxy": "haproxy",
-        "nginx": "nginx-light",
-        "promtool": "prometheus",
-    },
-    ("tests/integration/local/test_languages.py", "tests/integration/local/test_templates.py"): {
-        "bundle": "ruby-bundler",
-        "cargo": "cargo",
-        "composer": "composer",
-        "javac": "default-jdk-headless",
-    },
-}
 #: With the first two, Docker's Go programs need a fifth less CPU time. The third raises the
 #: engines' priority, because tests poll them.
 ENGINE_TUNING = {"GOGC": "500", "GOMAXPROCS": "1", "FUNKER_LAB_GOES_FIRST": "1"}
@@ -117,10 +96,6 @@ class Plan:
     def engines(self) -> int:
         return max((run.processes for run in self.runs if run.place.on_engines), default=0)
 
-    @property
-    def needs_browser(self) -> bool:
-        return TOOLS[WITH_WEB_SERVERS].keys() <= self.tools.keys()
-
 
 def parallel(
     targets: Sequence[str],
@@ -137,7 +112,7 @@ def parallel(
             if all(target.endswith(".py") for target in own):
                 processes = min(processes, len(own))
             runs.append(Run(place, own, processes, tuple(filters)))
-    return Plan(tuple(runs), tools=tools_for(target for run in runs for target in run.targets))
+    return Plan(tuple(runs), tools=tools_for([target for run in runs for target in run.targets]))
 
 
 def single_process(targets: Sequence[str], options: Sequence[str]) -> Plan:
@@ -147,13 +122,15 @@ def single_process(targets: Sequence[str], options: Sequence[str]) -> Plan:
     return Plan((Run(anywhere, tuple(targets)),), tuple(options), tools=tools_for(targets))
 
 
-def tools_for(targets: Iterable[str]) -> dict[str, str]:
-    tools: dict[str, str] = {}
-    for target in targets:
-        for paths, packages in TOOLS.items():
-            if is_below(target, paths) or any(is_below(path, [target]) for path in paths):
-                tools |= packages
-    return tools
+def tools_for(targets: Sequence[str]) -> dict[str, str]:
+    """Return by command the Debian packages that the tests of these targets need."""
+    return {
+        command: package
+        for group in SELECTION["tools"]
+        for path in group["tests"]
+        if any(is_below(target, [path]) or is_below(path, [target]) for target in targets)
+        for command, package in group["packages"].items()
+    }
 
 
 def is_below(target: str, paths: Iterable[str]) -> bool:

@@ -16,13 +16,6 @@ from suite_runner.reports import Report, file_of
 DURATIONS, PASSED = Path("tests/records/durations.tsv"), Path("tests/records/passed.tsv")
 
 
-class FileDuration(NamedTuple):
-    file: str
-    place: str
-    cases: int
-    seconds: float
-
-
 class PassedCase(NamedTuple):
     """An end-to-end case that has passed on main."""
 
@@ -54,11 +47,10 @@ def record(clone: Path, run: Run, report: Report) -> None:
     for test, phases in report.seconds.items():
         seconds.setdefault(file_of(test), []).append(sum(phases))
     durations = [
-        FileDuration(file, run.place.name, len(cases), round(sum(cases), 1))
-        for file, cases in seconds.items()
+        (file, run.place.name, len(cases), round(sum(cases), 1)) for file, cases in seconds.items()
     ]
     kept = [row for row in _read(clone / DURATIONS) if stays(*row)]
-    _write(clone / DURATIONS, FileDuration._fields, [*kept, *durations])
+    _write(clone / DURATIONS, ("file", "place", "cases", "seconds"), [*kept, *durations])
     if run.place in (plan.LOCAL, plan.SWARM):
         # A case that fails now keeps its row, or CI would stop showing the failure.
         kept = [row for row in _read(clone / PASSED) if stays(*row) or row[0] in report.failed]

@@ -21,7 +21,7 @@ def test_each_process_gets_a_block_of_ports(cores):
 
 def test_the_quick_tier_needs_no_browser_no_engine_and_no_server():
     quick = tiers.quick(cores=2)
-    assert (quick.needs_browser, quick.engines, [*quick.tools]) == (False, 0, ["curl"])
+    assert (quick.engines, [*quick.tools]) == (0, ["curl"])
     in_process, smoke = quick.runs
     assert in_process.targets == ("tests/simulation", "tests/unit")
     assert "tests/journeys/test_getting_started.py" in smoke.targets
@@ -48,7 +48,7 @@ def test_a_single_file_gets_one_process_and_one_engine():
 
 
 @pytest.mark.parametrize(
-    ("target", "needs_browser", "needs_java"),
+    ("target", "needs_caddy", "needs_java"),
     [
         ("tests/integration", True, True),
         ("tests/integration/local/test_languages.py::test_any", True, True),
@@ -57,9 +57,9 @@ def test_a_single_file_gets_one_process_and_one_engine():
         ("tests/unit", False, False),
     ],
 )
-def test_tools_are_installed_only_for_the_tests_that_use_them(target, needs_browser, needs_java):
+def test_tools_are_installed_only_for_the_tests_that_use_them(target, needs_caddy, needs_java):
     selected = plan.single_process([target], [])
-    assert (selected.needs_browser, "javac" in selected.tools) == (needs_browser, needs_java)
+    assert ("caddy" in selected.tools, "javac" in selected.tools) == (needs_caddy, needs_java)
 
 
 @pytest.mark.parametrize(
