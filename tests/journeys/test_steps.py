@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -175,13 +176,14 @@ def effects(platform: Platform, job: str) -> Counter[str]:
 @pytest.mark.smoke
 def test_a_job_waits_for_a_signal_and_resumes_in_the_next_version(platform: Platform) -> None:
     deploy(platform, "order")
-    job = submit(platform, "order", "order", idempotency_key="order-17")
+    key = f"order-{secrets.token_hex(4)}"  # a swarm's job store keeps the jobs of earlier tests
+    job = submit(platform, "order", "order", idempotency_key=key)
     until_job(platform, job, awaits="approved")
     assert "waiting: waits for approved" in platform.funker.ok("jobs", "ls").stdout
-    assert "in 13d" in platform.funker.ok("jobs", "steps", "order-17").stdout
+    assert "in 13d" in platform.funker.ok("jobs", "steps", key).stdout
     deploy(platform, "order", "-e", "VERSION=2")
-    platform.funker.ok("jobs", "signal", "order-17", "approved", "true")
-    assert result(platform, "order-17") == ["paid", "thanks"]
+    platform.funker.ok("jobs", "signal", key, "approved", "true")
+    assert result(platform, key) == ["paid", "thanks"]
     assert effects(platform, job) == {"charge": 1, "thanks": 1}
     assert (
         "no longer accepts signals"
