@@ -42,6 +42,37 @@ class AdoptedTask:
         return self.state in ("starting", "running")
 
 
+class InspectedContainer(NamedTuple):
+    id: str
+    node_id: str
+    #: The Unix time after which written files count as data. Earlier ones are part of each start.
+    ready_at: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InspectionRequest:
+    """Asks whether an adopted service's containers have data that their removal would delete."""
+
+    containers: tuple[InspectedContainer, ...]
+    #: The paths whose data may be lost.
+    disposable_paths: tuple[str, ...] = ()
+    #: When the reconciler asked, on its monotonic clock. It distinguishes repeated requests.
+    requested_at: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Inspection:
+    """The result of an `InspectionRequest`. The lists have only the first few paths."""
+
+    request: InspectionRequest
+    #: The paths of anonymous volumes.
+    volumes: tuple[str, ...] = ()
+    #: The files outside of volumes that were written after `InspectedContainer.ready_at`.
+    files: tuple[str, ...] = ()
+    #: Why a container couldn't be inspected. Empty if all were.
+    error: str = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdoptedService:
     """The settings and state that only a service with the label `funker.enable` has."""

@@ -20,13 +20,18 @@ funker.slots            the limit of concurrent requests per replica. Without it
 funker.max-inflight     the limit of concurrent requests for all replicas (no limit)
 funker.timeout          how long a response may stall, and a replica may drain (no limit, and 5m for
                         draining)
-funker.shared-volumes   `true` if its local volumes have the same data on all nodes
+funker.shared-volumes   `true` if its volumes and bind mounts have the same data on all nodes
+funker.disposable       the paths in its container whose data may be lost at each sleep, separated
+                        by commas. `/` means all
+funker.routes-in-labels  `true` if nothing outside of labels refers to it in Traefik. It is needed
+                        only where Funker can't read Traefik's API
 """
 
 from __future__ import annotations
 
 import difflib
 import math
+import posixpath
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
@@ -51,12 +56,15 @@ PORT = PORT_LABEL
 HOST = HOST_LABEL
 HEALTH_PATH = "funker.health-path"
 SHARED_VOLUMES = "funker.shared-volumes"
+DISPOSABLE = "funker.disposable"
+ROUTES_IN_LABELS = "funker.routes-in-labels"
 STICKY = "funker.http.sticky"
 _SLOTS = "funker.slots"
 _TIMEOUT = "funker.timeout"
 _SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
 _KNOWN = (
-    *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS, SHARED_VOLUMES),
+    *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS),
+    *(SHARED_VOLUMES, DISPOSABLE, ROUTES_IN_LABELS),
     *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
 )
 _TRUE = ("true", "1", "yes", "on")
@@ -90,6 +98,8 @@ class AdoptionLabels:
     calls: CallPolicy
     timeout_s: float | None
     has_shared_volumes: bool
+    disposable_paths: tuple[str, ...]
+    has_routes_in_labels: bool
     errors: tuple[Finding, ...]
     #: The labels that have no effect.
     ignored: tuple[Finding, ...]
@@ -171,6 +181,8 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         calls=policies.calls,
         timeout_s=read(_TIMEOUT, lambda text: _function_settings(timeout=text).timeout),
         has_shared_volumes=bool(read(SHARED_VOLUMES, _parse_switch)),
+        disposable_paths=read(DISPOSABLE, _parse_paths) or (),
+        has_routes_in_labels=bool(read(ROUTES_IN_LABELS, _parse_switch)),
         errors=tuple(errors),
         ignored=tuple(
             _ignored(label)
@@ -195,6 +207,15 @@ def _parse_switch(text: str) -> bool:
     if text.lower() not in (*_TRUE, *_FALSE):
         raise SpecError("", f'"{text}" is neither true nor false', hint="Write true or false.")
     return text.lower() in _TRUE
+
+
+def _parse_paths(text: str) -> tuple[str, ...]:
+    paths = split_list(text)
+    for path in paths:
+        if not path.startswith("/") or "*" in path:
+            hint = "Name whole files or directories, like /app/cache,/app/sessions."
+            raise SpecError(DISPOSABLE, f'"{path}" isn\'t a plain absolute path', hint=hint)
+    return tuple(posixpath.normpath(f"/{path.lstrip('/')}") for path in paths)
 
 
 def _parse_query(text: str) -> str:

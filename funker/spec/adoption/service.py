@@ -35,6 +35,8 @@ class ServiceDescription:
     is_replicated: bool = True
     has_several_replicas: bool = False
     mounts: tuple[DataMount, ...] = ()
+    #: The paths at which it mounts configs and secrets.
+    files: tuple[str, ...] = ()
     #: The target ports that are published on the nodes.
     published_ports: tuple[int, ...] = ()
     #: The full names of its networks.

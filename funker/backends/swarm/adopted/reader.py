@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -95,6 +96,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         is_replicated=desired_replicas(spec) is not None,
         has_several_replicas=(desired_replicas(spec) or 0) > 1,
         mounts=tuple(_data_mounts(container)),
+        files=tuple(_file_targets(container)),
         published_ports=tuple(int(port.get("TargetPort") or 0) for port in ports),
         networks=layout.network_names(service),
         aliases=tuple(sorted(network_aliases(spec))),
@@ -106,6 +108,13 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         name: value for name, value in description.labels.items() if not is_enable_label(name)
     }
     return replace(description, labels=labels, container_labels={})
+
+
+def _file_targets(container: ContainerSpec) -> Iterator[str]:
+    for config in container.get("Configs") or []:
+        yield (config.get("File") or {}).get("Name", "")
+    for secret in container.get("Secrets") or []:
+        yield posixpath.join("/run/secrets", (secret.get("File") or {}).get("Name", ""))
 
 
 def _data_mounts(container: ContainerSpec) -> Iterator[DataMount]:
