@@ -159,6 +159,20 @@ def run_on_nodes(
 
     Returns the last line that each node has printed, by node ID. Nodes without output are omitted.
     """
+    outputs = output_of_nodes(engine, name, container, nodes, labels=labels)
+    return {node_id: lines[-1] for node_id, lines in outputs.items()}
+
+
+def output_of_nodes(
+    engine: Engine,
+    name: str,
+    container: ContainerSpec,
+    nodes: Sequence[Node],
+    *,
+    labels: Mapping[str, str],
+    timeout_s: float = PROGRESS_TIMEOUT_S,
+) -> dict[str, list[str]]:
+    """Like `run_on_nodes`, but returns all lines that each node has printed within the timeout."""
     constraint = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
     spec = global_job_spec(
         name,
@@ -175,7 +189,10 @@ def run_on_nodes(
         return ended >= {node["ID"] for node in nodes}
 
     with running(engine, spec) as service:
-        tasks = poll_tasks(engine, service, have_ended, PROGRESS_TIMEOUT_S)
+        tasks = poll_tasks(engine, service, have_ended, timeout_s)
         node_by_task = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
-        lines = logs.read(engine, service, follow=False, tail=None, since=None)
-        return {node_by_task[line.task]: line.text for line in lines if line.task in node_by_task}
+        outputs: dict[str, list[str]] = {}
+        for line in logs.read(engine, service, follow=False, tail=None, since=None):
+            if line.task in node_by_task:
+                outputs.setdefault(node_by_task[line.task], []).append(line.text)
+        return outputs

@@ -1,4 +1,4 @@
-"""Runs a program of the controller's image on one node, and returns the JSON that it prints."""
+"""Runs a program of the controller's image on one node, and returns what it prints."""
 
 from __future__ import annotations
 
@@ -15,11 +15,15 @@ from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node,
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of, stack_of
-from funker.backends.swarm.services.temporary_service import container_like, run_on_nodes
+from funker.backends.swarm.services.temporary_service import (
+    container_like,
+    output_of_nodes,
+    run_on_nodes,
+)
 
-#: The name of the temporary service.
+#: The name of the temporary service, or its prefix.
 NAME = "funker-storage"
-#: Marks the temporary service, and those of the prefetcher.
+#: Marks the temporary services, and those of the prefetcher. Its value is `true` or a job's kind.
 LABEL = "funker.storage-job"
 
 
@@ -30,12 +34,8 @@ def run(
     arguments: Sequence[str],
     mounts: Sequence[MountSpec],
 ) -> dict[str, Any]:
-    """Run `python3 -m ARGUMENTS` as the reconciler's user. Raises `BackendError`."""
-    container: ContainerSpec = {
-        **container_like(container_of(reconciler)),
-        "Command": ["python3", "-m", *arguments],
-        "Mounts": list(mounts),
-    }
+    """Run `python3 -m ARGUMENTS` as the reconciler's user, for its JSON. Raises `BackendError`."""
+    container = _container(reconciler, arguments, mounts)
     labels = {STACK_LABEL: stack_of(reconciler), LABEL: "true"}
     output = run_on_nodes(engine, NAME, container, [node], labels=labels).get(node["ID"], "")
     try:
@@ -45,8 +45,39 @@ def run(
         raise BackendError(f"{NAME} has failed on {hostname(node)}: {reason}") from None
 
 
-def remove(engine: Engine) -> None:
-    """Remove the services that a stopped reconciler has left behind."""
-    for service in engine.api.services(filters={"label": LABEL}):
+def run_for_lines(
+    engine: Engine,
+    reconciler: Service,
+    node: Node,
+    arguments: Sequence[str],
+    mounts: Sequence[MountSpec],
+    *,
+    kind: str,
+    timeout_s: float,
+) -> list[str]:
+    """Like `run`, but returns the lines that the program has printed within the timeout.
+
+    Jobs of different kinds, or on different nodes, may run at the same time.
+    """
+    name = f"{NAME}-{kind}-{node['ID']}"
+    container = _container(reconciler, arguments, mounts)
+    labels = {STACK_LABEL: stack_of(reconciler), LABEL: kind}
+    outputs = output_of_nodes(engine, name, container, [node], labels=labels, timeout_s=timeout_s)
+    return outputs.get(node["ID"], [])
+
+
+def remove(engine: Engine, *, kind: str = "") -> None:
+    """Remove the services that a stopped reconciler has left behind: all, or those of one kind."""
+    for service in engine.api.services(filters={"label": f"{LABEL}={kind}" if kind else LABEL}):
         with contextlib.suppress(docker.errors.NotFound):
             engine.api.remove_service(service["ID"])
+
+
+def _container(
+    reconciler: Service, arguments: Sequence[str], mounts: Sequence[MountSpec]
+) -> ContainerSpec:
+    return {
+        **container_like(container_of(reconciler)),
+        "Command": ["python3", "-m", *arguments],
+        "Mounts": list(mounts),
+    }

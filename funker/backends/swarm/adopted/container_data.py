@@ -1,0 +1,136 @@
+"""Decides which volumes and files of a container are data that its removal would delete."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+#: Nothing in or below these paths is data.
+TRANSIENT_PATHS = (
+    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
+    # MongoDB's image declares this volume, but only the config servers of shards use it.
+    "/data/configdb",
+    # The engine provides these, and doesn't list them as mounts.
+    *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
+)
+#: Nothing in or below a directory with such a name is data.
+TRANSIENT_NAMES = frozenset({"__pycache__"})
+
+#: The values of `Kind` in the engine's list of changes.
+MODIFIED, ADDED, DELETED = 0, 1, 2
+#: The bits of Go's `FileMode`, in which the engine reports a file's type.
+DIRECTORY, DEVICE, NAMED_PIPE, SOCKET = 1 << 31, 1 << 26, 1 << 25, 1 << 24
+
+#: The engine's description of a container, as `docker inspect` prints it.
+ContainerDetails = Mapping[str, Any]
+
+
+class Change(NamedTuple):
+    """A difference between a container's files and its image."""
+
+    path: str
+    kind: int
+
+
+class FileStatus(NamedTuple):
+    mode: int
+    #: A Unix time, on the clock of the container's node.
+    modified_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class IgnoredPaths:
+    """The directory trees that have no data."""
+
+    roots: frozenset[str]
+
+    @classmethod
+    def including(cls, paths: Iterable[str]) -> IgnoredPaths:
+        """Return the transient paths and `paths`."""
+        return cls(frozenset(_normalized(path) for path in (*TRANSIENT_PATHS, *paths) if path))
+
+    def __contains__(self, path: str) -> bool:
+        return any(
+            root in self.roots or posixpath.basename(root) in TRANSIENT_NAMES
+            for root in (path, *parents(path))
+        )
+
+
+def anonymous_volumes(container: ContainerDetails, disposable_paths: Iterable[str]) -> list[str]:
+    """Return the paths of the writable volumes that the container's successor wouldn't get.
+
+    A volume is anonymous unless the container has asked for it by name. The name itself proves
+    nothing: an owner may mount a formerly anonymous volume by its 64 hexadecimal digits.
+    """
+    host = container["HostConfig"]
+    requested_names = {mount.get("Source") for mount in host.get("Mounts") or []}
+    requested_names |= {bind.partition(":")[0] for bind in host.get("Binds") or []}
+    ignored = IgnoredPaths.including(disposable_paths)
+    paths = (
+        _normalized(mount["Destination"])
+        for mount in container["Mounts"] or []
+        if mount["Type"] == "volume" and mount["RW"] and mount["Name"] not in requested_names
+    )
+    return sorted(path for path in paths if path not in ignored)
+
+
+def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) -> IgnoredPaths:
+    """Return the paths whose changes don't count.
+
+    They include the mount points, for which the engine reports the time of what is mounted there.
+    """
+    host = container["HostConfig"]
+    if host.get("ReadonlyRootfs"):
+        return IgnoredPaths.including(["/"])
+    mount_points = [mount["Destination"] for mount in container["Mounts"] or []]
+    return IgnoredPaths.including([*disposable_paths, *mount_points, *(host.get("Tmpfs") or {})])
+
+
+def possible_data(changes: Sequence[Change], ignored: IgnoredPaths) -> list[Change]:
+    """Return the changes that `is_data` has to judge, in the order in which to check them.
+
+    A directory's time changes with its entries, so one with only ignored entries is left out.
+    Files precede directories, which tell the owner less. Short paths come first, because the large
+    trees that a start installs are deep.
+    """
+    directories = {parent for change in changes for parent in parents(change.path)}
+    leaves = [
+        change
+        for change in changes
+        if change.kind != DELETED and change.path not in directories and change.path not in ignored
+    ]
+    relevant = {parent for leaf in leaves for parent in parents(leaf.path)}
+    added = [change for change in changes if change.kind == ADDED and change.path in relevant]
+    return [*sorted(leaves, key=_depth), *sorted(added, key=_depth, reverse=True)]
+
+
+def is_data(change: Change, status: FileStatus | None, ready_at: float) -> bool:
+    """Whether a path was written after the container became ready.
+
+    `status` is None if the engine can't find the path. That counts: either it has just been
+    renamed or removed, or its name isn't UTF-8, and its time is unknown.
+    """
+    if status is None:
+        return True
+    if status.mode & (DEVICE | NAMED_PIPE | SOCKET):
+        return False
+    if status.mode & DIRECTORY and change.kind != ADDED:
+        return False
+    return status.modified_at > ready_at
+
+
+def parents(path: str) -> Iterator[str]:
+    """Yield the directories above a normalized absolute path, ending with `/`."""
+    while path != "/":
+        path = path.rpartition("/")[0] or "/"
+        yield path
+
+
+def _depth(change: Change) -> tuple[int, str]:
+    return change.path.count("/"), change.path
+
+
+def _normalized(path: str) -> str:
+    return posixpath.normpath("/" + path.lstrip("/"))

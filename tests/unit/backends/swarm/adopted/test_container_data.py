@@ -1,0 +1,127 @@
+"""Which volumes and files of a container count as data."""
+
+import pytest
+
+from funker.backends.swarm.adopted.container_data import (
+    ADDED,
+    DELETED,
+    DEVICE,
+    DIRECTORY,
+    MODIFIED,
+    NAMED_PIPE,
+    SOCKET,
+    Change,
+    FileStatus,
+    anonymous_volumes,
+    ignored_files,
+    is_data,
+    possible_data,
+)
+
+HEX = "0123456789abcdef" * 4
+OTHER_HEX = "f" * 64
+KINDS = {"C": MODIFIED, "A": ADDED, "D": DELETED}
+
+
+def volume(name, path, **fields):
+    return {"Type": "volume", "Name": name, "Destination": path, "RW": True, **fields}
+
+
+def container(*mounts, **host):
+    return {"Mounts": list(mounts), "HostConfig": host}
+
+
+@pytest.mark.parametrize(
+    ("details", "paths"),
+    [
+        pytest.param(container(volume(HEX, "/data")), ["/data"], id="the image's VOLUME"),
+        pytest.param(
+            container(volume(HEX, "/data"), Mounts=[{"Type": "volume", "Target": "/data"}]),
+            ["/data"],
+            id="a mount without a source",
+        ),
+        pytest.param(
+            container(volume("db", "/db"), volume(HEX, "/db/data/"), Mounts=[{"Source": "db"}]),
+            ["/db/data"],
+            id="a VOLUME below a named volume",
+        ),
+        pytest.param(
+            container(volume(HEX, "/a"), volume(OTHER_HEX, "/b"), Mounts=[{"Source": HEX}]),
+            ["/b"],
+            id="a named volume whose name looks generated",
+        ),
+        pytest.param(container(volume("db", "/db"), Binds=["db:/db:rw"]), [], id="named by -v"),
+        pytest.param(container(volume(HEX, "/data", RW=False)), [], id="read-only"),
+        pytest.param(container({"Type": "bind", "Destination": "/data"}), [], id="a bind mount"),
+        pytest.param(container({"Type": "tmpfs", "Destination": "/data"}), [], id="tmpfs"),
+        pytest.param(container(volume(HEX, "/var/log/nginx")), [], id="below a transient path"),
+        pytest.param(container(volume(HEX, "/data/configdb")), [], id="MongoDB's second volume"),
+        pytest.param(container(volume(HEX, "/var")), ["/var"], id="above a transient path"),
+        pytest.param({"Mounts": None, "HostConfig": {"Mounts": None}}, [], id="no mounts"),
+    ],
+)
+def test_a_writable_volume_counts_unless_the_container_asked_for_it_by_name(details, paths):
+    assert anonymous_volumes(details, ()) == paths
+
+
+@pytest.mark.parametrize(
+    ("disposable", "counts"),
+    [
+        ("/", False),
+        ("/srv", False),
+        ("/srv/data", False),
+        ("/srv//data/", False),
+        ("/srv/dat", True),
+        ("/srv/data/cache", True),
+        ("/data", True),
+        ("", True),
+    ],
+)
+def test_a_disposable_path_covers_whole_components(disposable, counts):
+    details = container(volume(HEX, "/srv/data"))
+    assert bool(anonymous_volumes(details, [disposable])) == counts
+    assert ("/srv/data" not in ignored_files(container(), [disposable])) == counts
+
+
+@pytest.mark.parametrize(
+    ("changes", "checked"),
+    [
+        ("C/app A/app/db.sqlite", "/app/db.sqlite"),
+        ("C/app C/app/db.sqlite", "/app/db.sqlite"),
+        ("A/a A/a/b A/a/b/file A/z", "/z /a/b/file /a/b /a"),
+        ("C/app D/app/installer", ""),
+        ("C/tmp A/tmp/file A/tmpfile", "/tmpfile"),
+        ("C/app A/app/__pycache__ A/app/__pycache__/app.pyc", ""),
+        ("A/srv A/srv/named A/srv/memory C/etc C/etc/hosts", ""),
+        ("A/home A/home/disposable A/home/disposable/file", ""),
+        ("A/home A/home/disposable A/home/file", "/home/file /home"),
+    ],
+)
+def test_only_paths_that_may_be_data_are_checked_and_files_first(changes, checked):
+    details = container(volume("named", "/srv/named"), Tmpfs={"/srv/memory": ""})
+    ignored = ignored_files(details, ["/home/disposable"])
+    listed = [Change(change[1:], KINDS[change[0]]) for change in changes.split()]
+    assert [change.path for change in possible_data(listed, ignored)] == checked.split()
+
+
+def test_a_read_only_container_has_no_files_to_check():
+    assert "/" in ignored_files(container(ReadonlyRootfs=True), ())
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "counts"),
+    [
+        (ADDED, FileStatus(0o644, 100.001), True),
+        (MODIFIED, FileStatus(0o644, 101), True),
+        (ADDED, FileStatus(0o644, 99), False),
+        (ADDED, FileStatus(DIRECTORY, 101), True),
+        (ADDED, FileStatus(DIRECTORY, 99), False),
+        (MODIFIED, FileStatus(DIRECTORY, 101), False),
+        (ADDED, FileStatus(SOCKET, 101), False),
+        (ADDED, FileStatus(NAMED_PIPE, 101), False),
+        (ADDED, FileStatus(DEVICE, 101), False),
+        (ADDED, None, True),
+    ],
+)
+def test_files_and_added_directories_count_unless_they_predate_readiness(kind, status, counts):
+    assert is_data(Change("/path", kind), status, ready_at=100) == counts
