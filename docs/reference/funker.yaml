@@ -40,11 +40,14 @@ functions:
       idle: 5m                    # with min 0: idle time before scaling to zero
       headroom: 1                 # spare capacity for bursts; with 0, calls often queue; with 2, rarely
     # replicas: 3                 # or a fixed number
+    # awake_hours: TZ=Europe/Berlin Mon-Fri 08:00-18:00   # with min 0: when it stays awake
 
     # port: 3000                  # for a web server: calls are HTTP requests, and isolation is none
     # health_path: /healthz       # the server is ready once this path returns a status below 400
     # health_interval: 30s        # keep checking that path, and replace replicas that fail
     # stop_timeout: 10s           # time from the server's SIGTERM to its kill
+    # no_wake_paths: [/robots.txt]  # with `min: 0`: requests that neither wake the app nor keep it awake
+    # no_wake_agents: [Googlebot] # likewise, by a part of their User-Agent
     # sticky: true                # a cookie sends each client back to its replica
     # forward_identity: true      # pass on X-Forwarded-User and similar headers of a trusted proxy
 

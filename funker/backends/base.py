@@ -271,6 +271,16 @@ class RolloutStore(Protocol):
         """Remove a function's records."""
 
 
+class HoldStore(Protocol):
+    """Keeps the holds of `funker wake`, by the full name of a function or an adopted service."""
+
+    def held_until(self, name: str) -> float:
+        """Return the Unix time at which the hold ends or has ended. 0 if there is none."""
+
+    def hold_awake(self, name: str, until: float) -> None:
+        """Replace the hold with one that ends at this Unix time. 0 only removes it."""
+
+
 class PendingDeployStore(Protocol):
     """Tracks project deploys that are incomplete."""
 
@@ -475,6 +485,7 @@ class Backend(
     AccessManager,
     VersionStore,
     RolloutStore,
+    HoldStore,
     PendingDeployStore,
     NotificationStore,
     SecretStore,
@@ -527,6 +538,9 @@ class Fleet(Protocol):
 
     def keys(self) -> list[Key]:
         """Return all keys except the controller's own, including the observed functions' keys."""
+
+    def holds(self) -> dict[str, float]:
+        """Return the Unix time at which each hold ends, by name. Removes those that have ended."""
 
     def wait(self, seconds: float) -> None:
         """Block until something may have changed, for at most `seconds`."""

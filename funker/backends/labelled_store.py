@@ -36,6 +36,8 @@ DIGEST_LABEL = "funker.content-digest"
 PENDING_LABEL = "funker.pending-deploy"
 #: Marks a config that holds the record of a rollout. The value is the function's name.
 ROLLOUT_LABEL = "funker.rollout-of"
+#: Marks a config with a hold of `funker wake`. The value is the function's or service's name.
+HOLD_LABEL = "funker.hold-of"
 #: Marks the config with the state of notifications.
 ALERTS_LABEL = "funker.alerts"
 #: Marks the config with the state of scheduled backups.

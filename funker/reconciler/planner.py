@@ -4,6 +4,7 @@
 - A repair starts missing replicas and stops surplus ones where the engine has failed to do so.
   Repairs that don't help are retried with exponential backoff.
 - `adopted.supervisor` adds the rules for adopted services, which get no repairs and no rollouts.
+- `autoscaling.keep_awake` adds floors for awake hours and for the holds of `funker wake`.
 - `rollout.tracker` follows new versions and canaries.
 - Each change and each problem is logged once. A flapping problem is logged again only after it has
   been absent for `RESOLVED_AFTER_S` seconds.
@@ -33,6 +34,7 @@ from funker.protocol.status import (
 )
 from funker.reconciler.adopted.supervisor import Supervisor
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
+from funker.reconciler.autoscaling.keep_awake import KeepAwake
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas, SetReplicas
 from funker.reconciler.key_grace_period import KeyGracePeriod
 from funker.reconciler.listing import Differences, Listing
@@ -79,6 +81,9 @@ class Planner:
         self._key_expiry = math.inf
         self._autoscaler = Autoscaler()
         self.adopted = Supervisor(self._autoscaler)
+        self.awake = KeepAwake()
+        #: The wall-clock time of the router's latest status.
+        self._unix = 0.0
         self.rollouts = RolloutTracker()
         self._started = False
         self._epoch = ""
@@ -132,8 +137,10 @@ class Planner:
             del states[name]
             self._active.pop(name, None)
             self._autoscaler.forget(name)
+            self.awake.forget(name)
             commands.append(LogMessage(f"{name} is gone", name))
         for name in differences.changed:
+            self.awake.observe(functions[name])
             if name not in states:
                 states[name] = _FunctionState(functions[name])
                 if self._started:
@@ -164,6 +171,7 @@ class Planner:
 
         `now` is monotonic time, and `unix` is wall-clock time.
         """
+        self._unix = unix
         router = RouterStatus.from_json(status or {})
         commands = self._check_router_epoch(router.epoch, now)
         self.unhealthy = [name for name, each in router.functions.items() if each.is_unhealthy]
@@ -193,7 +201,8 @@ class Planner:
     def _scale(
         self, statuses: Mapping[str, FunctionStatus], now: float, *, is_fresh: bool
     ) -> list[Command]:
-        commands = self._autoscaler.on_status(statuses, now, self.adopted.floors(now))
+        floors = self.awake.floors(self.adopted.floors(now), self._unix)
+        commands = self._autoscaler.on_status(statuses, now, floors)
         for command in commands:
             if isinstance(command, SetReplicas):  # a floor may wake an inactive service
                 self._activate(command.name)
@@ -287,11 +296,15 @@ class Planner:
                 **self._problem_fields(name, state),
                 "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
                 **_rollout_entry(self.rollouts.records(name)),
-                "scaling": self._autoscaler.report(name, now, unix),
+                "scaling": self._scaling_report(name, now, unix),
                 **self.adopted.snapshot_fields(name),
             }
             for name, state in self._active.items()
         }
+
+    def _scaling_report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
+        report = self._autoscaler.report(name, now, unix)
+        return report and report | self.awake.report(name, unix)
 
     def _problem_fields(self, name: str, state: _FunctionState) -> dict[str, Any]:
         problem = state.problem or self._autoscaler.problem(name)

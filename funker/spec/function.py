@@ -32,6 +32,7 @@ from funker.protocol.defaults import (
 )
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
+from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.build_options import (
     check_dockerfile,
     check_target,
@@ -48,6 +49,7 @@ from funker.spec.parse.values import (
     parse_patterns,
     parse_size,
 )
+from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.schedule import Schedule
@@ -92,6 +94,9 @@ _OPTIONAL_FIELDS = (
     "health_interval",
     "drain_timeout",
     "stop_timeout",
+    "awake_hours",
+    "no_wake_paths",
+    "no_wake_agents",
 )
 _is_health_path = re.compile(r"[-\w.]*(:\d+)?/[!-~]*", re.ASCII).fullmatch
 
@@ -150,6 +155,12 @@ class FunctionSettings(Value):
     replicas: int = Field(default=1, ge=0, le=10_000)
     #: Autoscaling policy. None for a fixed number of replicas.
     scale: ScalePolicy | None = None
+    #: When the function doesn't scale to zero. See `funker.spec.policies.awake_hours`.
+    awake_hours: Annotated[str, AfterValidator(parse_awake_hours)] = ""
+    #: Path prefixes, as a web app sees them, whose requests neither wake it nor keep it awake.
+    no_wake_paths: Annotated[tuple[str, ...], BeforeValidator(parse_no_wake_paths)] = ()
+    #: Parts of the `User-Agent` of such requests.
+    no_wake_agents: Annotated[tuple[str, ...], BeforeValidator(parse_no_wake_agents)] = ()
     #: Seconds after a deploy in which a crash loop triggers a rollback. 0 disables this.
     watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=DEFAULT_WATCH_S, ge=0)
     #: With `stop-first`, replicas of two versions never run at the same time.
@@ -502,10 +513,12 @@ class FunctionConfig(FunctionSettings):
         # `FunctionSpec` omits these checks, because a stack's service may set its port otherwise.
         given = self.non_defaults()
         lifecycle = ("health_interval", "stop_timeout")
-        for field in ("health_path", "sticky", "forward_identity", *lifecycle):
+        no_wake = ("no_wake_paths", "no_wake_agents")
+        for field in ("health_path", "sticky", "forward_identity", *lifecycle, *no_wake):
             if field in given and not self.is_server:
                 hint = "Add `--port`, or leave it out."
-                raise SpecError(field.replace("_", "-"), "it only applies to web apps", hint=hint)
+                option = field.removesuffix("s").replace("_", "-")
+                raise SpecError(option, "it only applies to web apps", hint=hint)
         for field in lifecycle:
             if field in given and not self.has_long_lived_server:
                 raise SpecError(

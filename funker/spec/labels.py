@@ -17,14 +17,16 @@ A service without `funker.schedule` may have `swarm.cronjob.schedule` instead, w
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Value
 from funker.spec.function import DEFAULT_WATCH_S, FunctionSettings, parse_watch
+from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.values import SpecError, is_port
+from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.triggers import Triggers
@@ -55,6 +57,15 @@ PINNED_LABEL = "funker.scale.pinned"
 STOPPED_LABEL = "funker.stopped-for-update"
 #: The port of a web server. In a stack file, the server's image must set the same port.
 PORT_LABEL = SETTINGS["port"].label
+AWAKE_HOURS_LABEL = SETTINGS["awake_hours"].label
+NO_WAKE_PATHS_LABEL = SETTINGS["no_wake_path"].label
+NO_WAKE_AGENTS_LABEL = SETTINGS["no_wake_agent"].label
+#: The parser of each label that says when a service wakes.
+_WAKE_PARSERS: dict[str, Callable[[str], str | tuple[str, ...]]] = {
+    AWAKE_HOURS_LABEL: parse_awake_hours,
+    NO_WAKE_PATHS_LABEL: parse_no_wake_paths,
+    NO_WAKE_AGENTS_LABEL: parse_no_wake_agents,
+}
 _SCALE_PREFIX = "funker.scale."
 _MAY_CALL = "funker.may-call"
 _WATCH = SETTINGS["watch"].label
@@ -138,7 +149,7 @@ def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings that the gateway needs, omitting those that the labels don't set.
 
     The keys are `host`, `aliases` (the other hosts), `path`, `port`, `origins`, `public_paths`,
-    `stop_first`, and those of `_HTTP_SWITCHES`.
+    `no_wake_paths`, `no_wake_agents`, `stop_first`, and those of `_HTTP_SWITCHES`.
     """
     http = host_settings(split_list(labels.get(f"{_HTTP_PREFIX}host", "")))
     if path := labels.get(f"{_HTTP_PREFIX}path"):
@@ -156,7 +167,23 @@ def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
     with contextlib.suppress(SpecError):
         if paths := parse_public_paths(labels.get(_PUBLIC_PATHS, "")):
             http["public_paths"] = [*paths]
+    wake_settings = _read_wake_settings(labels, [])
+    for key in ("no_wake_paths", "no_wake_agents"):
+        if entries := wake_settings.get(key):
+            http[key] = [*entries]
     return http
+
+
+def _read_wake_settings(labels: Mapping[str, str], problems: list[str]) -> dict[str, Any]:
+    """Return the fields of the valid labels of `_WAKE_PARSERS`. Adds the others to `problems`."""
+    fields = {}
+    for label, parse in _WAKE_PARSERS.items():
+        try:
+            if label in labels:
+                fields[_FIELDS[label]] = parse(labels[label])
+        except SpecError as error:
+            problems.append(f"label {label}: {error.problem}. {error.hint}")
+    return fields
 
 
 def host_settings(hosts: Sequence[str]) -> dict[str, Any]:
@@ -207,6 +234,7 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         parse_public_paths(labels.get(_PUBLIC_PATHS, ""))
     except SpecError as error:
         problems.append(f"label {_PUBLIC_PATHS}: {error.problem}. Write it as /webhooks,/share")
+    _read_wake_settings(labels, problems)
     try:
         watch = parse_watch(labels.get(_WATCH, DEFAULT_WATCH_S))
     except SpecError as error:
@@ -249,6 +277,7 @@ def read_settings(labels: Mapping[str, str]) -> dict[str, Any]:
         "http_host": labels.get(f"{_HTTP_PREFIX}host", ""),
         "http_path": http.get("path", ""),
         "allow_origins": http.get("origins", ()),
+        **_read_wake_settings(labels, []),
     }
 
 

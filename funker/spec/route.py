@@ -13,7 +13,7 @@ _is_origin = re.compile(
 ).fullmatch
 _is_host = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?").fullmatch
 is_path_prefix = re.compile(r"(/[-\w.~%]+)+", re.ASCII).fullmatch
-_is_public_path = re.compile(r"(/(?!\.\.?(/|$))[-\w.~%@:+=]+)+", re.ASCII).fullmatch
+is_plain_path = re.compile(r"(/(?!\.\.?(/|$))[-\w.~%@:+=]+)+", re.ASCII).fullmatch
 
 
 class Address(NamedTuple):
@@ -72,7 +72,7 @@ def parse_public_paths(paths: str | Iterable[str]) -> tuple[str, ...]:
         prefix = path.removesuffix("/*").removesuffix("/")
         if not prefix:
             raise SpecError("public-path", f'"{path}" covers all paths', hint="Use `--public`.")
-        if not _is_public_path(prefix):
+        if not is_plain_path(prefix):
             hint = "Write a prefix without wildcards or a query, like `/webhooks`."
             raise SpecError("public-path", f'"{path}" isn\'t a path', hint=hint)
         prefixes.append(prefix)

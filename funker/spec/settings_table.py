@@ -153,6 +153,20 @@ _ROWS = (
         "Spare capacity for bursts (default: 1). With 0, calls often queue; with 2, rarely.",
         group="Scaling", metavar="K", minimum=0, field="scale.headroom",
         label="funker.scale.headroom", deployers="set"),
+    Setting("awake_hours", "text",
+        "With --min 0: stay awake in these hours, such as 'TZ=Europe/Berlin Mon-Fri 08:00-18:00'.",
+        group="Scaling", metavar="HOURS", label="funker.awake-hours", deployers="set",
+        foreign_names="running_hours"),
+    Setting("no_wake_path", "texts",
+        "With --min 0: requests for this path of a web app, and the paths below it, neither wake "
+        "the app nor keep it awake.",
+        group="Scaling", metavar="PATH", field="no_wake_paths", label="funker.http.no-wake-paths",
+        is_text_or_list=True, deployers="set"),
+    Setting("no_wake_agent", "texts",
+        "With --min 0: requests whose User-Agent contains this text, such as Googlebot, neither "
+        "wake a web app nor keep it awake.",
+        group="Scaling", metavar="TEXT", field="no_wake_agents", label="funker.http.no-wake-agents",
+        is_text_or_list=True, deployers="set", foreign_names="ignore_user_agent"),
 
     Setting("watch", "duration",
         "Roll back automatically if a new version crash-loops or fails to load within this time "

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NoReturn
 from funker.backends import access_change, deployment
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NoController, NoPolicy, Removed, Unsupported
+from funker.backends.hold_store import HoldStore
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs
 from funker.backends.local.backup import files as backup_files
@@ -68,7 +69,7 @@ if TYPE_CHECKING:
 _NO_IMAGES_HINT = "Images require a swarm. A local function is deployed from its source."
 
 
-class Local(StoreBackend, RolloutStore):
+class Local(StoreBackend, RolloutStore, HoldStore):
     """The local backend, for the state directory that `environ` selects."""
 
     name = "local"
@@ -315,6 +316,7 @@ class Local(StoreBackend, RolloutStore):
         with self._state.write_lock():
             self._state.drop(name)
         self.remove_rollouts(name)
+        self.hold_awake(name, 0)
         notify_agent(self._state)
         if wait:
             with contextlib.suppress(NoController):

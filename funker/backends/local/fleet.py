@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from funker.backends.errors import NoController
+from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import read_public_key
@@ -95,6 +96,9 @@ class LocalFleet:
 
     def keys(self) -> list[Key]:
         return [*KeyStore(FileStore(self._state)).all(), *self._function_keys]
+
+    def holds(self) -> dict[str, float]:
+        return collect_holds(FileStore(self._state), time.time())
 
     def _public_key(self, name: str) -> str:
         path = self._state.function_key(name)

@@ -4,6 +4,7 @@ functions/NAME.versions  the versions of a function: a list of JSON objects, new
 keys/NAME.json           a user-created key
 pending/NAME             marks a function that a project deploy has yet to change
 rollouts/NAME@ITEM       a revision of the record of a function's rollout
+holds/NAME@ITEM          the time until which `funker wake` keeps a function awake
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
@@ -24,6 +25,7 @@ from funker.backends.labelled_store import (
     BACKUP_STATE_LABEL,
     CONTENT_LABEL,
     DIGEST_LABEL,
+    HOLD_LABEL,
     NUMBER_LABEL,
     PENDING_LABEL,
     ROLLOUT_LABEL,
@@ -37,7 +39,8 @@ from funker.spec.labels import KEY_LABEL
 
 #: The subdirectory that records unfinished project deploys, with one file per function.
 _PENDING_DIRECTORY = "pending"
-_ROLLOUT_DIRECTORY = "rollouts"
+#: The subdirectories with files named FUNCTION@ITEM, by the label of their items.
+_FUNCTION_DIRECTORIES = {ROLLOUT_LABEL: "rollouts", HOLD_LABEL: "holds"}
 
 
 class FileStore:
@@ -69,7 +72,8 @@ class FileStore:
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
-            ROLLOUT_LABEL: self._rollouts,
+            ROLLOUT_LABEL: partial(self._function_items, ROLLOUT_LABEL),
+            HOLD_LABEL: partial(self._function_items, HOLD_LABEL),
             ALERTS_LABEL: partial(self._only_item, ALERTS_LABEL),
             BACKUP_STATE_LABEL: partial(self._only_item, BACKUP_STATE_LABEL),
         }
@@ -115,12 +119,12 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
-    def _rollouts(self, kind: Kind, function: str) -> Iterator[Item]:
-        for file in (self._state.root / _ROLLOUT_DIRECTORY).glob(f"{function}@*"):
+    def _function_items(self, label: str, kind: Kind, function: str) -> Iterator[Item]:
+        for file in (self._state.root / _FUNCTION_DIRECTORIES[label]).glob(f"{function}@*"):
             owner, _, name = file.name.partition("@")
             with contextlib.suppress(FileNotFoundError):  # just removed
                 if not owner.startswith("."):  # still being written
-                    yield Item(kind, name, {ROLLOUT_LABEL: owner}, file.read_bytes())
+                    yield Item(kind, name, {label: owner}, file.read_bytes())
 
     def _only_item(self, label: str, kind: Kind, _: str) -> Iterator[Item]:
         labels = {label: "true"}
@@ -142,8 +146,9 @@ class FileStore:
             return self._state.keys / f"{key}.json"
         if function := labels.get(PENDING_LABEL):
             return self._state.root / _PENDING_DIRECTORY / function
-        if function := labels.get(ROLLOUT_LABEL):
-            return self._state.root / _ROLLOUT_DIRECTORY / f"{function}@{name}"
+        for label, directory in _FUNCTION_DIRECTORIES.items():
+            if function := labels.get(label):
+                return self._state.root / directory / f"{function}@{name}"
         if ALERTS_LABEL in labels:
             return self._state.notifications / "alerts"
         if BACKUP_STATE_LABEL in labels:

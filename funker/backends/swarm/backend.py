@@ -18,6 +18,7 @@ from funker.backends import access_change, deployment
 from funker.backends.adopted_names import adopted_named
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
+from funker.backends.hold_store import HoldStore
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.models import (
     DeployedFunction,
@@ -67,7 +68,7 @@ if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
 
-class Swarm(StoreBackend, RolloutStore):
+class Swarm(StoreBackend, RolloutStore, HoldStore):
     """Implements `base.Backend` through the Docker API of a manager node."""
 
     name = "swarm"
@@ -302,6 +303,7 @@ class Swarm(StoreBackend, RolloutStore):
         self._services.remove(service, wait=wait)
         function_keys.remove(self._engine, service["Spec"]["Name"])
         self.remove_rollouts(service["Spec"]["Name"])
+        self.hold_awake(service["Spec"]["Name"], 0)
 
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
         service = self._services.function(name)

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import docker.errors
 
 from funker.backends.errors import BackendError
+from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
 from funker.backends.models import AdoptedObservation, DeployedFunction
 from funker.backends.swarm import pruning_job
@@ -155,6 +156,9 @@ class SwarmFleet:
             for service in self._observed_services.values()
         )
         return [*KeyStore(SwarmStore(self._engine)).all(), *chain.from_iterable(service_keys)]
+
+    def holds(self) -> dict[str, float]:
+        return collect_holds(SwarmStore(self._engine), time.time())
 
     def wait(self, seconds: float) -> None:
         self._events.wait(seconds)

@@ -6,7 +6,7 @@
   and 60 s, like Knative's panic and stable windows).
 - Square-root staffing (Halfin & Whitt 1981): the load varies by about √a, so the function gets
   a + k·√a replicas, where k is the policy's `headroom`.
-- An adopted service may have a floor, which counts like a load of that many replicas.
+- A function may have a floor, which counts like a load of that many replicas.
 - The function gets at least one slot per in-flight or queued call, within [min, max]. Queued calls
   don't count if an existing replica will take them before a new one could start.
 - Functions whose replicas serve many calls have four more rules. They depend on each other:

@@ -9,10 +9,14 @@ funker.scale.headroom   spare capacity, as for functions (1)
 funker.scale.pinned     `true` leaves the number of replicas to you
 funker.scale.query      a Prometheus query whose value is the load of all replicas
 funker.scale.target     the value of that query that one replica can handle
+funker.awake-hours      when it doesn't sleep, like `TZ=Europe/Berlin Mon-Fri 08:00-18:00`
 funker.needs            the services that must be awake while this one is, separated by commas
 funker.port             the server's port (the one in the Traefik labels)
 funker.http.host        the host names for which a proxy other than Traefik sends to the gateway
 funker.http.sticky      `true` ties each client to one replica with a cookie (as in Traefik)
+funker.http.no-wake-paths  the paths whose requests neither wake it nor keep it awake, separated by
+                        commas. Each includes the paths below it
+funker.http.no-wake-agents  parts of the `User-Agent` of such requests, separated by commas
 funker.health-path      a path that returns a status below 400 once the server is ready (the one of
                         Traefik's health check)
 funker.slots            the limit of concurrent requests per replica. Without it, a replica is added
@@ -38,8 +42,17 @@ from typing import TypeVar
 
 from funker.spec.adoption.finding import Finding
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import PINNED_LABEL, PORT_LABEL, read_policies
+from funker.spec.labels import (
+    AWAKE_HOURS_LABEL,
+    NO_WAKE_AGENTS_LABEL,
+    NO_WAKE_PATHS_LABEL,
+    PINNED_LABEL,
+    PORT_LABEL,
+    read_policies,
+)
+from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.values import SpecError, parse_port
+from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.route import parse_hosts, split_list
@@ -65,6 +78,7 @@ _SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fiel
 _KNOWN = (
     *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS),
     *(SHARED_VOLUMES, DISPOSABLE, ROUTES_IN_LABELS),
+    *(AWAKE_HOURS_LABEL, NO_WAKE_PATHS_LABEL, NO_WAKE_AGENTS_LABEL),
     *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
 )
 _TRUE = ("true", "1", "yes", "on")
@@ -89,6 +103,9 @@ class AdoptionLabels:
     #: The fields of a `ScalePolicy` that are set.
     scale: Mapping[str, float]
     is_pinned: bool
+    awake_hours: str
+    #: The valid labels for requests that don't wake it, which the gateway reads as a web app's.
+    no_wake_labels: Mapping[str, str]
     metric: Metric | None
     port: int | None
     hosts: tuple[str, ...]
@@ -168,9 +185,15 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
     policies = read_policies({MAX_INFLIGHT_LABEL: limit} if limit else {})
     errors += [Finding(problem.rstrip(".")) for problem in policies.problems]
     slots = read(_SLOTS, lambda text: _function_settings(slots=text).slots)
+    no_wake = {
+        NO_WAKE_PATHS_LABEL: read(NO_WAKE_PATHS_LABEL, parse_no_wake_paths),
+        NO_WAKE_AGENTS_LABEL: read(NO_WAKE_AGENTS_LABEL, parse_no_wake_agents),
+    }
     return AdoptionLabels(
         scale={field: value for field, value in scale.items() if value is not None},
         is_pinned=bool(read(PINNED, _parse_switch)),
+        awake_hours=read(AWAKE_HOURS_LABEL, parse_awake_hours) or "",
+        no_wake_labels={label: ",".join(entries) for label, entries in no_wake.items() if entries},
         metric=Metric(query, target) if query and target else None,
         port=read(PORT, lambda text: parse_port(text, field=PORT)),
         hosts=tuple(split_list(read(HOST, lambda text: parse_hosts(text.lower())) or "")),

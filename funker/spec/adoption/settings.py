@@ -53,6 +53,7 @@ class WebSettings:
     #: From its label, or else from Traefik's health check.
     probe_path: str = ""
     is_sticky: bool = False
+    no_wake_labels: Mapping[str, str] = field(default_factory=dict)
     slots: int | None = None
     calls: CallPolicy = field(default_factory=CallPolicy)
     timeout_s: float | None = None
@@ -64,6 +65,7 @@ class Adoption:
     #: The policy that is safe to apply. None if the replica count is left alone.
     scale: ScalePolicy | None = None
     is_pinned: bool = False
+    awake_hours: str = ""
     #: None if the gateway can't proxy to it.
     web: WebSettings | None = None
     metric: Metric | None = None
@@ -156,6 +158,7 @@ class _Reader:
             kind=self._kind,
             scale=scale,
             is_pinned=labels.is_pinned,
+            awake_hours=labels.awake_hours,
             web=self._web_settings(shared_networks) if is_proxied else None,
             metric=labels.metric,
             companions=self.dependencies.companions(self.service.name),
@@ -231,6 +234,7 @@ class _Reader:
             },
             probe_path=labels.probe_path or routing.probe_path,
             is_sticky=labels.is_sticky or routing.is_sticky,
+            no_wake_labels=labels.no_wake_labels,
             slots=labels.slots,
             calls=labels.calls,
             timeout_s=labels.timeout_s,

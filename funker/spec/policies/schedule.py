@@ -54,7 +54,7 @@ class Schedule:
     """
 
     def __init__(self, text: str) -> None:
-        self._parts = [_parse_entry(entry, zone) for entry, zone in _entries(text)]
+        self._parts = [_parse_entry(entry, zone) for entry, zone in zoned_entries(text)]
         if not self._parts:
             raise SpecError("schedule", "it is empty", hint=_HINT)
         if self.after(0) is None:
@@ -87,7 +87,7 @@ class Schedule:
 
 def has_aws_syntax(text: str) -> bool:
     """Whether a valid schedule has an entry in the form `cron(…)`, `rate(…)` or `at(…)`."""
-    return any(_AWS_FORM.match(entry) for entry, _ in _entries(text))
+    return any(_AWS_FORM.match(entry) for entry, _ in zoned_entries(text))
 
 
 def schedule_warnings(text: str) -> list[str]:
@@ -101,7 +101,7 @@ def schedule_warnings(text: str) -> list[str]:
     except SpecError:
         return []
     warnings = []
-    for entry, _ in _entries(text):
+    for entry, _ in zoned_entries(text):
         if _AWS_FORM.match(entry) or "?" not in entry:
             continue
         fields = entry.split()
@@ -140,12 +140,12 @@ def join_schedules(texts: Iterable[str]) -> str:
     return joined
 
 
-def _entries(text: str) -> Iterator[tuple[str, tzinfo]]:
+def zoned_entries(text: str, *, field: str = "schedule") -> Iterator[tuple[str, tzinfo]]:
     """Yield each entry without its time zone prefix, and the zone that applies to it."""
     zone: tzinfo = UTC
     for entry in filter(None, map(str.strip, text.split(";"))):
         if zone_match := _ZONE.match(entry):
-            zone = _zone(zone_match[1])
+            zone = _zone(zone_match[1], field)
             entry = entry[zone_match.end() :]
         yield entry, zone
 
@@ -301,9 +301,9 @@ _HINT = "Write it like `*/5 * * * *`, `@daily`, `@every 30s` or AWS's `cron(0 12
 _AWS_CRON_HINT = "Write it like `cron(0 12 * * ? *)`, or as Unix cron without `cron(…)`."
 
 
-def _zone(name: str) -> ZoneInfo:
+def _zone(name: str, field: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
     except (OSError, ValueError, KeyError):
         hint = "Write it like `Europe/Berlin`."
-        raise SpecError("schedule", f'there is no time zone "{name}"', hint=hint) from None
+        raise SpecError(field, f'there is no time zone "{name}"', hint=hint) from None

@@ -158,6 +158,9 @@ class FakeFleet:
     def health_reports(self):
         return []
 
+    def holds(self):
+        return {}
+
     def lost_nodes(self):
         return []
 

@@ -15,6 +15,7 @@ from funker.backends import deployment
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.deployment import WriteResult, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
+from funker.backends.hold_store import HoldStore
 from funker.backends.labelled_store import Item, StoreBackend
 from funker.backends.models import (
     DeployedFunction,
@@ -53,7 +54,7 @@ ID = "0123456789abcdef0123456789abcdef"
 OTHER_ID = "0123456789ab00000000000000000000"
 
 
-class FakeBackend(StoreBackend, RolloutStore):
+class FakeBackend(StoreBackend, RolloutStore, HoldStore):
     """A `Backend` in memory. Tests can read what commands have changed."""
 
     name = "memory"

@@ -44,7 +44,11 @@ REPEATABLE = {
     "public_path": "/{}",
     "http_host": "h{}.example",
     "allow_origin": "https://o{}.example",
+    "no_wake_path": "/{}",
+    "no_wake_agent": "bot{}",
 }
+#: Those of them that need `--port`.
+FOR_WEB_APPS = ("no_wake_path", "no_wake_agent")
 
 
 @pytest.fixture
@@ -126,8 +130,9 @@ def test_both_values_of_a_repeatable_setting_reach_the_function(
         for file in values:
             (tmp_path / file).write_text(f"V{file}=x")
         values = [tmp_path / file for file in values]
+    port = 80 if option in FOR_WEB_APPS else None
     fields = with_implied_defaults(
-        FunctionOptions(isolation="process", **{option: list(values)}).settings()
+        FunctionOptions(isolation="process", port=port, **{option: list(values)}).settings()
     )
     settings = str(export_settings(FunctionConfig(source=".", **fields)))
     assert [text for text in expected if text in settings] == list(expected)

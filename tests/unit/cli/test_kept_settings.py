@@ -28,7 +28,7 @@ from tests import command_tree
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 from tests.unit.cli.conftest import RunCli
 from tests.unit.cli.fake_backend import FakeBackend
-from tests.unit.cli.test_given_values import REPEATABLE
+from tests.unit.cli.test_given_values import FOR_WEB_APPS, REPEATABLE
 from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
 
 NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
@@ -123,7 +123,11 @@ def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, op
     row = SETTINGS[option]
     template = REPEATABLE[option]
     values = [template.format(11), template.format(22)] if isinstance(template, str) else template
-    first, second = (f"--isolation process {row.flag} {shlex.quote(value)}" for value in values)
+    kind = "--isolation process"
+    if option in FOR_WEB_APPS:
+        kind = "--port 80"
+        shop.origin = ["--image", "nginx"]
+    first, second = (f"{kind} {row.flag} {shlex.quote(value)}" for value in values)
     shop.deploy(second if row.is_replaced_by_keep else f"{first} {second}")
     expected = shop.spec
     shop.deploy(first)

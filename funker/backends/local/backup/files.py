@@ -23,6 +23,7 @@ _TRANSIENT = frozenset(
         "logs",
         "releases",
         "rollouts",
+        "holds",
         "run",
         "runtime",
         "sockets",

@@ -173,6 +173,7 @@ def adopted_function(
         spec=FunctionSettings(
             name=spec["Name"],
             scale=adoption.scale,
+            awake_hours=adoption.awake_hours,
             isolation="none",
             calls=web.calls if web else CallPolicy(),
         ),
@@ -180,7 +181,9 @@ def adopted_function(
         image=image_of(service),
         digest=str(container_of(service).get("Image") or ""),
         # Its own labels would make it reachable on the gateway's public port.
-        labels={PORT_LABEL: str(web.port), STICKY: str(web.is_sticky)} if web else {},
+        labels={PORT_LABEL: str(web.port), STICKY: str(web.is_sticky), **web.no_wake_labels}
+        if web
+        else {},
         created=unix_time(service["CreatedAt"]),
         updated=unix_time(service["UpdatedAt"]),
         wanted=wanted,

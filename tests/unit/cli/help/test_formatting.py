@@ -56,7 +56,16 @@ def test_each_option_is_listed_exactly_once(run_cli, name):
 
 def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
     groups = flags_by_group(run_cli("deploy", "--help")[1])
-    assert groups["Scaling"] == ["--replicas", "--min", "--max", "--idle", "--headroom"]
+    assert groups["Scaling"] == [
+        "--replicas",
+        "--min",
+        "--max",
+        "--idle",
+        "--headroom",
+        "--awake-hours",
+        "--no-wake-path",
+        "--no-wake-agent",
+    ]
     assert {"--watch", "--canary", "--check"} <= set(groups["Rollout"])
     assert [*groups.items()][-1] == ("General", ["-o", "--output", "--json", "-h", "--help"])
 
