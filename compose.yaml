@@ -146,6 +146,9 @@ services:
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
       # The Prometheus server that evaluates the scaling queries of adopted services.
       FUNKER_PROMETHEUS: ${FUNKER_PROMETHEUS:-}
+      # The Traefik services that get the routes of adopted services without a token: their full
+      # names, separated by commas.
+      FUNKER_TRAEFIK: ${FUNKER_TRAEFIK:-}
     networks: [funker]
     # The reconciler authenticates with the router's key.
     secrets: [funker-router-key]

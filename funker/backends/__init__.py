@@ -18,7 +18,7 @@ job_stores           warns of jobs that a change of the store leaves behind, or 
 route_conflicts      decides which function owns a contested host name and path
 traefik_labels       finds Traefik labels that conflict with the gateway
 adopted_names        looks up names that may refer to adopted services
-proxy_setup          instructions for connecting a reverse proxy to adopted services
+proxy_setup          plans how a reverse proxy is connected to adopted services
 stack_file           exports functions as a Docker stack file
 log_lines            parses replicas' structured log lines
 """

@@ -404,6 +404,14 @@ class ControllerManager(Protocol):
     def inventory(self) -> Inventory:
         """Return all services, for `funker adopt`. Only a swarm has any: others raise an error."""
 
+    def add_options(
+        self, service: str, *, arguments: Sequence[str] = (), variables: Sequence[str] = ()
+    ) -> None:
+        """Add arguments, or variables as `NAME=VALUE`, to a service, and wait until it runs again.
+
+        Raises `DeployFailed` after restoring the service if it doesn't. Only a swarm has services.
+        """
+
     def nodes(self) -> list[NodeReport]:
         """Return what runs on each node, sorted by node name."""
 

@@ -13,10 +13,13 @@ from funker.backends.controller_settings import (
     effective_settings,
     given_settings,
     kept_on_reset,
+    split_names,
 )
 from funker.backup.scheduled import settings as backup_settings
 from funker.backup.scheduled.settings import LOGIN, BackupSettings, Login
 from funker.notifications import urls
+
+_TRAEFIK = "FUNKER_TRAEFIK"
 
 
 @dataclass(frozen=True)
@@ -83,6 +86,9 @@ def parse_config(
     secrets = _parse_secrets(settings, backups, {**_ENCODERS, **(encoders or {})}, reset=reset)
     proxies = given.get("FUNKER_PROXY_NETWORK", "").split()
     kept_proxies = [] if OFF in proxies else kept.get("FUNKER_PROXY_NETWORK", "").split()
+    settings.pop(_TRAEFIK, None)
+    if traefiks := _accumulated(kept.get(_TRAEFIK, ""), given.get(_TRAEFIK, "")):
+        settings[_TRAEFIK] = ",".join(traefiks)
     is_swarm = backend == "swarm"
     return ControllerConfig(
         settings={
@@ -109,6 +115,12 @@ def parse_config(
         new_jobs="FUNKER_NEW_JOBS" in settings,
         store_url=environ.get("FUNKER_STORE") if is_swarm else None,
     )
+
+
+def _accumulated(saved: str, given: str) -> list[str]:
+    """Return the names in both lists, sorted. `off` discards the saved ones."""
+    names = {*split_names(given)}
+    return sorted(names - {OFF} if OFF in names else {*names, *split_names(saved)})
 
 
 def _parse_secrets(

@@ -93,7 +93,7 @@ class ControllerSetting(NamedTuple):
         if self.read_by in ("up", "both") or not self.option:
             return f"{self.variable}={value}"
         if self.unit == "list":
-            return " ".join(f"{self.flag} {item}" for item in value.split())
+            return " ".join(f"{self.flag} {item}" for item in split_names(value))
         if self.unit == "switch" and value == "0":
             return f"--no-{self.flag[2:]}"
         return self.flag if self.unit in ("switch", "flag") else f"{self.flag} {value}"
@@ -174,6 +174,11 @@ _ROWS = (
     ControllerSetting("FUNKER_REMOTE_DEPLOY", "remote_deploy", "switch",
         "Allow callers of funker.fleet to deploy and remove functions, and to store secrets.",
         group="Network and access", default="0", read_by="option"),
+    # The `up` command passes full names. The reconciler gets them separated by commas.
+    ControllerSetting("FUNKER_TRAEFIK", "traefik", "list",
+        "Connect this Traefik service to the gateway: join its networks, and add the options "
+        "that it lacks after a confirmation. `off` discards those given earlier. Swarm only.",
+        group="Adopted services", metavar="SERVICE", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_PROXY_NETWORK", "proxy_network", "list",
         "Also attach the gateway to this overlay network of your reverse proxy. `off` detaches "
         "it from those given earlier. Swarm only.",
@@ -282,6 +287,11 @@ _ROWS = (
 CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
 #: The settings that are stored as secrets, by variable.
 SECRETS = {row.variable: row.secret for row in _ROWS if row.secret}
+
+
+def split_names(value: str) -> list[str]:
+    """Return the names in a list that is separated by white space or commas."""
+    return value.replace(",", " ").split()
 
 
 def without_defaults(settings: Mapping[str, str]) -> dict[str, str]:

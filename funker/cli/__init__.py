@@ -23,6 +23,7 @@ projects          finds the project and its deployed functions
 deploy_all        parallel deploys and dry runs of several functions
 sign_in           keys and codes that sign a browser in
 certificate       reads and verifies the operator's TLS certificate
+traefik_option    confirms and applies the changes of `up --traefik`
 canary_watch      follows canaries until they are promoted or rolled back
 author            the author and git commit of a deploy
 examples          the example calls printed after a deploy

@@ -151,7 +151,8 @@ def request(stack, method, path, body=None):
 def test_up_joins_the_proxy_network_and_prints_the_proxy_s_configuration(engine, stack):
     assert gateway_networks(engine) == {"funker", stack.network}
     assert f"the environment of {stack / 'proxy'}" in stack.instructions
-    assert "funker_gateway:8082/traefik?label=traefik.enable=true\n" in stack.instructions
+    assert f"funker up --traefik {stack / 'proxy'}\n" in stack.instructions
+    assert "_ENDPOINT=http://funker_gateway:8082/traefik\n" in stack.instructions
 
 
 @pytest.mark.parametrize(

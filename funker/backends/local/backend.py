@@ -239,6 +239,15 @@ class Local(StoreBackend, RolloutStore, HoldStore):
             hint="Give the path of a stack file, or select a swarm with `--backend swarm`.",
         )
 
+    def add_options(
+        self,
+        service: str,
+        *,
+        arguments: Sequence[str] = (),  # noqa: ARG002 - there are no services
+        variables: Sequence[str] = (),  # noqa: ARG002
+    ) -> None:
+        raise BackendError(f"the local backend has no service {service}")
+
     def nodes(self) -> list[NodeReport]:
         running = {
             function.name: function.running for function in self.functions() if function.running

@@ -246,6 +246,13 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def inventory(self) -> Inventory:
         return list_inventory(self._engine)
 
+    def add_options(
+        self, service: str, *, arguments: Sequence[str] = (), variables: Sequence[str] = ()
+    ) -> None:
+        from funker.backends.swarm.control_plane.up import proxy_update
+
+        proxy_update.add_options(self._engine, service, arguments=arguments, variables=variables)
+
     def nodes(self) -> list[NodeReport]:
         with self._engine.errors():
             api = self._engine.api

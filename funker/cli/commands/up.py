@@ -94,6 +94,7 @@ def up(
             "--dry-run", help="Show what would change, and exit with status 3 if anything would."
         ),
     ] = False,
+    yes: options.Yes = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -122,16 +123,21 @@ def up(
     if host := variables.get("FUNKER_PAGE_HOST"):
         _require_free(host, backend)
         variables["FUNKER_PAGE_HOST"] = host.lower()
+    from funker.cli.traefik_option import TraefikOption
+
+    traefiks = TraefikOption(backend, variables)
+    variables |= traefiks.variables
     if dry_run:
         from funker.backends.controller_plan import is_change
 
         with output.progress():
-            steps = backend.preview_up(variables, reset=reset)
+            steps = [*backend.preview_up(variables, reset=reset), *traefiks.steps()]
         print_changes(steps, output_format, if_unchanged="Nothing would change.")
+        traefiks.print_manual_steps()
         has_changes = any(map(is_change, steps))
         raise typer.Exit(exit_codes.CHANGES_PENDING if has_changes else exit_codes.OK)
 
-    from funker.backends.errors import JobsOnSeveralNodes, NodesNotReady
+    from funker.backends.errors import BackendError, JobsOnSeveralNodes, NodesNotReady
 
     def start(overrides: Mapping[str, str]) -> list[str]:
         try:
@@ -142,6 +148,7 @@ def up(
                 print_changes(error.changes, output_format, if_unchanged="")
             raise
 
+    traefiks.confirm(yes=yes)
     try:
         changes = start(variables)
     except JobsOnSeveralNodes as error:
@@ -149,12 +156,21 @@ def up(
         if not node:
             raise
         changes = start({**variables, "FUNKER_JOBS_ON": node})
+    try:
+        for change in traefiks.apply():
+            changes.append(change)
+    except BackendError:
+        if changes:
+            print_changes(changes, output_format, if_unchanged="")
+        raise
     print_changes(
         changes, output_format, if_unchanged="The controller is up already; nothing was changed."
     )
     for address in () if changes else backend.gateways():
         output.note(f"Functions have URLs: http://{address}/function/NAME")
-    if networks := set(variables.get("FUNKER_PROXY_NETWORK", "").split()) - {"off"}:
+    if traefiks.setups:
+        traefiks.print_manual_steps()
+    elif networks := set(variables.get("FUNKER_PROXY_NETWORK", "").split()) - {"off"}:
         from funker.backends import proxy_setup
 
         output.note("\n".join(proxy_setup.instructions(backend.describe_services(), networks)))

@@ -15,7 +15,7 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory
 from funker.spec.adoption.labels import SHARED_VOLUMES
 from funker.spec.adoption.stack_file import UNKNOWN_STACK
-from funker.spec.adoption.traefik.instances import is_traefik
+from funker.spec.adoption.traefik.instances import find_traefiks
 
 _HEADER = ("SERVICE", "SLEEPS", "MEMORY", "DETAILS")
 _COLUMN_GAP = 3
@@ -31,6 +31,12 @@ class AdviceView:
         self._advice = advice
         self._descriptions = [item.description for item in inventory.items]
         self._is_file = is_file
+        #: Those that route to the services that can sleep.
+        self._traefiks = [
+            traefik
+            for traefik in find_traefiks(self._descriptions)
+            if not advice.provider_networks.isdisjoint(traefik.networks)
+        ]
         self._short_names = {
             service.name: short(service.name, service.stack)
             for service in self._descriptions
@@ -52,11 +58,14 @@ class AdviceView:
         }
 
     def as_text(self, *, width: int) -> str:
+        setup = [*self._setup()]
+        if self._is_file and any(f"{UNKNOWN_STACK}_" in line for line in setup):
+            setup.append(f"Replace {UNKNOWN_STACK} with the stack's name.")
         sections = (
             self._table(width).splitlines(),
             _wrap([self._summary(), *self._several_nodes()], width),
             *self._lines_to_paste(),
-            [*self._setup()],
+            setup,
         )
         return "\n\n".join("\n".join(lines) for lines in sections if lines) + "\n"
 
@@ -156,25 +165,31 @@ class AdviceView:
 
     def _setup(self) -> Iterator[str]:
         advice = self._advice
-        if networks := advice.proxy_networks:
-            yield "Once for the swarm, connect Funker's gateway to the proxy:"
-            yield f"    funker up {' '.join(f'--proxy-network {name}' for name in networks)}"
-            if self._is_file and any(name.startswith(f"{UNKNOWN_STACK}_") for name in networks):
-                yield f"Replace {UNKNOWN_STACK} with the stack's name."
+        networks = [*advice.proxy_networks]
         if self._needs_provider():
-            lines = proxy_setup.instructions(self._descriptions, advice.provider_networks)
-            yield from map(self._in_data, lines)
+            yield from proxy_setup.instructions(self._descriptions, advice.provider_networks)
+            # `--traefik` joins these.
+            joined = {
+                network
+                for traefik in self._traefiks
+                if not proxy_setup.is_connected(traefik, self._descriptions)
+                for network in {*traefik.networks} - {*traefik.socket_networks}
+            }
+            networks = [name for name in networks if name not in joined]
+        if networks:
+            is_optional = self._needs_provider() and not self._traefiks
+            if is_optional and advice.provider_networks.issuperset(networks):
+                yield "Without `--traefik`, connect the gateway to the proxy's network yourself:"
+            else:
+                yield "Once for the swarm, connect Funker's gateway to the proxy:"
+            yield f"    funker up {' '.join(f'--proxy-network {name}' for name in networks)}"
 
     def _needs_provider(self) -> bool:
         """Whether Traefik has to poll the gateway, and isn't known to do so."""
-        networks = self._advice.provider_networks
-        settings = [
-            " ".join((*service.arguments, *service.environment.values()))
-            for service in self._descriptions
-            if is_traefik(service) and not networks.isdisjoint(service.networks)
-        ]
-        is_set_up = bool(settings) and all(proxy_setup.ENDPOINT in text for text in settings)
-        return bool(networks) and not is_set_up
+        is_set_up = bool(self._traefiks) and all(
+            proxy_setup.is_connected(traefik, self._descriptions) for traefik in self._traefiks
+        )
+        return bool(self._advice.provider_networks) and not is_set_up
 
     def _shorten(self, text: str) -> str:
         return re.sub(r"\w[\w.-]*\w", lambda word: self._short_names.get(word[0], word[0]), text)

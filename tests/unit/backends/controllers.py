@@ -75,6 +75,18 @@ NETWORKS = [
     {"Id": "3", "Name": "ingress", "Driver": "overlay", "Ingress": True},
     {"Id": "4", "Name": "bridge", "Driver": "bridge"},
 ]
+#: One on `proxy` and one on `edge`. They have a configuration file, so `up` doesn't change them.
+TRAEFIKS = [
+    {
+        "ID": name,
+        "Spec": {
+            "Name": name,
+            "Mode": {"Global": {}},
+            "TaskTemplate": {"ContainerSpec": {"Image": "traefik"}, "Networks": [{"Target": id}]},
+        },
+    }
+    for name, id in (("public_traefik", "1"), ("edge_traefik", "2"))
+]
 
 
 class Controller(ABC):
@@ -166,7 +178,7 @@ class SwarmController(Controller):
         self.engine.host = "unix:///var/run/docker.sock"
         self.engine.client = None
         self.engine.require_manager = self.engine.info = lambda: INFO
-        self.engine.services = lambda **_: self.services
+        self.engine.services = lambda **_: [*self.services, *TRAEFIKS]
         self.engine.nodes = lambda: self.nodes
         self.nodes = NODES[:1]
         self.engine.networks = lambda **_: NETWORKS

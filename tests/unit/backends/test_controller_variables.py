@@ -41,6 +41,7 @@ VALUES = {
     "FUNKER_REMOTE_DEPLOY": "1",
     "FUNKER_ACCESS_LOG": "1",
     "FUNKER_PROMETHEUS": "http://prometheus:9090",
+    "FUNKER_TRAEFIK": "edge_traefik",
 }
 
 

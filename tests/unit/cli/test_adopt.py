@@ -38,8 +38,8 @@ Add these labels to the file, and deploy it:
       labels:
         - funker.enable=true
 
-Once for the swarm, connect Funker's gateway to the proxy:
-    funker up --proxy-network proxy
+Once for the swarm, connect Traefik to Funker's gateway, by the name of its service:
+    funker up --traefik SERVICE
 """
 AS_MAPPING = re.sub(r"- (traefik.*?)=", r"\1: ", WIKI)
 
@@ -90,6 +90,7 @@ def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(run_cli):
     assert out.startswith(ADVICE)
     assert "funker keys create traefik --call funker.traefik" in out
     assert f"--providers.http.endpoint=http://{ENDPOINT}" in out
+    assert out.endswith("    funker up --proxy-network proxy\n")
 
 
 @pytest.mark.parametrize(
@@ -155,12 +156,34 @@ def test_a_service_without_a_stack_gets_a_command(run_cli):
     assert f"docker service update {flags} solo\n" in run_cli("adopt")[1]
 
 
-def test_a_swarm_that_is_set_up_gets_no_instructions(run_cli, swarm):
-    arguments = ("--providers.swarm", f"--providers.http.endpoint=http://{ENDPOINT}")
-    traefik = ServiceDescription(name="traefik", arguments=arguments, networks=("proxy",))
-    items = (*swarm.services.items, InventoryItem(description=traefik))
-    swarm.services = replace(swarm.services, items=items, gateway_networks=frozenset({"proxy"}))
+POLLS = f"--providers.http.endpoint=http://{ENDPOINT}"
+
+
+def add_traefik(swarm, *arguments, named_by_up="", joined=("proxy",)):
+    services = (
+        ServiceDescription(
+            name="traefik", arguments=("--providers.swarm", *arguments), networks=("proxy",)
+        ),
+        ServiceDescription(name="funker_reconciler", environment={"FUNKER_TRAEFIK": named_by_up}),
+    )
+    items = (*swarm.services.items, *(InventoryItem(description=each) for each in services))
+    swarm.services = replace(swarm.services, items=items, gateway_networks=frozenset(joined))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "named_by_up"),
+    [([POLLS], "other,traefik"), ([POLLS, "--providers.http.headers.Authorization=Bearer x"], "")],
+)
+def test_a_swarm_that_is_set_up_gets_no_instructions(run_cli, swarm, arguments, named_by_up):
+    add_traefik(swarm, *arguments, named_by_up=named_by_up)
     assert run_cli("adopt", "STACK")[1].endswith("- funker.enable=true\n")
+
+
+@pytest.mark.parametrize(("arguments", "named_by_up"), [([], ""), ([POLLS], ""), ([], "traefik")])
+def test_a_traefik_in_the_swarm_needs_one_command(run_cli, swarm, arguments, named_by_up):
+    add_traefik(swarm, *arguments, named_by_up=named_by_up, joined=())
+    commands = re.findall(r"(?m)^    funker .*", run_cli("adopt", "STACK")[1])
+    assert commands == ["    funker up --traefik traefik"]
 
 
 @pytest.mark.usefixtures("swarm")

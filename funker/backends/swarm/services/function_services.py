@@ -308,6 +308,18 @@ class Services:
 
         return self._edit(service, remove_pin)
 
+    def set_options(self, service: Service, *, arguments: list[str], variables: list[str]) -> None:
+        """Replace the arguments and the environment of any service, and keep all else."""
+
+        def replace_options(latest: Service) -> None:
+            container = latest["Spec"]["TaskTemplate"]["ContainerSpec"]
+            if arguments != (container.get("Args") or []):
+                container["Args"] = arguments
+            if variables != (container.get("Env") or []):
+                container["Env"] = variables
+
+        self._edit(service, replace_options)
+
     def renew_login(self, service_id: str, image: str) -> None:
         """Send this machine's registry credentials, because the stored ones may have expired."""
         if "@" not in image:  # a local image, which has no registry

@@ -7,7 +7,7 @@ file, and its environment if it has arguments.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
@@ -29,12 +29,17 @@ _ENABLE = "traefik.enable"
 _PROVIDERS = ("providers.swarm", "providers.docker")
 #: The options below `providers` that aren't a provider.
 _PROVIDER_SETTINGS = ("providersthrottleduration", "precedence")
+#: Traefik's internal entry point, which routers use only if they name it.
+API_ENTRY_POINT = "traefik"
 #: The port of the entry point `traefik`, unless that has an address.
 DEFAULT_API_PORT = 8080
+_is_entry_point_address = re.compile(r"entrypoints\.([^.]+)\.address").fullmatch
 _is_entry_point_middlewares = re.compile(
     r"entrypoints\.[^.]+\.http\.middlewares(\[\d+])?"
 ).fullmatch
 _is_configuration_file = re.compile(r"(/etc/traefik/|/)?traefik\.(ya?ml|toml)").fullmatch
+_tcp_host = re.compile(r"(?:tcp|https?)://(?:tasks\.)?([\w-]+)").match
+_names_socket_proxy = re.compile(r"(?<!web)(socket|^docker)[-_]?proxy|docker[-_]?sock").search
 _LABEL_CONSTRAINT = re.compile(r"""\s*Label\(\s*[`"]([^`"]+)[`"]\s*,\s*[`"]([^`"]*)[`"]\s*\)\s*""")
 
 
@@ -54,6 +59,8 @@ class Traefik(NamedTuple):
     options: Mapping[str, str] = {}
     #: The target ports that are published on the nodes.
     published_ports: tuple[int, ...] = ()
+    #: Those of its networks on which a proxy of Docker's socket seems to listen.
+    socket_networks: tuple[str, ...] = ()
 
     @property
     def http_endpoint(self) -> str:
@@ -80,12 +87,20 @@ class Traefik(NamedTuple):
         return [reference for value in values for reference in split_list(value)]
 
     @property
+    def has_token(self) -> bool:
+        """Whether its HTTP provider sends credentials."""
+        return "@" in self.http_endpoint or "providers.http.headers.authorization" in self.options
+
+    @property
+    def other_providers(self) -> list[str]:
+        """Its visible providers, without the HTTP provider and the one for labels of services."""
+        providers = {name.split(".")[1] for name in self.options if name.startswith("providers.")}
+        return sorted(providers - {*_PROVIDER_SETTINGS, self.label_provider, "http"})
+
+    @property
     def has_only_labels(self) -> bool:
         """Whether its options show that all of its routes are in labels, or come from Funker."""
-        providers = {
-            name.split(".")[1] for name in self.options if name.startswith("providers.")
-        } - {*_PROVIDER_SETTINGS}
-        return self.polls_gateway and providers <= {self.label_provider, "http"}
+        return self.polls_gateway and not self.other_providers
 
     @property
     def has_api(self) -> bool:
@@ -95,20 +110,37 @@ class Traefik(NamedTuple):
     @property
     def has_api_entry_point(self) -> bool:
         """Whether its visible options define the entry point `traefik`, or make it define one."""
-        is_implied = any(map(self._is_on, ("api.insecure", "ping", "metrics.prometheus")))
-        return is_implied or "entrypoints.traefik.address" in self.options
+        is_implied = any(
+            self._is_on(feature)
+            and self.options.get(f"{feature}.entrypoint", API_ENTRY_POINT) == API_ENTRY_POINT
+            and not self._is_on(f"{feature}.manualrouting")
+            for feature in ("ping", "metrics.prometheus")
+        )
+        return is_implied or self.has_open_api or API_ENTRY_POINT in self.entry_point_ports
+
+    @property
+    def entry_point_ports(self) -> dict[str, int]:
+        """The ports of the entry points in its visible options, by name. 0 if one is unreadable."""
+        ports = {}
+        for name, address in self.options.items():
+            if match := _is_entry_point_address(name):
+                port = address.rpartition(":")[2].partition("/")[0]
+                ports[match[1]] = int(port) if is_port(port) else 0
+        return ports
 
     @property
     def api_port(self) -> int:
         """The port of the entry point `traefik`."""
-        address = self.options.get("entrypoints.traefik.address", "")
-        port = address.rpartition(":")[2].partition("/")[0]
-        return int(port) if is_port(port) else DEFAULT_API_PORT
+        return self.entry_point_ports.get(API_ENTRY_POINT) or DEFAULT_API_PORT
 
     @property
     def has_open_api(self) -> bool:
         """Whether its owner serves the API to anybody who can reach `api_port`."""
-        return self._is_on("api.insecure")
+        return self.has_api and self._is_on("api.insecure")
+
+    def provider_option(self, name: str) -> str:
+        """Return a visible option of the provider that reads the labels of services, or ""."""
+        return self.options.get(f"providers.{self.label_provider}.{name}", "")
 
     def _is_on(self, option: str) -> bool:
         """Whether a switch is true, or a section is turned on or has an option."""
@@ -122,11 +154,21 @@ class Traefik(NamedTuple):
 
 
 def find_traefiks(services: Iterable[ServiceDescription]) -> list[Traefik]:
-    return [_read_traefik(service) for service in services if is_traefik(service)]
+    services = [*services]
+    traefiks = (_read_traefik(service) for service in services if is_traefik(service))
+    return [
+        traefik._replace(socket_networks=tuple(_socket_networks(traefik, services)))
+        for traefik in traefiks
+    ]
 
 
 def is_traefik(service: ServiceDescription) -> bool:
-    return image_name(service.image) == "traefik" or bool(_provider_options(service))
+    program = service.arguments[0].rpartition("/")[2] if service.arguments else ""
+    return "traefik" in (image_name(service.image), program) or bool(_provider_options(service))
+
+
+def has_routers(labels: Mapping[str, str]) -> bool:
+    return any(name.lower().startswith("traefik.http.routers.") for name in labels)
 
 
 def oldest_version(traefiks: Iterable[Traefik]) -> Version | None:
@@ -156,6 +198,31 @@ def _read_traefik(service: ServiceDescription) -> Traefik:
         options={} if _has_configuration_file(service) else _flags(service) or _variables(service),
         published_ports=service.published_ports,
     )
+
+
+def _socket_networks(traefik: Traefik, services: Sequence[ServiceDescription]) -> Iterator[str]:
+    endpoint = _tcp_host(traefik.provider_option("endpoint"))
+    for network in traefik.networks:
+        peers = [
+            service
+            for service in services
+            if network in service.networks and not is_traefik(service)
+        ]
+        has_socket_proxy = any(
+            _names_socket_proxy(image_name(peer.image))
+            or (endpoint and endpoint[1] in (peer.name, *peer.aliases))
+            for peer in peers
+        )
+        # A configuration file hides the endpoint, and a proxy may be a container and no service.
+        is_for_socket = "socket" in network or any(map(_mounts_docker_socket, peers))
+        has_routes = any(has_routers(peer.labels) for peer in peers)
+        is_default = network == traefik.provider_option("network") or len(traefik.networks) == 1
+        if has_socket_proxy or (is_for_socket and not (has_routes or is_default)):
+            yield network
+
+
+def _mounts_docker_socket(service: ServiceDescription) -> bool:
+    return any(mount.source.endswith("docker.sock") for mount in service.mounts)
 
 
 def _has_configuration_file(service: ServiceDescription) -> bool:

@@ -5,4 +5,6 @@ plan         decides what the controller becomes. Pure
 apply        carries out a plan
 checks       tests ports, notification URLs and the backups' destination before a service changes
 node_agents  checks that each available node runs the anchor and the registry's proxy
+proxy_update adds the options of `--traefik` to that service, and restores it on failure
+engine_bugs  warns of nodes whose engine can leave a task without its network. Pure
 """

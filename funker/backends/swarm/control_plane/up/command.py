@@ -24,7 +24,7 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.job_store import worker as job_store_worker
 from funker.backends.swarm.control_plane.service_writer import check_owners
 from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
-from funker.backends.swarm.control_plane.up import apply, node_agents, plan
+from funker.backends.swarm.control_plane.up import apply, engine_bugs, node_agents, plan
 from funker.backends.swarm.control_plane.up.plan import SwarmState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo
@@ -132,6 +132,8 @@ def _prepare(
     if inherited := plan.inherited_options(options, state):
         report_progress(f"as before: {' '.join(inherited)}")
     for warning in plan.proxy_networks_of(config, state).warnings:
+        report_warning(warning)
+    if warning := engine_bugs.lost_network_warning(state.nodes, options.config.settings):
         report_warning(warning)
     return state, options
 
