@@ -73,3 +73,22 @@ def test_a_stack_and_its_file_get_the_same_advice_and_nothing_changes(
     }
     assert advice["freed_memory"] == {"limits": 128 << 20, "reservations": 32 << 20}
     assert advice["proxy_networks"] == [f"{name}-proxy"]
+
+
+def test_a_local_volume_needs_a_constraint_on_the_only_node(engine, funker, name):
+    labels = {"funker.http.host": f"{name}.example.com", "funker.port": "80"}
+    network = engine.networks.create(name, driver="overlay")
+    service = engine.services.create(
+        engine.images.get(BASE).id,
+        name=name,
+        labels=labels | {"com.docker.stack.namespace": name},
+        mounts=[f"{name}:/data"],
+        networks=[name],
+        mode={"Replicated": {"Replicas": 0}},
+    )
+    try:
+        advice = funker.ok("adopt", name).stdout
+    finally:
+        service.remove()
+        network.remove()
+    assert f"node.hostname=={engine.info()['Name']}\n" in advice

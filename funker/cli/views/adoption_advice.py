@@ -13,9 +13,9 @@ from funker.names.lookup import short
 from funker.spec.adoption.advice import Advice, ServiceAdvice
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory
-from funker.spec.adoption.labels import SHARED_VOLUMES
+from funker.spec.adoption.labels import ROUTES_IN_LABELS, SHARED_VOLUMES, read_labels
 from funker.spec.adoption.stack_file import UNKNOWN_STACK
-from funker.spec.adoption.traefik.instances import find_traefiks
+from funker.spec.adoption.traefik.instances import Traefik, find_traefiks
 
 _HEADER = ("SERVICE", "SLEEPS", "MEMORY", "DETAILS")
 _COLUMN_GAP = 3
@@ -55,6 +55,7 @@ class AdviceView:
             },
             "proxy_networks": [*self._advice.proxy_networks],
             "needs_traefik_provider": self._needs_provider(),
+            "needs_traefik_api": bool(self._traefiks_without_api()),
         }
 
     def as_text(self, *, width: int) -> str:
@@ -63,7 +64,7 @@ class AdviceView:
             setup.append(f"Replace {UNKNOWN_STACK} with the stack's name.")
         sections = (
             self._table(width).splitlines(),
-            _wrap([self._summary(), *self._several_nodes()], width),
+            _wrap([self._summary(), *self._several_nodes(), *self._missing_apis()], width),
             *self._lines_to_paste(),
             setup,
         )
@@ -126,13 +127,43 @@ class AdviceView:
         return f"{summary}, which frees {' and '.join(freed)}." if freed else f"{summary}."
 
     def _several_nodes(self) -> Iterator[str]:
-        services = self._advice.services
-        if names := [service.item.name for service in services if service.on_several_nodes]:
-            yield self._shorten(
-                f"On a swarm of several nodes, first keep {_enumerate(names)} with "
-                f"{'its' if len(names) == 1 else 'their'} data: add a placement constraint, or the "
-                f"label {SHARED_VOLUMES}=true if all nodes have the data."
+        items = [service.item for service in self._advice.services if service.on_several_nodes]
+        if not items:
+            return
+        nodes = {item.only_node for item in items}
+        node = (nodes.pop() if len(nodes) == 1 else "") or "NODE"
+        names = self._shorten(_enumerate(item.name for item in items))
+        pronoun = "its" if len(items) == 1 else "their"
+        yield f"First keep {names} with {pronoun} data, even on one node:"
+        yield f"- add the placement constraint node.hostname=={node}"
+        yield f"- or add the label {SHARED_VOLUMES}=true, if all nodes have the data"
+
+    def _missing_apis(self) -> Iterator[str]:
+        for traefik in self._traefiks_without_api():
+            yield (
+                f"{self._in_data(traefik.name)} has a {traefik.other_providers[0]} provider, and "
+                "no API on an unpublished port. Funker can't see those routes, so its services "
+                "stay awake. `funker up --traefik` prints the options for the API. Or add "
+                f"{ROUTES_IN_LABELS}=true to each service that nothing outside of labels refers to."
             )
+
+    def _traefiks_without_api(self) -> list[Traefik]:
+        """Return those that keep a service awake, because Funker can't see all of their routes."""
+        networks = {
+            network
+            for service in self._advice.services
+            if service.can_sleep
+            and service.kind == "web"
+            and not read_labels(service.item.description.labels).has_routes_in_labels
+            for network in service.item.description.networks
+        }
+        return [
+            traefik
+            for traefik in self._traefiks
+            if traefik.other_providers
+            and not traefik.has_readable_api
+            and not networks.isdisjoint(traefik.networks)
+        ]
 
     def _lines_to_paste(self) -> Iterator[list[str]]:
         """Yield a section for each stack."""

@@ -13,19 +13,34 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from funker.names.lookup import short
+from funker.protocol.defaults import PROXY_PORT
 from funker.spec.adoption import labels as label
-from funker.spec.adoption.cautions import find_cautions
-from funker.spec.adoption.dependencies import COMMAND, Dependencies, all_needs, mentioned_hosts
+from funker.spec.adoption.cautions import find_cautions, find_unsaved_data
+from funker.spec.adoption.dependencies import (
+    COMMAND,
+    Dependencies,
+    all_needs,
+    forward_auth_hosts,
+    mentioned_hosts,
+)
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory, InventoryItem
-from funker.spec.adoption.roles import INFRASTRUCTURE, STORES, Role, role_of
+from funker.spec.adoption.roles import (
+    INFRASTRUCTURE,
+    STORES,
+    Role,
+    background_work,
+    is_web_server,
+    role_of,
+)
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import Adoption, Kind, read_adoptions, traefik_labels
+from funker.spec.adoption.traefik.instances import has_routers
 from funker.spec.adoption.usage import DEPENDS_ON, Use, find_uses
 
 _ROLE_OBSTACLES = {
     Role.PROXY: Finding("it is a proxy, which has to accept connections at all times"),
-    Role.FORWARD_AUTH: Finding("the proxy seems to ask it about logins, which wouldn't wake it"),
+    Role.FORWARD_AUTH: Finding("other services seem to ask it about logins, so it has to be awake"),
     Role.WORKER: Finding(
         "it looks like a worker, which no request would wake",
         f"Scale it by its queue, with {label.QUERY} and {label.TARGET}",
@@ -33,6 +48,7 @@ _ROLE_OBSTACLES = {
     Role.SCHEDULER: Finding("it seems to run on a schedule, which no request would wake"),
     Role.ONE_SHOT: Finding("it seems to run once and exit"),
 }
+_is_caddy_label = re.compile(r"caddy(_\d+)?").fullmatch
 _is_proxy_network_name = re.compile(r"traefik|proxy|public|ingress|front|web|gw", re.I).search
 
 
@@ -105,6 +121,14 @@ class _Advisor:
         self._roles = {
             name: role_of(item, is_web=name in self._web) for name, item in self._items.items()
         }
+        portal_hosts = {
+            host for service in self._services.values() for host in forward_auth_hosts(service)
+        }
+        for name in self._web:
+            if not portal_hosts.isdisjoint(
+                (*self._routings[name].hosts, *self._labels[name].hosts)
+            ):
+                self._roles[name] = Role.FORWARD_AUTH
         self._uses = find_uses(inventory.items, self._roles)
         self._uses_of: defaultdict[str, list[Use]] = defaultdict(list)
         for use in self._uses:
@@ -207,7 +231,9 @@ class _Advisor:
             yield Finding(f"its label {label.MIN} is {minimum:g}", "Set it to 0")
         elif role in INFRASTRUCTURE or (role in _ROLE_OBSTACLES and not labels.metric):
             yield _ROLE_OBSTACLES[role]
-        elif name not in self._web and _has_routers(service.container_labels):
+        elif role is Role.ALWAYS_ON and not labels.metric:
+            yield Finding(f"sleep would stop its {background_work(self._items[name])}")
+        elif name not in self._web and has_routers(service.container_labels):
             yield Finding(
                 "its Traefik labels are on its containers, where Funker doesn't read them",
                 "Move them under `deploy:`",
@@ -265,13 +291,35 @@ class _Advisor:
             uses = [use for use in uses if use.place == label.NEEDS]
         has_sleeping_user = any(use.user in sleepers for use in self._uses_of[name])
         in_use = [_in_use(uses, could_be_companion=has_sleeping_user)] if uses else []
+        data = [*find_unsaved_data(self._items[name], self._roles[name])]
         if adoption.may_sleep or (in_use and adoption.kind in ("companion", "other")):
-            return in_use
+            return [*in_use, *data]
+        if adoption.kind == "other" and (behind_proxy := self._behind_other_proxy(name)):
+            return [behind_proxy, *data]
         in_use = in_use or [*self._mutual_uses(name, dependencies, sleepers)]
         # Their fix is `funker.needs`, which doesn't help in a cycle or if the caller never sleeps.
         superseded = {*dependencies.caller_obstacles(name)} if in_use else set()
         obstacles = [finding for finding in adoption.obstacles if finding not in superseded]
-        return [*obstacles, *in_use] or [Finding("its labels keep it awake")]
+        return [*obstacles, *in_use, *data] or [Finding("its labels keep it awake")]
+
+    def _behind_other_proxy(self, name: str) -> Finding | None:
+        """Return how to adopt an app that seems to get its requests from Caddy or nginx."""
+        service = self._services[name]
+        proxies = [
+            other.name
+            for other in self._items.values()
+            if self._roles[other.name] is Role.PROXY
+            and is_web_server(other)
+            and {*other.description.networks} & {*service.networks}
+        ]
+        if any(map(_is_caddy_label, service.labels)):
+            proxies.append("Caddy")
+        if not proxies or self._roles[name] is not Role.APP or service.published_ports:
+            return None
+        return Finding(
+            f"it may be behind {proxies[0]}, whose requests don't pass Funker",
+            f"Make funker_gateway:{PROXY_PORT} its upstream, and add {label.HOST} and {label.PORT}",
+        )
 
     def _mutual_uses(
         self, name: str, dependencies: Dependencies, sleepers: Collection[str]
@@ -348,7 +396,3 @@ def _in_use(uses: Collection[Use], *, could_be_companion: bool = False) -> Findi
     fix = f"If only sleeping services do, add {label.ENABLE}=true, and name it in {label.NEEDS}"
     problem = f"it shares a network with {listed}, which {stays} awake and may use it"
     return Finding(problem, fix if could_be_companion else "")
-
-
-def _has_routers(labels: Mapping[str, str]) -> bool:
-    return any(name.lower().startswith("traefik.http.routers.") for name in labels)

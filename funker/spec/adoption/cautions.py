@@ -1,41 +1,72 @@
-"""Finds what sleep would lose although the reconciler allows it. Pure."""
+"""Finds what sleep would lose, from what the reconciler's reading of labels leaves out. Pure.
+
+The reconciler finds data in the running container. `find_unsaved_data` predicts that.
+"""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
+from pathlib import PurePosixPath
 
-from funker.names.lookup import short
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.images import has_data_mount
+from funker.spec.adoption.images import has_data_mount, may_hold_data
 from funker.spec.adoption.inventory import InventoryItem
-from funker.spec.adoption.roles import STORES, Role, background_work, is_backend
+from funker.spec.adoption.labels import DISPOSABLE, read_labels
+from funker.spec.adoption.roles import STORES, Role, background_work, is_backend, stores_uploads
 
-#: Matches the options with which Redis is only a cache.
-_has_cache_options = re.compile(r"--maxmemory-policy[ =]allkeys").search
 #: Images declare these as volumes, but keep nothing there that a single server needs again.
-_is_disposable_volume = re.compile(r"^/(?:data/configdb|tmp|run|var/(?:run|log|cache))\b").search
+TRANSIENT_VOLUMES = (
+    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
+    "/data/configdb",
+)
+
+
+def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
+    """Yield the data that a new container wouldn't get, unless the owner calls it disposable."""
+    service = item.description
+    disposable = (*TRANSIENT_VOLUMES, *read_labels(service.labels).disposable_paths)
+
+    def is_data(path: str) -> bool:
+        return not any(map(PurePosixPath(path).is_relative_to, disposable))
+
+    for mount in service.mounts:
+        if not (mount.source or mount.is_read_only) and is_data(mount.target):
+            yield Finding(
+                f"its anonymous volume at {mount.target} would be empty after each sleep",
+                f"Give the volume a name, or add {DISPOSABLE}={mount.target}",
+            )
+    if unmounted := [*filter(is_data, item.unmounted_volumes)]:
+        yield Finding(
+            f"its image has a VOLUME at {', '.join(unmounted)}, which each sleep would empty",
+            f"Mount a named volume there, or add {DISPOSABLE}={','.join(unmounted)}",
+        )
+    elif role is Role.DATABASE and not _has_place_for_data(item):
+        problem = "it is a database without a volume, so each sleep would delete its data"
+        yield Finding(problem, "Mount a named volume")
+    elif role is Role.KEY_VALUE_STORE and not _has_place_for_data(item):
+        yield Finding(
+            "it has no volume, so each sleep would delete its queued jobs and sessions",
+            f"Mount a named volume, or add {DISPOSABLE}=/data if it is only a cache",
+        )
 
 
 def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
     service = item.description
-    unmounted = [path for path in item.unmounted_volumes if not _is_disposable_volume(path)]
-    if role is Role.KEY_VALUE_STORE:
-        if not (has_data_mount(service) or _is_cache(item)):
-            problem = "it has no volume, so each sleep deletes its queued jobs and sessions"
-            yield Finding(problem, "Mount a volume, unless it is only a cache")
-    elif unmounted:
-        problem = f"its image has a VOLUME at {', '.join(unmounted)}, which each sleep empties"
-        yield Finding(problem, "Mount a named volume there first")
+    if stores_uploads(item) and not _has_place_for_data(item):
+        problem = "it has no volume for its uploads, which a new container wouldn't have"
+        yield Finding(problem, "Mount a named volume first, unless it stores them elsewhere")
     public_networks = [name for name in service.networks if name not in item.private_networks]
     if (role in STORES or is_backend(item)) and public_networks:
         problem = f"other stacks can reach it on {public_networks[0]}, and wouldn't wake it"
         yield Finding(problem, "Check that none uses it")
+    if role is Role.FORWARD_AUTH:
+        yield Finding("it seems to be a login portal, whose sleep can lock everyone out")
     if work := background_work(item):
         yield Finding(f"sleep pauses its {work}")
 
 
-def _is_cache(item: InventoryItem) -> bool:
+def _has_place_for_data(item: InventoryItem) -> bool:
+    """Whether it has a mount for its data, or a label that says that the data may be lost."""
     service = item.description
-    is_named_cache = "cache" in short(service.name, service.stack).lower()
-    return is_named_cache or bool(_has_cache_options(" ".join(service.arguments)))
+    disposable = read_labels(service.labels).disposable_paths
+    return has_data_mount(service) or any(map(may_hold_data, disposable))

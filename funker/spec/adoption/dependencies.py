@@ -76,7 +76,7 @@ class Dependencies:
         self._authenticators = {
             callee.name
             for service in services
-            for host in _forward_auth_hosts(service)
+            for host in forward_auth_hosts(service)
             for callee in self._with_dns_name(host, service.stack)
         }
 
@@ -155,11 +155,15 @@ def all_needs(needs: Mapping[str, Sequence[str]], name: str) -> set[str]:
     return reached
 
 
-def _forward_auth_hosts(service: ServiceDescription) -> Iterator[str]:
-    for label, address in service.labels.items():
+def forward_auth_hosts(service: ServiceDescription) -> Iterator[str]:
+    """Yield the host names in the addresses of the forwardauth middlewares that it defines."""
+    for label, address in (*service.labels.items(), *service.container_labels.items()):
         if _is_forward_auth_label(label):
             for in_url, with_port in _hosts_in_text(address[:_MAX_VALUE_CHARS]):
-                yield in_url or with_port
+                host = in_url or with_port
+                yield host
+                if host.count(".") == 1:  # Docker also resolves NAME.NETWORK
+                    yield host.partition(".")[0]
 
 
 def looks_up_peers(service: ServiceDescription) -> bool:

@@ -22,10 +22,15 @@ _is_auxiliary_path = re.compile(
 _version_tag = re.compile(r":v?(\d{1,3}(?:\.\d{1,3}){0,2})(?:-[\w.-]*)?$").search
 
 
+def image_path(reference: str) -> list[str]:
+    """Return `["ghcr.io", "goauthentik", "proxy"]` for `ghcr.io/goauthentik/proxy:2025`."""
+    *owners, last = reference.partition("@")[0].lower().split("/")
+    return [*owners, last.partition(":")[0]]
+
+
 def image_name(reference: str) -> str:
     """Return `postgres` for `docker.io/library/postgres:17@sha256:…`."""
-    *owners, last = reference.partition("@")[0].lower().split("/")
-    name = last.partition(":")[0]
+    *owners, name = image_path(reference)
     return owners[-1] if owners and name in _GENERIC_IMAGES else name
 
 
@@ -35,8 +40,11 @@ def image_version(reference: str) -> tuple[int, ...]:
     return tuple(map(int, match[1].split("."))) if match else ()
 
 
+def may_hold_data(path: str) -> bool:
+    """Whether a database could keep its data at this path of its container."""
+    return not _is_auxiliary_path(path)
+
+
 def has_data_mount(service: ServiceDescription) -> bool:
     """Whether a database could keep its data in one of the service's mounts."""
-    return any(
-        not (mount.is_read_only or _is_auxiliary_path(mount.target)) for mount in service.mounts
-    )
+    return any(not mount.is_read_only and may_hold_data(mount.target) for mount in service.mounts)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from funker.spec.adoption.service import ServiceDescription
+
+#: Matches the constraints that are likely to select a single node.
+selects_node = re.compile(r"\s*(?!node\.(?:role|platform))[^=!]+==").match
 
 
 class LabelLayout(NamedTuple):
@@ -37,8 +41,10 @@ class InventoryItem:
     unmounted_volumes: tuple[str, ...] = ()
     #: False for functions, the controller's components, and stand-ins for other stacks.
     is_adoptable: bool = True
-    #: Whether `description.node_count` is only a lower bound.
+    #: Whether no constraint keeps it from a node that is unknown, or that joins later.
     may_have_more_nodes: bool = False
+    #: The host name of the only node that can run it now. Empty if there isn't exactly one.
+    only_node: str = ""
     layout: LabelLayout = LabelLayout()  # noqa: RUF009  # immutable
 
     @property

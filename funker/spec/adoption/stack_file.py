@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from funker.names.lookup import short
-from funker.spec.adoption.dependencies import mentioned_hosts
-from funker.spec.adoption.inventory import Inventory, InventoryItem, LabelLayout
+from funker.spec.adoption.dependencies import forward_auth_hosts, mentioned_hosts
+from funker.spec.adoption.inventory import Inventory, InventoryItem, LabelLayout, selects_node
 from funker.spec.adoption.labels import ENABLE, MIN, read_needs
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.stack_syntax import Fields
@@ -21,8 +22,8 @@ from funker.spec.labels import has_function_label
 #: Stands for the stack's name, which is an argument of `docker stack deploy`.
 UNKNOWN_STACK = "STACK"
 
-#: Matches the constraints that are likely to select a single node.
-_selects_node = re.compile(r"\s*(?!node\.(?:role|platform))[^=!]+==").match
+#: The directory of a target that isn't absolute.
+_FILE_DIRECTORIES = {"configs": "/", "secrets": "/run/secrets"}
 #: Harmless values for labels whose value is unknown, by pattern. Other such labels are left out.
 _ASSUMED_VALUES = (
     (re.compile(rf"traefik\.enable|{ENABLE}"), "true"),
@@ -91,6 +92,11 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
             is_replicated=mode == "replicated" or is_unknown(mode),
             has_several_replicas=replicas > 1,
             mounts=tuple(_data_mounts(service, stack["volumes"])),
+            files=tuple(
+                posixpath.join(directory, target)
+                for kind, directory in _FILE_DIRECTORIES.items()
+                for target in service.get(kind, {}).values()
+            ),
             published_ports=tuple(dict.fromkeys(service.get("ports", ()))),
             networks=tuple(sorted(networks)),
             aliases=tuple(sorted(aliases)),
@@ -104,7 +110,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
             key for key in sorted(networks) if not networks[key].get("external")
         ),
         is_adoptable=is_adoptable,
-        may_have_more_nodes=not any(map(_selects_node, service.get("constraints", ()))),
+        may_have_more_nodes=not any(map(selects_node, service.get("constraints", ()))),
     )
 
 
@@ -142,6 +148,7 @@ def _with_full_names_as_aliases(items: list[InventoryItem]) -> Iterator[Inventor
     services = [item.description for item in items]
     mentioned = {host for service in services for host, _ in mentioned_hosts(service)}
     mentioned |= {name for service in services for name in read_needs(service.labels)}
+    mentioned |= {host for service in services for host in forward_auth_hosts(service)}
     mentioned -= {alias for service in services for alias in service.aliases}
     for item in items:
         service = item.description

@@ -71,6 +71,8 @@ def _service(value: object, path: FieldPath) -> Fields:
         "networks": read("networks", _network_aliases),
         "ports": read("ports", _ports),
         "mounts": read("volumes", _mounts),
+        "configs": read("configs", _file_targets),
+        "secrets": read("secrets", _file_targets),
         "labels": read("deploy.labels", _pairs),
         "mode": read("deploy.mode", _text),
         "replicas": read("deploy.replicas", _count),
@@ -171,6 +173,18 @@ def _short_mount(text: str) -> tuple[str, str, str, bool]:
     is_bind = is_unknown(source) or source.startswith((".", "~")) or bool({*source} & {"/", "\\"})
     is_read_only = "ro" in ",".join(options).split(",")
     return "bind" if is_bind else "volume", source, target, is_read_only
+
+
+def _file_targets(value: object, path: FieldPath) -> dict[str, str]:
+    """Return the target of each config or secret, by source."""
+    targets = {}
+    for index, item in enumerate(_list(value, path)):
+        fields = item if isinstance(item, dict) else {"source": item}
+        source, target = (
+            with_names(_text(fields.get(key), (*path, index, key))) for key in ("source", "target")
+        )
+        targets[source] = target or source
+    return targets
 
 
 def _count(value: object, path: FieldPath) -> int | None:

@@ -22,8 +22,9 @@ web       yes      512.0MiB   wakes on request
 db        yes      1.0GiB     wakes with web
 
 2 of 2 services can sleep, which frees 512.0MiB of memory limits and 1.0GiB of memory reservations.
-On a swarm of several nodes, first keep db with its data: add a placement constraint, or the label
-funker.shared-volumes=true if all nodes have the data.
+First keep db with its data, even on one node:
+- add the placement constraint node.hostname==NODE
+- or add the label funker.shared-volumes=true, if all nodes have the data
 
 Add these labels to the file, and deploy it:
 
@@ -177,6 +178,30 @@ def add_traefik(swarm, *arguments, named_by_up="", joined=("proxy",)):
 def test_a_swarm_that_is_set_up_gets_no_instructions(run_cli, swarm, arguments, named_by_up):
     add_traefik(swarm, *arguments, named_by_up=named_by_up)
     assert run_cli("adopt", "STACK")[1].endswith("- funker.enable=true\n")
+
+
+FILES = "--providers.file.directory=/dynamic"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_mentioned"),
+    [
+        ([], False),
+        ([FILES], True),
+        ([FILES, "--api"], True),
+        ([FILES, "--api", "--entrypoints.traefik.address=:8080"], False),
+    ],
+)
+def test_another_provider_needs_traefik_s_api(run_cli, swarm, arguments, is_mentioned):
+    add_traefik(swarm, POLLS, *arguments, named_by_up="traefik")
+    assert ("traefik has a file provider, and no API" in run_cli("adopt")[1]) == is_mentioned
+    assert json.loads(run_cli("adopt", "--json")[1])["needs_traefik_api"] == is_mentioned
+
+
+def test_the_constraint_names_the_only_node_of_a_swarm(run_cli, swarm):
+    items = tuple(replace(item, only_node="node1") for item in swarm.services.items)
+    swarm.services = replace(swarm.services, items=items)
+    assert "node.hostname==node1\n" in run_cli("adopt")[1]
 
 
 @pytest.mark.parametrize(("arguments", "named_by_up"), [([], ""), ([POLLS], ""), ([], "traefik")])

@@ -54,6 +54,8 @@ def test_the_way_a_file_is_saved_makes_no_difference(read, content):
         ("image: a", "networks", ("STACK_default",)),
         ("networks: [named, outside, old, host]", "networks", ("legacy", "outside", "real")),
         ("networks: {named: {aliases: [b]}}", "aliases", ("a", "b")),
+        ("configs: [a, {source: b, target: /etc/b}]", "files", ("/a", "/etc/b")),
+        ("secrets: [a, {source: b, target: c}]", "files", ("/run/secrets/a", "/run/secrets/c")),
         ("deploy: {mode: global}", "is_replicated", False),
         ("<<: *base", "has_several_replicas", True),
     ],

@@ -8,11 +8,16 @@ from funker.backends.swarm.adopted.listing import list_swarm
 from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageConfig, Service
+from funker.backends.swarm.services import placement
 from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.references import image_config
-from funker.backends.swarm.services.service_reader import container_of, desired_replicas
-from funker.spec.adoption.inventory import Inventory, InventoryItem
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    container_of,
+    desired_replicas,
+)
+from funker.spec.adoption.inventory import Inventory, InventoryItem, selects_node
 
 
 def list_inventory(engine: Engine) -> Inventory:
@@ -36,6 +41,7 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
         for network in layout.networks.values()
         if (network.get("Labels") or {}).get(STACK_LABEL) == description.stack
     }
+    nodes = placement.matching_nodes(template, layout.nodes)
     return InventoryItem(
         description=description,
         replicas=desired_replicas(spec) or 1,
@@ -45,6 +51,8 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
         private_networks=tuple(name for name in description.networks if name in stack_networks),
         unmounted_volumes=_unmounted_volumes(service, image),
         is_adoptable=is_adoptable(service),
+        may_have_more_nodes=not any(map(selects_node, constraints_of(spec))),
+        only_node=placement.hostname(nodes[0]) if len(nodes) == 1 else "",
     )
 
 

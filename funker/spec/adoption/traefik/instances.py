@@ -138,6 +138,12 @@ class Traefik(NamedTuple):
         """Whether its owner serves the API to anybody who can reach `api_port`."""
         return self.has_api and self._is_on("api.insecure")
 
+    @property
+    def has_readable_api(self) -> bool:
+        """Whether its visible options let the gateway read the API."""
+        is_private = self.has_api_entry_point and self.api_port not in self.published_ports
+        return self.has_open_api or (self.has_api and is_private)
+
     def provider_option(self, name: str) -> str:
         """Return a visible option of the provider that reads the labels of services, or ""."""
         return self.options.get(f"providers.{self.label_provider}.{name}", "")

@@ -6,9 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from funker.backends.swarm.adopted.container_data import TRANSIENT_PATHS
 from funker.project.stack_files import read_stack_files
 from funker.spec.adoption.advice import advise
+from funker.spec.adoption.cautions import TRANSIENT_VOLUMES, find_unsaved_data
 from funker.spec.adoption.inventory import Inventory, InventoryItem
+from funker.spec.adoption.roles import role_of
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import read_adoptions
 from tests.stack_files import database, stack_of, web
@@ -17,7 +20,7 @@ ENABLE = {"funker.enable": "true"}
 SLEEP = ENABLE | {"funker.scale.min": "0"}
 ADOPTED = ("funker.enable=true", "funker.scale.min=0")
 USES_DB = {"environment": {"DB_HOST": "db"}}
-REDIS = {"image": "redis:7"}
+REDIS = {"image": "redis:7", "volumes": ["queue:/data"]}
 
 
 @pytest.fixture
@@ -149,7 +152,24 @@ USES_IT = {"environment": {"DB_HOST": "it"}}
         (web("it", image="${IMAGE}", command=["--providers.swarm"]), {}, "it is a proxy"),
         ({"image": "caddy", "ports": ["80:80"]}, {}, "it is a proxy"),
         (web("it", image="ghcr.io/goauthentik/server:1"), {}, "about logins"),
+        (web("it", image="ghcr.io/goauthentik/proxy:1"), {}, "about logins"),
+        (web("it", image="quay.io/oauth2-proxy/oauth2-proxy"), {}, "about logins"),
+        (web("it", image="quay.io/keycloak/keycloak"), {}, "about logins"),
         (web("it", FORWARD_AUTH), {}, "forwardauth"),
+        (web("it", FORWARD_AUTH.replace("//it", "//tasks.auth_it")), {}, "forwardauth"),
+        (web("it", FORWARD_AUTH.replace("//it", "//auth_it.proxy")), {}, "forwardauth"),
+        (web("it"), {"b": {"labels": [FORWARD_AUTH]}}, "forwardauth"),
+        (web("it"), {"b": web("b", FORWARD_AUTH.replace(":9091", ".example.com"))}, "logins"),
+        (web("it", image="louislam/uptime-kuma:1"), {}, "stop its checks and alerts"),
+        (web("it", image="prom/alertmanager"), {}, "stop its checks and alerts"),
+        (web("it", image="prom/prometheus"), {}, "stop its collection of metrics"),
+        (web("it", image="prom/node-exporter"), {}, "stop its collection of metrics"),
+        (web("it", image="ghcr.io/home-assistant/home-assistant"), {}, "stop its home automation"),
+        (web("it", image="nodered/node-red"), {}, "stop its home automation"),
+        ({"image": "eclipse-mosquitto"}, {"web": web(**USES_IT)}, "stop its home automation"),
+        ({"image": "app"}, {"edge": {"image": "caddy", "ports": ["80:80"]}}, "behind STACK_edge"),
+        ({"deploy": {"labels": ["caddy=it.example.com"]}}, {}, "behind Caddy"),
+        ({"image": "redis:7"}, {"web": web()}, "queued jobs"),
         (web("it", ports=["8080:80"]), {}, "published port 80"),
         (web("it", volumes=["/data"]), {}, "anonymous volume"),
         (web("it", deploy={"mode": "global"}), {}, "isn't `replicated`"),
@@ -188,9 +208,14 @@ def test_a_service_that_must_stay_awake_gets_the_reason(advice_for, service, oth
     [
         (database(), ""),
         (database(networks=["default", "proxy"]), "other stacks can reach it on proxy"),
-        (REDIS, "queued jobs"),
-        (REDIS | {"volumes": ["queue:/data"]}, ""),
-        (REDIS | {"command": "redis-server --maxmemory-policy allkeys-lru"}, ""),
+        (REDIS, ""),
+        ({"image": "redis", "deploy": {"labels": ["funker.disposable=/data"]}}, ""),
+        (web("it", image="lscr.io/linuxserver/bookstack"), "no volume for its uploads"),
+        (web("it", image="bookstack", volumes=["./conf:/config:ro"]), "no volume for its uploads"),
+        (web("it", image="bookstack", volumes=["files:/config"]), ""),
+        (web("it", image="codeberg.org/forgejo/forgejo", volumes=["git:/data"]), "Actions"),
+        (web("it", *ADOPTED, image="louislam/uptime-kuma"), "pauses its checks and alerts"),
+        (web("it", *ADOPTED, image="authelia/authelia"), "login portal"),
         ({"image": "memcached"}, ""),
         (web("it", image="docker.n8n.io/n8nio/n8n:1"), "pauses its scheduled workflows"),
         (web("it", image="mailhog/mailhog"), "other stacks can reach it on proxy"),
@@ -210,11 +235,43 @@ def test_a_cron_job_that_requests_a_web_service_is_a_caution(advice_for):
     assert caution.problem == "STACK_cron sends it requests, which may keep it awake"
 
 
-def test_a_volume_of_the_image_without_a_mount_is_a_caution(inventory_of):
-    (item,) = inventory_of({"web": web()}).items
-    inventory = Inventory((replace(item, unmounted_volumes=("/tmp", "/uploads")),))
-    (caution,) = checked_advice(inventory)["web"].cautions
-    assert "VOLUME at /uploads," in caution.problem
+@pytest.mark.parametrize(
+    ("labels", "can_sleep"),
+    [
+        ([], False),
+        (ADOPTED, False),
+        (["funker.disposable=/up"], False),
+        (["funker.disposable=/uploads"], True),
+        (["funker.disposable=/"], True),
+    ],
+)
+def test_a_volume_of_the_image_without_a_mount_keeps_it_awake(inventory_of, labels, can_sleep):
+    item, db = inventory_of({"web": web("web", *labels, **USES_DB), "db": database()}).items
+    inventory = Inventory((replace(item, unmounted_volumes=("/tmp", "/uploads")), db))
+    advice = checked_advice(inventory)
+    assert advice["web"].can_sleep == advice["db"].can_sleep == can_sleep
+    assert can_sleep or "VOLUME at /uploads," in advice["web"].obstacles[0].problem
+
+
+@pytest.mark.parametrize(
+    ("service", "problem"),
+    [
+        (web(volumes=["/data"]), "anonymous volume at /data"),
+        (web(volumes=["/var/cache/app"]), ""),
+        (web("web", "funker.disposable=/srv", volumes=["/srv/data"]), ""),
+        (database(volumes=[]), "database without a volume"),
+        (database("funker.disposable=/tmp", volumes=[]), "database without a volume"),
+        (database("funker.disposable=/var/lib/postgresql", volumes=[]), ""),
+    ],
+)
+def test_data_without_a_named_volume_is_found_unless_disposable(inventory_of, service, problem):
+    (item,) = inventory_of({"it": service}).items
+    findings = find_unsaved_data(item, role_of(item, is_web=False))
+    assert [problem in finding.problem for finding in findings] == [True] * bool(problem)
+
+
+def test_the_reconciler_ignores_each_volume_that_the_advice_ignores():
+    assert {*TRANSIENT_VOLUMES} <= {*TRANSIENT_PATHS}
 
 
 def test_a_guess_does_not_overrule_the_labels_of_the_user(advice_for):
