@@ -85,7 +85,7 @@ def running_controller(
     if components.services(engine):
         raise SystemExit(f"a controller is up at {engine.host}: run scripts/bench instead")
     backend = Swarm(engine)
-    settings = {"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")}
+    settings = {"FUNKER_BASE": os.environ.get("FUNKER_BASE", ""), "FUNKER_IMAGE": "off"}
     if proxy_network:
         settings["FUNKER_PROXY_NETWORK"] = proxy_network
     if compiled:

@@ -157,5 +157,5 @@ _ENCODERS: dict[str, Encoder] = {
     **{option.variable: partial(_encode_urls, option) for option in urls.OPTIONS},
     LOGIN: lambda text: SecretValue(Login.parse(text).encode()),
 }
-#: The settings that apply to one `up` only, and aren't saved.
+#: The settings that aren't saved with the others. All but the image apply to one `up` only.
 _FOR_ONE_RUN = ("FUNKER_IMAGE", "FUNKER_JOBS_ON", "FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS")

@@ -101,8 +101,10 @@ class ControllerSetting(NamedTuple):
 
 _ROWS = (
     ControllerSetting("FUNKER_IMAGE", "image", "text",
-        "The controller's image. Default: the published image, or a local build in a git clone.",
-        group="Images and registry", metavar="IMAGE", only="swarm", read_by="option"),
+        "The controller's image, until you upgrade Funker or give `off`. Default: the published "
+        "image, or a local build in a git clone.",
+        group="Images and registry", metavar="IMAGE", default="off", only="swarm",
+        read_by="option"),
     ControllerSetting("FUNKER_REGISTRY", "registry", "text",
         "Push the image to this registry, so that every node can run it.",
         group="Images and registry", metavar="HOST[:PORT][/PATH]", only="swarm", read_by="option",

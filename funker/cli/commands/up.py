@@ -179,7 +179,7 @@ def up(
 def _check(variables: Mapping[str, str]) -> None:
     """Raise `UsageError` for conflicting options, or an invalid value of an option or variable."""
     if "FUNKER_REGISTRY" in variables:
-        if "FUNKER_IMAGE" in variables:
+        if variables.get("FUNKER_IMAGE", "off") != "off":
             raise UsageError(
                 "--image and --registry exclude each other", hint="Push the image yourself."
             )

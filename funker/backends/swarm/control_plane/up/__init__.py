@@ -6,5 +6,6 @@ apply        carries out a plan
 checks       tests ports, notification URLs and the backups' destination before a service changes
 node_agents  checks that each available node runs the anchor and the registry's proxy
 proxy_update adds the options of `--traefik` to that service, and restores it on failure
+kept_image   keeps `--image` from one `up` to the next
 engine_bugs  warns of nodes whose engine can leave a task without its network. Pure
 """

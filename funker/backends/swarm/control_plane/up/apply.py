@@ -23,7 +23,7 @@ from funker.backends.swarm.control_plane import (
 )
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
-from funker.backends.swarm.control_plane.up import checks
+from funker.backends.swarm.control_plane.up import checks, kept_image
 from funker.backends.swarm.control_plane.up.plan import Plan
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
@@ -74,6 +74,7 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
             Services(engine).remove(service)
             lines.append(f"removed the service {service['Spec']['Name']}")
         _save_settings(engine, plan)
+        kept_image.save(engine, config)
         if not config.move_jobs:
             stores.warn_of_jobs_left()
         timeout_s = _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else JOBS_READY_TIMEOUT_S

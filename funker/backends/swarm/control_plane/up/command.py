@@ -24,7 +24,7 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.job_store import worker as job_store_worker
 from funker.backends.swarm.control_plane.service_writer import check_owners
 from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
-from funker.backends.swarm.control_plane.up import apply, engine_bugs, node_agents, plan
+from funker.backends.swarm.control_plane.up import apply, engine_bugs, kept_image, node_agents, plan
 from funker.backends.swarm.control_plane.up.plan import SwarmState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo
@@ -128,6 +128,8 @@ def _prepare(
         reset=reset,
         encoders={"FUNKER_REGISTRY_AUTH": partial(registry_auth.read_logins, engine)},
     )
+    if not reset:
+        config = kept_image.with_kept_image(engine, config)
     options = plan.plan_settings(config, state, backup_key)
     if inherited := plan.inherited_options(options, state):
         report_progress(f"as before: {' '.join(inherited)}")

@@ -165,6 +165,8 @@ def inherited_options(options: OptionsPlan, state: SwarmState) -> list[str]:
     config = options.config
     values = {name: value for name, value in config.settings.items() if config.previous.get(name)}
     values |= {name: HIDDEN for name, secret in options.secrets.items() if secret.after}
+    if config.image:
+        values["FUNKER_IMAGE"] = config.image
     if state.store_secret and config.store_url is None:
         values["FUNKER_STORE"] = HIDDEN
     return [
