@@ -26,6 +26,8 @@ from funker.backends.swarm.adopted.container_data import Change, ContainerDetail
 TIMEOUT_S = 30.0
 #: The size limit of a container's list of changes, about 100,000 paths. It bounds the memory use.
 MAX_CHANGES_BYTES = 8 * 2**20
+#: After this many paths, a check that has found data stops looking for further examples.
+MAX_PATHS_FOR_EXAMPLES = 200
 #: The limits of `Findings`. They keep its JSON below 16 KiB, where the engine splits a log line.
 MAX_PATHS = 5
 MAX_PATH_CHARS = 120
@@ -72,13 +74,14 @@ def _written_files(container: _Container, details: ContainerDetails, check: Chec
         return []
     changes = container_data.possible_data(container.changes(), ignored)
     files: list[str] = []
-    for change in changes:
-        if len(files) == MAX_PATHS or (files and container.is_running_out_of_time()):
+    for checked, change in enumerate(changes):
+        is_late = container.is_running_out_of_time()
+        if files and (is_late or len(files) == MAX_PATHS or checked >= MAX_PATHS_FOR_EXAMPLES):
             break
-        if container.is_running_out_of_time():
+        if is_late:
             raise _Incomplete(
-                f"the container has {len(changes)} changed paths, too many to check in time, "
-                f"such as {change.path}"
+                f"the container has {len(changes)} changed paths, too many to check in time. "
+                f"Most are in {container_data.busiest_directory(changes)}"
             )
         if any(change.path in container_data.parents(path) for path in files):
             continue

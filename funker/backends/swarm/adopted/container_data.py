@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -12,6 +13,8 @@ TRANSIENT_PATHS = (
     *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
     # MongoDB's image declares this volume, but only the config servers of shards use it.
     "/data/configdb",
+    # nginx buffers large bodies there, if it comes from Debian's or Alpine's package.
+    *(f"/var/lib/nginx/{name}" for name in ("body", "proxy", "fastcgi", "uwsgi", "scgi", "tmp")),
     # The engine provides these, and doesn't list them as mounts.
     *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
 )
@@ -119,6 +122,12 @@ def is_data(change: Change, status: FileStatus | None, ready_at: float) -> bool:
     if status.mode & DIRECTORY and change.kind != ADDED:
         return False
     return status.modified_at > ready_at
+
+
+def busiest_directory(changes: Sequence[Change]) -> str:
+    """Return the deepest directory that holds more than half of the changes."""
+    counts = Counter(parent for change in changes for parent in parents(change.path))
+    return max((path for path in counts if counts[path] > len(changes) / 2), key=len, default="/")
 
 
 def parents(path: str) -> Iterator[str]:

@@ -13,6 +13,7 @@ from funker.backends.swarm.adopted.container_data import (
     Change,
     FileStatus,
     anonymous_volumes,
+    busiest_directory,
     ignored_files,
     is_data,
     possible_data,
@@ -92,6 +93,7 @@ def test_a_disposable_path_covers_whole_components(disposable, counts):
         ("C/app D/app/installer", ""),
         ("C/tmp A/tmp/file A/tmpfile", "/tmpfile"),
         ("C/app A/app/__pycache__ A/app/__pycache__/app.pyc", ""),
+        ("A/var/lib/nginx/body A/var/lib/nginx/html/upload", "/var/lib/nginx/html/upload"),
         ("A/srv A/srv/named A/srv/memory C/etc C/etc/hosts", ""),
         ("A/home A/home/disposable A/home/disposable/file", ""),
         ("A/home A/home/disposable A/home/file", "/home/file /home"),
@@ -102,6 +104,13 @@ def test_only_paths_that_may_be_data_are_checked_and_files_first(changes, checke
     ignored = ignored_files(details, ["/home/disposable"])
     listed = [Change(change[1:], KINDS[change[0]]) for change in changes.split()]
     assert [change.path for change in possible_data(listed, ignored)] == checked.split()
+
+
+@pytest.mark.parametrize(
+    ("paths", "directory"), [("/a/b/1 /a/b/c/2 /z", "/a/b"), ("/a/1 /b/1", "/"), ("", "/")]
+)
+def test_the_busiest_directory_is_the_deepest_with_most_of_the_changes(paths, directory):
+    assert busiest_directory([Change(path, ADDED) for path in paths.split()]) == directory
 
 
 def test_a_read_only_container_has_no_files_to_check():

@@ -172,6 +172,13 @@ def test_an_incomplete_check_is_an_error(fake, engine, resource, event, error):
     assert not findings.files
 
 
+@pytest.mark.parametrize("written", ["/first", "/last/of/all"])
+def test_a_check_continues_until_it_has_found_data_and_not_much_longer(fake, engine, written):
+    fake.files["app"] = {f"/old/{number}": BEFORE for number in range(250)}
+    fake.files["app"] |= {written: AFTER, "/very/last/of/all": AFTER}
+    assert check(engine, timeout_s=60) == Findings(files=(written,))
+
+
 def test_an_oversized_list_of_changes_is_an_error_that_keeps_the_volumes(fake, engine):
     fake.mounts = [{"Type": "volume", "Name": "0" * 64, "Destination": "/data", "RW": True}]
     fake.files["app"] = {f"/{number:04000}": BEFORE for number in range(2200)}
