@@ -1,7 +1,8 @@
 """Drains the tasks that a scale-down will stop, before the replica count is written. Pure.
 
-The swarm chooses these tasks, but predictably. If the prediction is wrong, a task still has the 2 s
-between the swarm's decision and its signal.
+The swarm chooses these tasks, mostly predictably. Where it may choose any of several, all are
+drained. If the prediction is wrong, a task still has the 2 s between the swarm's decision and its
+signal.
 """
 
 from __future__ import annotations
@@ -16,13 +17,16 @@ from funker.backends.models import AdoptedTask
 DEFAULT_DRAIN_TIMEOUT_S = 300.0
 #: How long drained tasks stay out of service after the write, for the swarm to mark them.
 MARKING_TIMEOUT_S = 5.0
+#: The swarm orders slots with Go's `sort.Sort`, which is stable only up to this many.
+MAX_STABLY_SORTED_SLOTS = 12
 
 
 def tasks_to_stop(tasks: Sequence[AdoptedTask], replicas: int) -> frozenset[str]:
-    """Return the IDs of the tasks that the swarm stops when it scales down to `replicas`.
+    """Return the IDs of the tasks that the swarm may stop when it scales down to `replicas`.
 
     It sorts the slots, running ones first, and numbers them on each node. It keeps those with the
-    lowest numbers, which balances the nodes.
+    lowest numbers, which balances the nodes. Among slots with the same number, it keeps the first
+    ones, or with many slots, any.
     """
     slots: defaultdict[int, list[AdoptedTask]] = defaultdict(list)
     for task in tasks:
@@ -38,6 +42,9 @@ def tasks_to_stop(tasks: Sequence[AdoptedTask], replicas: int) -> frozenset[str]
             on_node[first.node] += 1
             ranks[slot] = on_node[first.node]
     surplus = sorted(ranks, key=ranks.__getitem__)[replicas:]
+    if surplus and len(slots) > MAX_STABLY_SORTED_SLOTS:
+        lowest_rank = ranks[surplus[0]]
+        surplus = [slot for slot, rank in ranks.items() if rank >= lowest_rank]
     return frozenset(task.id for slot in surplus for task in slots[slot])
 
 
