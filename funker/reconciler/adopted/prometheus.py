@@ -28,10 +28,12 @@ MAX_AGE_S = 30.0
 LOOKBACK = "150s"
 MAX_RESPONSE_BYTES = 1024 * 1024
 MAX_CONCURRENT_QUERIES = 4
+#: Begins a remark on a query's style. Prometheus 2 may list these in `warnings` instead of `infos`.
+_INFO_PREFIX = "PromQL info:"
 
 
 class Reading(NamedTuple):
-    """A query's value, or why it has none."""
+    """A query's value, or why it has none. With both, the value is partial and may be too low."""
 
     value: float | None = None
     problem: str = ""
@@ -111,4 +113,14 @@ def read_reply(reply: Any) -> Reading:
     value = float(result[0]["value"][1] if kind == "vector" else result[1])
     if not 0 <= value < math.inf:
         return Reading(problem="it returns NaN, an infinite or a negative number")
-    return Reading(value)
+    return Reading(value, _partial_reason(reply))
+
+
+def _partial_reason(reply: Any) -> str:
+    """Return why a reply may lack some series. Empty if it is complete."""
+    warnings = [str(warning) for warning in reply.get("warnings") or []]
+    if warnings := [warning for warning in warnings if not warning.startswith(_INFO_PREFIX)]:
+        return f"its value may be partial, because Prometheus warns: {warnings[0][:200]}"
+    if reply.get("isPartial"):  # VictoriaMetrics
+        return "its value is partial, because some of the storage nodes are unavailable"
+    return ""

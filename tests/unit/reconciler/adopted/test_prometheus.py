@@ -2,7 +2,7 @@
 
 import pytest
 
-from funker.reconciler.adopted.prometheus import Prometheus, read_reply
+from funker.reconciler.adopted.prometheus import MAX_AGE_S, Prometheus, read_reply
 from tests.ports import free_port
 
 
@@ -38,6 +38,36 @@ def test_anything_else_is_no_value(reply, problem):
     reading = read_reply(reply)
     assert reading.value is None
     assert problem in reading.problem
+
+
+@pytest.mark.parametrize(
+    ("marks", "problem"),
+    [
+        ({"warnings": ["receive series from Addr: 10.0.0.7:10901: EOF"]}, "10.0.0.7:10901"),
+        ({"warnings": ["PromQL info: not a counter", "remote_read: refused"]}, "remote_read"),
+        ({"isPartial": True}, "storage nodes"),
+    ],
+)
+def test_a_partial_reply_has_a_value_and_a_problem_until_it_is_stale(marks, problem):
+    reading = read_reply({**vector("3"), **marks})
+    assert reading.value == 3
+    assert problem in reading.problem
+    assert reading.as_of(MAX_AGE_S) == reading
+    assert reading.as_of(MAX_AGE_S + 1).value is None
+
+
+@pytest.mark.parametrize(
+    "marks",
+    [
+        {},
+        {"warnings": [], "isPartial": False},
+        {"warnings": None},
+        {"infos": ["PromQL info: metric might not be a counter"]},
+        {"warnings": ["PromQL info: metric might not be a counter"]},
+    ],
+)
+def test_a_complete_reply_has_no_problem(marks):
+    assert read_reply({**vector("3"), **marks})[:2] == (3, "")
 
 
 def test_a_missing_or_unreachable_prometheus_is_named():
