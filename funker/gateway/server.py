@@ -153,7 +153,10 @@ async def serve(environ: Mapping[str, str], sockets: Sockets, workers: Workers) 
         def listener(handlers: Dispatcher | ProxyPort, clients: ClientAddresses) -> Listener:
             write_log = AccessLog(handlers.target, clients).write if has_access_log else None
             return Listener(
-                handlers.handler_for, max_connections=max_connections(), on_request_end=write_log
+                handlers.handler_for,
+                max_connections=max_connections(),
+                on_request_end=write_log,
+                allows_pauses=isinstance(handlers, ProxyPort),
             )
 
         listeners = {listener(dispatcher, clients): sockets.http}

@@ -78,6 +78,10 @@ class ServerState:
 
     `handler_for` returns the handler of a request. Connections beyond `max_connections` are closed
     immediately. `on_request_end` is called once for each request, however it ends.
+
+    With `allows_pauses`, a client may pause an upload or a download for any time. That is for
+    reverse proxies, which apply their own limits. If such a proxy vanishes, the kernel ends
+    the connection once its keepalive or zero window probes go unanswered.
     """
 
     def __init__(
@@ -85,8 +89,11 @@ class ServerState:
         handler_for: Callable[[IncomingRequest], RequestHandler],
         max_connections: int,
         on_request_end: Callable[[IncomingRequest], None] | None = None,
+        *,
+        allows_pauses: bool = False,
     ) -> None:
         self.handler_for = handler_for
+        self.allows_pauses = allows_pauses
         self.on_request_end = on_request_end
         self.max_connections = max_connections
         self.connections: set[ClientConnection] = set()
@@ -438,19 +445,24 @@ class ClientConnection(asyncio.Protocol):
         if self._is_half_closed:
             self._check_reset()
         elif self._linger_deadline == math.inf and self._request_error is None:
-            # A client that waits for the gateway isn't slow. After a pipelined request, it may wait
-            # for the previous response before it sends more.
-            is_clients_turn = self._is_reading and not (
-                self._latest is not None
-                and self._requests
-                and (self._latest.awaits_continue or self._latest.is_body_complete)
-            )
             try:
-                self._parser.check_timeout(now, is_reading=is_clients_turn)
+                self._parser.check_timeout(now, is_reading=self._must_client_send())
             except Refusal as error:
                 self._reject(error)
         self._check_idle_timeout(now)
-        self._check_write_timeout(now)
+        if not self.server.allows_pauses:
+            self._check_write_timeout(now)
+
+    def _must_client_send(self) -> bool:
+        """Whether the read timeout applies to the rest of an incomplete request."""
+        if not self._is_reading:
+            return False
+        if self._latest is None or not self._requests:
+            return True
+        # A client that waits for the gateway isn't slow. After a pipelined request, it may wait for
+        # the previous response before it sends more.
+        is_waiting = self._latest.awaits_continue or self._latest.is_body_complete
+        return not (is_waiting or self.server.allows_pauses)
 
     def _check_reset(self) -> None:
         """Abort the connection if the client has sent a TCP reset."""

@@ -41,8 +41,12 @@ class Listener:
         *,
         max_connections: int,
         on_request_end: Callable[[IncomingRequest], None] | None = None,
+        allows_pauses: bool = False,
     ) -> None:
-        self._state = ServerState(handler_for, max_connections, on_request_end)
+        """The arguments are those of `ServerState`."""
+        self._state = ServerState(
+            handler_for, max_connections, on_request_end, allows_pauses=allows_pauses
+        )
 
     async def listen(self, listener: socket.socket) -> asyncio.Server:
         self.on_tick()
