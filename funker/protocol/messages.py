@@ -258,7 +258,7 @@ class Call(Message, kind="CALL"):
     lease: str = ""
     #: Session affinity: the `affinity_id` of the replica to use if it has a free slot.
     affinity: str = ""
-    #: An uptime monitor's request. It neither starts a replica nor keeps one from scaling to zero.
+    #: A request that neither starts a replica nor keeps one from scaling to zero, as a monitor's.
     probe: bool = False
     #: The deadline applies to the entire stream, not only to the first chunk.
     firm: bool = False

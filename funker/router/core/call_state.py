@@ -74,7 +74,7 @@ from funker.router.core.recovery import RECHECK_INTERVAL_S, Location, Lost, Next
 from funker.router.core.scheduling.deadlocks import DeadlockDetector
 from funker.router.core.scheduling.load_shedding import calls_to_shed, queue_full_error
 from funker.router.core.scheduling.prefetch import may_prefetch, prefetch_count, slot_time_s
-from funker.router.core.scheduling.scheduler import Scheduler
+from funker.router.core.scheduling.scheduler import Scheduler, asleep_error
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
 from funker.router.core.state.liveness import SWEEP_INTERVAL_S
@@ -408,6 +408,10 @@ class CallStates:
                 continue
             self._replicas.take_slot(replica, call.id)
             self._send_call(call, replica, now)
+        if pool.may_have_probes and pool.refuses_probes:
+            for probe in pool.queued_probes():
+                pool.queue.remove(probe.id)
+                self._fail(probe, asleep_error(probe, pool.function), now)
         if pool.supports_leases and pool.queue:
             self.actions += self._leases.recall_for_waiters(pool)
 
@@ -491,7 +495,8 @@ class CallStates:
         call.function = function
         if is_retried and call.failure is not None:
             call.queued_at = now
-            self._replicas.pool(function).demand.arrived(now)
+            if not call.message.probe:
+                self._replicas.pool(function).demand.arrived(now)
         self._deadlines.set(call.id, call.deadline)
         self._requeue(call, now, at_head=False)
 
@@ -530,6 +535,7 @@ class CallStates:
             call.function = function
             pool = self._replicas.pool(function)
             pool.queue.push_back(call.id, call, call.size, background=call.is_background)
+            pool.may_have_probes |= call.message.probe
             self.dispatch(pool, now)
 
     # Messages from the replica

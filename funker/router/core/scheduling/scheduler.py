@@ -114,8 +114,10 @@ class Scheduler:
             call.access_generation = self._lookup.access_generation
         function = self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
-        if call.message.probe and (pool is None or len(pool.replicas) <= pool.draining):
-            return Error(id=call.id, code=ASLEEP, message=f"{function} is asleep", retry_safe=True)
+        if call.message.probe:
+            if pool is None or pool.refuses_probes:
+                return asleep_error(call, function)
+            pool.may_have_probes = True
         if pool is None:
             pool_count = len(self._replicas.pools)
             if pool_count >= self._limits.names and function not in self._names:
@@ -162,6 +164,7 @@ class Scheduler:
         """Queue a call again, before all new calls."""
         pool = self._replicas.pool(call.function)
         call.served_before = pool.queue.served
+        pool.may_have_probes |= call.message.probe
         if at_head:
             pool.queue.push_front(call.id, call, call.size, background=call.is_background)
         else:
@@ -253,6 +256,12 @@ class Scheduler:
             hint=hint,
             retry_safe=not call.may_have_started,
         )
+
+
+def asleep_error(call: OpenCall, function: str) -> Error:
+    """Return the error for a probe that finds no replica."""
+    message = f"{function} is asleep"
+    return Error(id=call.id, code=ASLEEP, message=message, retry_safe=not call.may_have_started)
 
 
 def _preferred_replica(affinity: str, free: Iterable[Replica], now: float) -> Replica:

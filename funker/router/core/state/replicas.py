@@ -221,6 +221,8 @@ class FunctionPool:
         self.jobs = JobLoad()
         self.free: OrderedDict[bytes, Replica] = OrderedDict()
         self.queue = queue
+        #: Set when a probe is queued, so that other queues need no search.
+        self.may_have_probes = False
         self.replicas: dict[bytes, Replica] = {}
         #: When a replica last joined or failed to load. None if none has.
         self.joined_at: float | None = None
@@ -240,6 +242,18 @@ class FunctionPool:
     @property
     def starting(self) -> int:
         return max(0, self.desired_replicas - len(self.replicas) + self.draining)
+
+    @property
+    def refuses_probes(self) -> bool:
+        """Whether a probe could only be served by starting a replica."""
+        return len(self.replicas) <= self.draining
+
+    def queued_probes(self) -> list[OpenCall]:
+        if not self.may_have_probes:
+            return []
+        probes = [call for call in self.queue.foreground() if call.message.probe]
+        self.may_have_probes = bool(probes)
+        return probes
 
     def serving(self, now: float) -> list[Replica]:
         """Return the responsive replicas that aren't draining."""
@@ -277,7 +291,7 @@ class FunctionPool:
         unhealthy = [replica for replica in self.serving(now) if replica.health.is_unhealthy]
         is_unserved = self.desired_replicas and not self.replicas
         return FunctionStatus(
-            queued=len(self.queue) + prefetched + self.jobs.backlog,
+            queued=len(self.queue) - len(self.queued_probes()) + prefetched + self.jobs.backlog,
             queued_bytes=self.queue.size,
             waiting_s=_rounded(now - waiting_since) if waiting_since < inf else None,
             cold_backlog=waiting_since < self.cold_start_ended_at,

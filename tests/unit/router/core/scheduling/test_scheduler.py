@@ -33,6 +33,7 @@ from tests.unit.router.core.harness import (
     bye,
     dispatched,
     error,
+    errors,
     load_failed,
 )
 
@@ -233,6 +234,26 @@ def test_a_probe_wakes_no_function_and_counts_as_no_arrival(replica: str) -> Non
     refusals = [(m.id, m.code, m.retry_safe) for _, m in router.submit_call(probe=True)]
     assert refusals == ([] if replica == "serving" else [(ID, ASLEEP, True)])
     assert router.status().last_call_s is None
+
+
+def test_a_queued_probe_is_no_demand_and_fails_when_the_last_replica_leaves() -> None:
+    router = router_with()
+    router.join_replica()
+    router.submit_call(id=OTHER_ID, probe=True)
+    assert router.submit_call(probe=True) == []
+    status = router.status()
+    assert (status.queued, status.inflight, status.last_call_s) == (0, 0, None)
+    sent = router.receive(REPLICA_1, bye(REPLICA_1, OTHER_ID))
+    sent += router.receive(REPLICA_1, Result(id=OTHER_ID, body=b"1"))
+    assert errors(sent) == [(CALLER, ASLEEP, True)]
+
+
+def test_a_probe_that_a_stopping_replica_returns_wakes_no_function() -> None:
+    router = router_with()
+    router.join_replica()
+    router.submit_call(probe=True)
+    assert errors(router.receive(REPLICA_1, bye(REPLICA_1))) == [(CALLER, ASLEEP, True)]
+    assert router.status().queued == 0
 
 
 def test_a_request_for_a_lease_keeps_a_function_awake_but_adds_no_load() -> None:
