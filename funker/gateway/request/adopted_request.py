@@ -32,7 +32,7 @@ class AdoptedRequest(Request):
         self.query = head.query
         self.client_headers = dict(head.headers)
         self.function_path = "*" if head.target == b"*" else target.path
-        self.is_probe = self._is_from_monitor()
+        self.is_probe = self._is_probe(is_public=True)
         dropped = hop_by_hop(head.headers) | _CONSUMED_HEADERS
         self.headers = [header for header in head.headers if header[0] not in dropped]
         self.token = ""

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from funker.gateway.http.types import Header
-from funker.gateway.request.public_paths import is_public_path
+from funker.gateway.request.public_paths import is_below
 from funker.gateway.request.routes import HostNames, Target, target_of
 from funker.names.lookup import FunctionNames
 from funker.protocol.key_permissions import ASYNC
@@ -50,7 +50,7 @@ class CachedFunction(NamedTuple):
 
     def is_public_at(self, path: str) -> bool:
         """Whether `path`, as the function sees it, is below one of `open_paths`."""
-        return bool(self.open_paths) and is_public_path(path, self.open_paths)
+        return bool(self.open_paths) and is_below(path, self.open_paths)
 
 
 #: The defaults for a name that matches no function, or more than one.

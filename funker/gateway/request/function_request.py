@@ -18,6 +18,7 @@ from funker.gateway.request.errors import HeadersTooLarge
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
 from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
+from funker.gateway.request.public_paths import is_below
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
@@ -77,8 +78,8 @@ class Request:
             self.function_path = "*"
         is_anonymous = function.is_public_at(self.function_path)
         is_public = function.is_public or is_anonymous
-        #: Whether an uptime monitor checks an app that may scale to zero (see `Call.probe`).
-        self.is_probe = is_public and self._is_from_monitor()
+        #: Whether the request neither wakes an app nor keeps it awake (see `Call.probe`).
+        self.is_probe = self._is_probe(is_public=is_public)
         headers = head.headers
         session = ""
         if b"cookie" in self.client_headers:
@@ -109,13 +110,22 @@ class Request:
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
         self.request_id = request_id if request_id and _is_request_id(request_id) else ""
 
-    def _is_from_monitor(self) -> bool:
-        return (
-            bool(self.function.status.sleeps)
-            and self.function.is_app
-            and self.method in ("GET", "HEAD")
-            and user_agents.is_monitor(self.client_headers)
+    def _is_probe(self, *, is_public: bool) -> bool:
+        status = self.function.status
+        if not (status.sleeps and self.function.is_app):
+            return False
+        http = status.http or {}
+        paths = http.get("no_wake_paths")
+        agents = http.get("no_wake_agents")
+        return bool(
+            (is_public and self.is_from_monitor)
+            or (paths and is_below(self.function_path, paths))
+            or (agents and user_agents.has_agent(self.client_headers, agents))
         )
+
+    @property
+    def is_from_monitor(self) -> bool:
+        return self.method in ("GET", "HEAD") and user_agents.is_monitor(self.client_headers)
 
     def _header(self, name: bytes) -> str:
         return self.client_headers.get(name, b"").decode("latin-1")

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 _has_parent_segment = re.compile(r"[/\\]\.\.").search
 
 
-def is_public_path(path: str, prefixes: Sequence[str]) -> bool:
+def is_below(path: str, prefixes: Sequence[str]) -> bool:
     """Whether the path, as the client sent it, is one of the prefixes or lies below one."""
     if not any(path == prefix or path.startswith(f"{prefix}/") for prefix in prefixes):
         return False

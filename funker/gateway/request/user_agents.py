@@ -1,10 +1,10 @@
-"""Recognizes browsers and uptime monitors by their request headers. Pure."""
+"""Recognizes browsers, uptime monitors and other clients by their request headers. Pure."""
 
 from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 #: Matches the `User-Agent` of uptime monitors. "monitor" alone would also match real clients of an
 #: app.
@@ -18,6 +18,12 @@ _search_monitor = functools.lru_cache(256)(_MONITORS.search)
 
 def is_monitor(headers: Mapping[bytes, bytes]) -> bool:
     return _search_monitor(headers.get(b"user-agent", b"")) is not None
+
+
+def has_agent(headers: Mapping[bytes, bytes], parts: Sequence[str]) -> bool:
+    """Whether `User-Agent` contains one of the parts, ignoring case."""
+    agent = headers.get(b"user-agent", b"").lower().decode("latin-1")
+    return any(part.lower() in agent for part in parts)
 
 
 def prefers_html(headers: Mapping[bytes, bytes]) -> bool:

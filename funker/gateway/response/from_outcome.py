@@ -47,6 +47,8 @@ _NO_TOKEN_HINT = (
 
 _SECOND_HEADER_HINT = " If the app uses `Authorization` itself, send `Funker-Authorization`."
 
+#: `Retry-After` for requests that may not wake an app. Only another request can wake it.
+NO_WAKE_RETRY_AFTER_S = 300
 #: The gateway writes the body of an error, so a `CallerError` can't set these.
 _BODY_HEADERS = (b"content-type", b"content-encoding")
 #: Marks a response for OpenFaaS clients as coming from the gateway, not from the function.
@@ -111,9 +113,20 @@ def hint_for(error: Error, function: str) -> str:
     return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
 
 
+def _no_wake_response(request: Request) -> Response:
+    """Respond to a request that may not wake an app.
+
+    Not 200, or a crawler would index this text. Not 404, or it would drop the page, and take a
+    missing robots.txt as permission to crawl everything.
+    """
+    headers = [(b"cache-control", b"no-store"), (b"retry-after", b"%d" % NO_WAKE_RETRY_AFTER_S)]
+    message = f"{request.target.function} is asleep, and this request doesn't wake it"
+    return text_response(503, message, headers)
+
+
 def _error_response(request: Request, error: Error, tracebacks: bool) -> Response:
     if error.code == ASLEEP and request.is_probe:
-        return _asleep_response(request)
+        return _asleep_response(request) if request.is_from_monitor else _no_wake_response(request)
     if error.code == "unauthorized" and service_worker.is_script_request(request):
         return service_worker.unregistering_script()
     status = error.status or (400 if error.invalid_arguments else STATUS.get(error.code, 500))

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.gateway.request.public_paths import is_public_path
+from funker.gateway.request.public_paths import is_below
 from funker.spec import FunctionSpec
 from funker.spec.access import LABEL, Access, AccessState, effects_of, options_of, with_own_access
 from funker.spec.labels import write_policies
@@ -28,7 +28,7 @@ def allowed(access):
     """Return what the gateway allows with these settings."""
     requests = ("/", "/x", *PATHS, *(f"{path}/x" for path in PATHS))
     return {
-        *(path for path in requests if access.public or is_public_path(path, access.paths)),
+        *(path for path in requests if access.public or is_below(path, access.paths)),
         *(origin for origin in ORIGINS if {origin, "*"} & {*access.origins}),
         *(["identity"] if access.forwards_identity else []),
         *([] if access.hides_errors else ["errors"]),

@@ -2,12 +2,12 @@
 
 import pytest
 
-from funker.gateway.request.public_paths import is_public_path
+from funker.gateway.request.public_paths import is_below
 
 
 @pytest.mark.parametrize("path", ["/share", "/share/", "/share/a/b", "/share/a..b", "/api/v1/hook"])
 def test_a_prefix_covers_itself_and_the_paths_below(path):
-    assert is_public_path(path, ["/share", "/api/v1/hook"])
+    assert is_below(path, ["/share", "/api/v1/hook"])
 
 
 @pytest.mark.parametrize(
@@ -24,4 +24,4 @@ def test_a_prefix_covers_itself_and_the_paths_below(path):
     ],
 )
 def test_a_path_that_a_server_could_resolve_elsewhere_is_private(path):
-    assert not is_public_path(path, ["/share"])
+    assert not is_below(path, ["/share"])

@@ -67,6 +67,43 @@ def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
         assert (response.status, response.body) == expected
 
 
+NO_WAKE = {"no_wake_paths": ["/robots.txt", "/feed"], "no_wake_agents": ["Googlebot"]}
+CRAWLER = "Mozilla/5.0 (compatible; googlebot/2.1)"
+
+
+@pytest.mark.parametrize("app", [APP, {"port": 3000}], ids=["public", "private"])
+@pytest.mark.parametrize(
+    ("method", "path", "agent", "status_while_asleep"),
+    [
+        ("GET", "/robots.txt", "curl", 503),
+        ("POST", "/feed/new?a=1", "curl", 503),
+        ("GET", "/", CRAWLER, 503),
+        ("GET", "/feed", "Uptime-Kuma/1.23", 200),
+        ("POST", "/feed", "Uptime-Kuma/1.23", 503),
+        ("GET", "/", "curl", None),
+        ("GET", "/feedback", "curl", None),
+        ("GET", "/feed/../admin", "curl", None),
+        ("GET", "/?next=/feed", "curl", None),
+    ],
+)
+def test_listed_paths_and_agents_don_t_wake_an_app_and_keep_their_credential(
+    app, method, path, agent, status_while_asleep
+):
+    def request_to(http, *, sleeps):
+        status = FunctionStatus(http=http, sleeps=sleeps)
+        return a_request(f"{method} /function/shop{path}", status, user_agent=agent)
+
+    request = request_to(app | NO_WAKE, sleeps=True)
+    assert request.call(b"").probe == (status_while_asleep is not None)
+    assert request.credential == request_to(app, sleeps=True).credential
+    assert not request_to(app | NO_WAKE, sleeps=False).is_probe
+    if status_while_asleep:
+        response = respond(request, Error(code=ASLEEP, message="the router's reply"), 0)
+        headers = dict(response.headers)
+        assert (response.status, headers[b"cache-control"]) == (status_while_asleep, b"no-store")
+        assert (b"retry-after" in headers) == (status_while_asleep == 503)
+
+
 @pytest.mark.parametrize(
     ("origins", "origin", "allowed"),
     [
