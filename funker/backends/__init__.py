@@ -11,6 +11,7 @@ restarts             rolling restarts after a secret or key changes
 backup_worker        the process that makes a scheduled backup
 labelled_store       storage for versions, keys, and projects' secrets and configs
 rollout_store        storage for the records of rollouts
+hold_store           storage for the holds of `funker wake`
 controller_settings  the table of controller settings and `funker up` options
 controller_config    parses the options of one `funker up`
 controller_plan      the part of its plan that both backends share

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import json
-import math
 import secrets
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import HOLD_LABEL, Item, LabelledStore, item_name
 
 _FORMAT = 1
+#: In the year 2286. A later time can't be a hold's end, and may be too large to display.
+_MAX_UNIX_TIME = 1e10
 
 
 class HoldStore:
@@ -58,6 +59,6 @@ def _end_of(item: Item) -> float | None:
     """Return None for an item in a newer format, or one that was edited by hand."""
     with contextlib.suppress(ValueError, TypeError, KeyError, OverflowError):
         fields = json.loads(item.content)
-        if fields["format"] == _FORMAT and math.isfinite(until := float(fields["until"])):
+        if fields["format"] == _FORMAT and 0 < (until := float(fields["until"])) < _MAX_UNIX_TIME:
             return until
     return None

@@ -25,6 +25,7 @@ sign_in           keys and codes that sign a browser in
 certificate       reads and verifies the operator's TLS certificate
 traefik_option    confirms and applies the changes of `up --traefik`
 canary_watch      follows canaries until they are promoted or rolled back
+wake_progress     decides whether `funker wake` can return (pure)
 author            the author and git commit of a deploy
 examples          the example calls printed after a deploy
 foreground        temporary functions for `run`, `dev` and `replay`

@@ -44,6 +44,7 @@ COMMAND_GROUPS = {
         "rollback": "rollback:rollback",
         "rebuild": "rebuild:rebuild",
         "scale": "scale:scale",
+        "wake": "wake:wake",
         "restart": "scale:restart",
     },
     "Jobs and events": {

@@ -2,7 +2,7 @@
 
 It observes the deployed functions and their replicas, sends that snapshot to the router, receives
 the router's load metrics, and scales accordingly. It listens on no port. All of its state can be
-rebuilt by observation and from the stored records of rollouts, so it may be killed at any time.
+rebuilt by observation and from the stored rollouts and holds, so it may be killed at any time.
 
 loop              the reconcile loop: observe, report, decide, act
 router_link       the connection to the router

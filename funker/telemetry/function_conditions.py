@@ -59,8 +59,8 @@ class Condition(NamedTuple):
     #: `start`, `crash`, `unhealthy`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`,
     #: `waiting`, `unpushed` (a failed push has pinned it to one node), `slow`, `recovering`,
     #: `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), `warning` (what limits an
-    #: adopted service), or for a healthy function without replicas `stopped`, `asleep` or
-    #: `starting`.
+    #: adopted service), `awake` (what keeps it from sleeping), or for a healthy function without
+    #: replicas `stopped`, `asleep` or `starting`.
     kind: str
     #: The status message.
     says: str
@@ -132,6 +132,7 @@ def diagnose_functions(
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
         by_function[name] = function_conditions or [*_check_no_replicas(state)]
+        by_function[name] += _check_kept_awake(state)
         if state.adopted and state.warned and state.problem:
             warning = one_line(state.problem)
             by_function[name].append(Condition("note", "warning", f"Warning: {warning}"))
@@ -348,6 +349,16 @@ def is_stopped(state: FunctionStatus) -> bool:
     """Whether the function is fixed at zero replicas, so that calls don't start any."""
     is_fixed = state.scaling is None or bool(state.scaling.get("pinned"))
     return state.wanted == 0 and is_fixed
+
+
+def _check_kept_awake(state: FunctionStatus) -> Iterator[Condition]:
+    if not (state.sleeps and state.wanted and state.scaling):
+        return
+    if until := state.scaling.get("held_until"):
+        end = f"{datetime.fromtimestamp(until, UTC):%H:%M} UTC"
+        yield Condition("note", "awake", f"Kept awake by `funker wake` until {end}", at=until)
+    if hours := state.scaling.get("awake_hours"):
+        yield Condition("note", "awake", f"In its awake hours: {hours}")
 
 
 def _check_no_replicas(state: FunctionStatus) -> Iterator[Condition]:

@@ -31,6 +31,7 @@ REFUSING = {
     "rollback": "rollback echo 1",
     "rebuild": "rebuild echo",
     "restart": "restart echo",
+    "wake": "wake echo",
     "call": "call echo key=1",
     "calls": "calls",
     "replay": "replay 0123456789abcdef0123456789abcdef",

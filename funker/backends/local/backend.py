@@ -313,6 +313,10 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         update_record(self._state, self._record(name).spec.name, unpinned)
         notify_agent(self._state)
 
+    def hold_awake(self, name: str, until: float) -> None:
+        super().hold_awake(name, until)
+        notify_agent(self._state)
+
     def restart(self, name: str, *, only_if: Callable[[], bool] | None = None) -> int:
         from funker.backends.local.rollout import restart
 
@@ -325,7 +329,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         with self._state.write_lock():
             self._state.drop(name)
         self.remove_rollouts(name)
-        self.hold_awake(name, 0)
+        super().hold_awake(name, 0)
         notify_agent(self._state)
         if wait:
             with contextlib.suppress(NoController):

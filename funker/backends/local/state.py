@@ -5,6 +5,7 @@
     functions/NAME.versions  the version history
     code/HASH                an immutable snapshot of a function's files, described by HASH.json
     rollouts/                the records of rollouts; see `funker.spec.rollout`
+    holds/                   the holds of `funker wake`; see `funker.backends.hold_store`
     secrets/, configs/       secrets and configs for functions
     keys/NAME.json           a user-created key, without its secret
     client-key               the key of the owner's programs; see `funker.protocol.key_files`

@@ -14,6 +14,7 @@ jobs            submit, publish, jobs: background jobs, events and workflow step
 replay          replay: runs a job's call again on this machine
 functions       ls, inspect, rm: deployed functions
 scale           scale: sets the number of replicas
+wake            wake: keeps a function or an adopted service awake
 logs            logs: the output of functions
 calls           calls: call history and traces
 nodes           nodes: the nodes and their replicas

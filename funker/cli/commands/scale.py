@@ -116,7 +116,8 @@ def _find(backend: Backend, name: str, count: int | None) -> DeployedFunction:
             flags = f"--label-rm {PINNED}"
         error.hint = (
             "Funker writes nothing but its replica count, so it can't pin or unpin it. Run "
-            f"`docker service update {flags} {error.service()}`."
+            f"`docker service update {flags} {error.service()}`. To keep it awake for a while, "
+            f"run `funker wake {error.service()} --for 1h`."
         )
         raise
 

@@ -75,9 +75,15 @@ def test_commands_for_functions_refuse_an_adopted_service(run_cli, command, expe
 def test_scale_prints_the_docker_command(run_cli, count, flags):
     _, _, err = run_cli("scale", f"wiki={count}")
     assert f"docker service update {flags} shop_wiki" in " ".join(err.split())
+    assert "funker wake shop_wiki --for 1h" in " ".join(err.split())
 
 
 def test_ls_prints_only_names_that_rm_accepts(run_cli):
     code, out, _ = run_cli("ls", "-q")
     assert (code, out) == (0, "")
     assert "shop_wiki" in run_cli("ls")[1]
+
+
+def test_wake_refuses_a_stopped_service_that_funker_does_not_scale(run_cli):
+    code, _, err = run_cli("wake", "wiki")
+    assert (code, "docker service scale shop_wiki=1" in " ".join(err.split())) == (2, True)
