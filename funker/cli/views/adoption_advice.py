@@ -140,11 +140,14 @@ class AdviceView:
 
     def _missing_apis(self) -> Iterator[str]:
         for traefik in self._traefiks_without_api():
+            fix = "`funker up --traefik` prints the options for the API"
+            if traefik.has_api_entry_point and traefik.api_port in traefik.published_ports:
+                fix = f"Stop publishing its port {traefik.api_port}, and run `funker up --traefik`"
             yield (
                 f"{self._in_data(traefik.name)} has a {traefik.other_providers[0]} provider, and "
                 "no API on an unpublished port. Funker can't see those routes, so its services "
-                "stay awake. `funker up --traefik` prints the options for the API. Or add "
-                f"{ROUTES_IN_LABELS}=true to each service that nothing outside of labels refers to."
+                f"stay awake. {fix}. Or add {ROUTES_IN_LABELS}=true to each service that nothing "
+                "outside of labels refers to."
             )
 
     def _traefiks_without_api(self) -> list[Traefik]:
