@@ -47,7 +47,8 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
 
             # Fleet and backend need separate connections to the engine.
             engine_endpoint = endpoint(None, environ)
-            return SwarmFleet(Engine(engine_endpoint)), Swarm(Engine(engine_endpoint))
+            traefiks = environ.get("FUNKER_TRAEFIK", "").replace(",", " ").split()
+            return SwarmFleet(Engine(engine_endpoint), traefiks), Swarm(Engine(engine_endpoint))
         case "local":
             from funker.backends.local.backend import Local
             from funker.backends.local.fleet import LocalFleet

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from funker.backends.errors import BackendError
 from funker.backends.models import (
+    AdoptedAction,
     AdoptedObservation,
     DeployedFunction,
     Deployment,
@@ -404,6 +405,12 @@ class ControllerManager(Protocol):
     def inventory(self) -> Inventory:
         """Return all services, for `funker adopt`. Only a swarm has any: others raise an error."""
 
+    def read_text(self, service: str, path: str) -> str | None:
+        """Return the text of a file, or of all files below a directory, in a service's container.
+
+        None if that can't be read completely, as on another node. Only a swarm has services.
+        """
+
     def add_options(
         self, service: str, *, arguments: Sequence[str] = (), variables: Sequence[str] = ()
     ) -> None:
@@ -537,6 +544,9 @@ class Fleet(Protocol):
 
     def observe_adopted(self) -> AdoptedObservation:
         """Return the adopted services, and those that are being released, sorted by name."""
+
+    def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
+        """Store a record, start an inspection, or roll back. Later observations show the result."""
 
     def lost_nodes(self) -> list[str]:
         """Return the names of the nodes that were down at the last `observe`."""

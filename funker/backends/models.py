@@ -8,13 +8,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+from funker.protocol.upstreams import ReportedTraefik
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
+from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import host_settings, read_http
 from funker.spec.route import Address
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
+    from funker.spec.adoption.data_node import Candidate
     from funker.spec.adoption.settings import Adoption
 
 
@@ -28,6 +31,9 @@ class AdoptedTask:
     slot: int
     #: The node's host name. Empty until the task is scheduled.
     node: str = ""
+    node_id: str = ""
+    #: Empty until its container exists.
+    container_id: str = ""
     #: Its IP address on the network that the gateway uses. Empty if it has none.
     address: str = ""
     image: str = ""
@@ -35,6 +41,15 @@ class AdoptedTask:
     state: str = "running"
     #: False once the swarm has decided to stop it, which is 2 s before it gets a signal.
     is_wanted: bool = True
+    #: Whether it runs the service's current task template.
+    is_current: bool = True
+    #: The Unix time at which it reached its state, by the clock of its node.
+    state_since: float = 0.0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it runs, and the swarm means to keep it."""
+        return self.is_wanted and self.state == "running"
 
     @property
     def is_up(self) -> bool:
@@ -73,6 +88,40 @@ class Inspection:
     error: str = ""
 
 
+class Crash(NamedTuple):
+    """The latest task that has ended, of a version that has lost more than its update tolerates."""
+
+    #: A Unix time.
+    created_at: float
+    error: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdoptedVersion:
+    """What the swarm shows of an adopted service's current task template."""
+
+    #: How long a task has to run to count as working, from `update_config.monitor`.
+    monitor_s: float = 5.0
+    #: Whether its `failure_action` is `rollback`.
+    rolls_back: bool = False
+    #: The hash of the template to which a rollback would return. Empty if there is none.
+    previous_template: str = ""
+    crash: Crash | None = None
+    #: Whether one of its tasks has exited with status 0.
+    has_completed: bool = False
+
+
+class Rollback(NamedTuple):
+    """Asks for the rollback that an adopted service's own `failure_action` names."""
+
+    #: The hash of the failing template.
+    template: str
+
+
+#: What the reconciler may ask of the fleet for an adopted service, apart from a replica count.
+AdoptedAction = AdoptionRecord | InspectionRequest | Rollback
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdoptedService:
     """The settings and state that only a service with the label `funker.enable` has."""
@@ -81,6 +130,15 @@ class AdoptedService:
     #: The subnets of the networks that it shares with the gateway.
     subnets: tuple[str, ...] = ()
     tasks: tuple[AdoptedTask, ...] = ()
+    version: AdoptedVersion = AdoptedVersion()  # immutable
+    #: All nodes of the swarm. Empty unless it has local data.
+    nodes: tuple[Candidate, ...] = ()
+    #: As it is stored.
+    record: AdoptionRecord = AdoptionRecord()  # noqa: RUF009  # immutable
+    #: The result of the latest inspection of its containers. None while that is pending.
+    inspection: Inspection | None = None
+    #: What to tell its owner if the options of its Traefik lack the gateway. Otherwise empty.
+    traefik_setup: str = ""
     #: Whether an unfinished update forbids changing its replica count.
     is_locked: bool = False
     #: Whether it has no replicas, or had none before its last change.
@@ -89,6 +147,11 @@ class AdoptedService:
     must_wake: bool = False
     #: Whether Traefik is to drop Funker's copy of its routes, because it is no longer adopted.
     is_withdrawn: bool = False
+
+    @property
+    def has_finished(self) -> bool:
+        """Whether it isn't a server, and has done its work, as a migration does."""
+        return self.version.has_completed and self.settings.kind != "web"
 
     def summary(self) -> dict[str, object]:
         """Return its `kind`, its `hosts` and the companions that it `needs`, as JSON values."""
@@ -152,6 +215,8 @@ class DeployedFunction:
     problem: str = ""
     #: The backend's explanation for replicas that exit before they are ready. Empty if none do.
     failing: str = ""
+    #: Why no node could start a replica now. Empty if one could.
+    placement_problem: str = ""
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.
@@ -216,6 +281,7 @@ class AdoptedObservation(NamedTuple):
     services: Sequence[DeployedFunction] = ()
     #: Seconds until they have to be observed again, even if the fleet reports no change.
     valid_for_s: float = math.inf
+    traefiks: Sequence[ReportedTraefik] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from funker.backends.controller_settings import split_names
@@ -84,16 +84,23 @@ class TraefikSetup(NamedTuple):
 
 
 def plan_setup(
-    name: str, services: Sequence[ServiceDescription], proxy_networks: Collection[str] = ()
+    name: str,
+    services: Sequence[ServiceDescription],
+    proxy_networks: Collection[str] = (),
+    read_text: Callable[[str, str], str | None] = lambda _service, _path: None,
 ) -> TraefikSetup:
     """Plan the setup of the Traefik with this full name, or with this unambiguous short name.
 
-    `proxy_networks` are those that the same command names. Raises `MissingResource` or
-    `NetworkUnusable`.
+    `proxy_networks` are those that the same command names. `read_text` is `Backend.read_text`.
+    Raises `MissingResource` or `NetworkUnusable`.
     """
     traefik = _find(name, services)
     joined = {network for each in services if each.name == _GATEWAY for network in each.networks}
-    setup = _setup(traefik, services, {*joined, *proxy_networks})
+    # Traefik ignores the file if it has a directory.
+    paths = (traefik.options.get(f"providers.file.{kind}") for kind in ("directory", "filename"))
+    path = next(filter(None, paths), "")
+    files = read_text(traefik.name, path) if path else None
+    setup = _setup(traefik, services, {*joined, *proxy_networks}, files)
     if setup.networks:
         return setup
     if traefik.networks:
@@ -137,7 +144,7 @@ def instructions(services: Iterable[ServiceDescription], networks: Collection[st
     for traefik in traefiks:
         if is_connected(traefik, services):
             continue
-        setup = _setup(traefik, services, networks)
+        setup = _setup(traefik, services, networks, files="")  # the command itself reads them
         lines += [
             "Once for the swarm, connect Traefik to Funker's gateway:",
             f"    funker up --traefik {traefik.name}",
@@ -180,11 +187,15 @@ def _find(name: str, services: Sequence[ServiceDescription]) -> Traefik:
 
 
 def _setup(
-    traefik: Traefik, services: Sequence[ServiceDescription], joined: Collection[str]
+    traefik: Traefik,
+    services: Sequence[ServiceDescription],
+    joined: Collection[str],
+    files: str | None,
 ) -> TraefikSetup:
+    """`files` is the text of its file provider's files. None if they can't be read."""
     networks = _networks_to_join(traefik, joined)
     lines = _missing_lines(traefik, networks)
-    refusal = next(_refusals(traefik, services), "") if lines else ""
+    refusal = next(_refusals(traefik, services, files), "") if lines else ""
     return TraefikSetup(traefik, networks, tuple(lines), refusal)
 
 
@@ -236,7 +247,9 @@ def _free_port(traefik: Traefik) -> int:
     return next(port for port in itertools.count(DEFAULT_API_PORT) if port not in taken)
 
 
-def _refusals(traefik: Traefik, services: Sequence[ServiceDescription]) -> Iterator[str]:
+def _refusals(
+    traefik: Traefik, services: Sequence[ServiceDescription], files: str | None
+) -> Iterator[str]:
     """Yield the reasons why the missing options could break or expose something."""
     if not traefik.options:
         yield (
@@ -260,10 +273,12 @@ def _refusals(traefik: Traefik, services: Sequence[ServiceDescription]) -> Itera
     for name, other_port in traefik.entry_point_ports.items():
         if other_port == port and name != API_ENTRY_POINT:
             yield f"its entry point {name} has {port}, the port of its API"
-    yield from _exposures(traefik, services)
+    yield from _exposures(traefik, services, files)
 
 
-def _exposures(traefik: Traefik, services: Sequence[ServiceDescription]) -> Iterator[str]:
+def _exposures(
+    traefik: Traefik, services: Sequence[ServiceDescription], files: str | None
+) -> Iterator[str]:
     """Yield what is off now, and would be served once Traefik has the API and its entry point."""
     missing = _missing_api_options(traefik)
     if _API in missing and _API in traefik.options:
@@ -283,8 +298,12 @@ def _exposures(traefik: Traefik, services: Sequence[ServiceDescription]) -> Iter
                     f"the label {label} of {service.name} would then take effect. "
                     "Check that router first"
                 )
-    if _API in missing and traefik.other_providers:
+    has_harmless_files = files is not None and not _names_api(files)
+    unchecked = [
+        name for name in traefik.other_providers if name != "file" or not has_harmless_files
+    ]
+    if _API in missing and unchecked:
         yield (
-            f"a router of its {traefik.other_providers[0]} provider could then serve Traefik's "
-            "API. Check that none leads to api@internal without a login"
+            f"a router of its {unchecked[0]} provider could then serve Traefik's API. Check that "
+            "none leads to api@internal without a login"
         )

@@ -43,9 +43,9 @@ COMMAND_GROUPS = {
         "diff": "rollback:diff",
         "rollback": "rollback:rollback",
         "rebuild": "rebuild:rebuild",
-        "scale": "scale:scale",
-        "wake": "wake:wake",
-        "restart": "scale:restart",
+        "scale": "scaling.scale:scale",
+        "wake": "scaling.wake:wake",
+        "restart": "scaling.scale:restart",
     },
     "Jobs and events": {
         "submit": "jobs.group:submit",

@@ -95,5 +95,8 @@ class TraefikOption:
         from funker.backends.proxy_setup import plan_setup  # slow to import
 
         services = self._backend.describe_services()
-        setups = (plan_setup(name, services, self._given_networks) for name in names)
+        setups = (
+            plan_setup(name, services, self._given_networks, self._backend.read_text)
+            for name in names
+        )
         return [*{setup.traefik.name: setup for setup in setups}.values()]

@@ -48,6 +48,8 @@ def _is_ready(status: FunctionStatus) -> bool:
 def _not_ready(status: FunctionStatus, *, prefix: str = "") -> Pending:
     if failure := start_failure(status) or status.crash_loop:
         return Pending("failing", prefix + one_line(str(failure)))
+    if status.cannot_wake and not status.wanted:
+        return Pending("failing", prefix + one_line(status.cannot_wake))
     default = "it is starting" if status.wanted else "it has no replicas"
     reason = status.unready or status.health_problem or status.problem or default
     return Pending("starting", prefix + one_line(reason))

@@ -449,6 +449,16 @@ class Provided(Message, kind="PROVIDED"):
     body: bytes | None = None
 
 
+class Judged(Message, kind="JUDGED"):
+    """A gateway's report on what the Traefik at the address `proxy` lets sleep.
+
+    The body is a JSON object with the `funker.protocol.upstreams.Verdict` of each service.
+    """
+
+    proxy: str
+    body: bytes | None = None
+
+
 class Ready(Message, kind="READY"):
     """Registers a replica with a router. Repeated after each reconnect."""
 

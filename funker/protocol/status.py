@@ -210,6 +210,8 @@ class FunctionStatus:
     routed: bool | None = _reported(True)
     #: What is wrong with the function. Empty if nothing is.
     problem: str | None = _reported("")
+    #: Why a call wouldn't get a replica now, although the function may sleep. Empty if it would.
+    cannot_wake: str | None = _reported("")
     #: Advice on how to serve the calls better. Empty if there is none.
     hint: str | None = _reported("")
     #: Whether `problem` is only a warning about settings, which doesn't keep replicas from
@@ -347,6 +349,10 @@ class RouterStatus:
     #: The adopted services that a Traefik routes to the gateway, as far as this router has seen.
     #: Each has the time since that Traefik last reached a gateway.
     provided: Mapping[str, float] = field(default_factory=dict)
+    #: The `upstreams.Verdict` on each adopted service that has one. Sent only to the reconciler.
+    verdicts: Mapping[str, Sequence[Any]] | None = None
+    #: The `upstreams.ProbeResult` of each adopted task, by its ID. Sent only to the reconciler.
+    probes: Mapping[str, Sequence[Any]] | None = None
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
@@ -388,8 +394,9 @@ class RouterStatus:
         functions = {name: status.to_json() for name, status in self.functions.items()}
         facts = [report.to_json() for report in self.facts]
         fields = vars(self) | {"functions": functions, "facts": facts}
-        if self.changed is None:
-            del fields["changed"]
+        for optional in ("changed", "verdicts", "probes"):
+            if fields[optional] is None:
+                del fields[optional]
         return fields
 
 

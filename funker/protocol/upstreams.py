@@ -10,10 +10,104 @@ from typing import Any, NamedTuple
 
 #: The long poll with which gateways follow each service's `Upstream`, by name.
 UPSTREAMS_QUERY = "upstreams"
+#: The entry of that reply that lists each `ReportedTraefik`. No service can have this name.
+TRAEFIKS_ENTRY = "funker.traefik"
 #: The long poll with which gateways follow the list of `ProbeTarget`.
 PROBES_QUERY = "probes"
 #: How long a Traefik counts as routing to the gateway after it last showed that.
 PROVIDER_TIMEOUT_S = 60.0
+#: How long a task must have run before Traefik knows it. Its swarm provider polls every 15 s.
+TRAEFIK_DISCOVERY_S = 20.0
+
+#: How the problem of a task begins if its address doesn't respond at all.
+UNREACHABLE = "the gateway can't reach its port"
+
+#: The kinds of `Verdict`. Traefik has loaded a copy of the routes that works without a task.
+CLEARED = "cleared"
+#: Traefik's running configuration shows that such a copy would be unsafe.
+OBJECTED = "objected"
+#: Nothing shows whether it would be safe.
+UNOBSERVED = "unobserved"
+
+
+class Verdict(NamedTuple):
+    """Whether a Traefik lets a service sleep."""
+
+    kind: str = ""
+    #: Why not, and what to do about it.
+    problem: str = ""
+    #: How long gateways have to repeat it before it counts. Until then, the previous one holds.
+    delay_s: float = 0.0
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Verdict:
+        return cls(**_typed_fields(cls._field_defaults, fields))
+
+
+class Original(NamedTuple):
+    """What Traefik loses while a service has no task, and whose copies its own copy relies on."""
+
+    #: The Traefik service in its labels that leads to its tasks.
+    balancer: str = ""
+    #: The names of all routers, Traefik services and middlewares in its labels.
+    names: Sequence[str] = ()
+    #: The host names at which Traefik could connect to it.
+    dns_names: Sequence[str] = ()
+    #: The services from whose routers its copy could take requests, unless they have a copy too.
+    rivals: Sequence[str] = ()
+    #: The services that use its middlewares, and lose them unless they have a copy too.
+    borrowers: Sequence[str] = ()
+    #: Whether its owner has declared that nothing outside of labels refers to it.
+    has_routes_in_labels: bool = False
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Original:
+        return cls(**_typed_fields(cls._field_defaults, fields))
+
+
+class HealthCheck(NamedTuple):
+    """Traefik's health check of a service's tasks, which the gateway performs in its place."""
+
+    path: str = ""
+    #: 0 for the service's own port.
+    port: int = 0
+    uses_tls: bool = False
+    method: str = "GET"
+    #: With lowercase names.
+    headers: Mapping[str, str] = {}
+    #: 0 for any status below 400.
+    status: int = 0
+    interval_s: float = 30.0
+    timeout_s: float = 5.0
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> HealthCheck:
+        return cls(**_typed_fields(cls._field_defaults, fields))
+
+
+class ReportedTraefik(NamedTuple):
+    """A Traefik among the swarm's services. The defaults describe one that is unknown."""
+
+    name: str = "Traefik"
+    #: The IP addresses of its tasks, on all of its networks.
+    addresses: Sequence[str] = ()
+    subnets: Sequence[str] = ()
+    #: Whether it gets the routes without a token, because `funker up --traefik` has named it.
+    is_trusted: bool = False
+    #: `KEY=VALUE` for each label that it requires of a service.
+    required_labels: Sequence[str] = ()
+    #: The provider that reads the labels of services, as in `NAME@swarm`.
+    label_provider: str = "swarm"
+    #: Whether its options show that all of its routes are in labels.
+    has_only_labels: bool = False
+    #: The port at which it may serve its API. 0 if its options show that it serves none.
+    api_port: int = 8080
+    #: Whether that port is published, so that Funker must not add a router to it.
+    is_api_port_published: bool = False
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> ReportedTraefik:
+        return cls(**_typed_fields(cls._field_defaults, fields))
 
 
 class Upstream(NamedTuple):
@@ -34,6 +128,16 @@ class Upstream(NamedTuple):
     slots: int = 0
     #: 0 for no limit.
     timeout_s: float = 0.0
+    #: The fields of its `Original`. Empty without `routes`.
+    original: Mapping[str, Any] = {}
+    #: The fields of its `HealthCheck`. Empty if it has none.
+    health_check: Mapping[str, Any] = {}
+    #: The kind of the last `Verdict` that has counted. Empty before the first.
+    verdict: str = ""
+    #: Whether a task has run for so long that Traefik should have found it.
+    is_discovered: bool = False
+    #: Whether it stays at zero replicas although it gets requests.
+    is_held: bool = False
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Upstream:
@@ -78,7 +182,7 @@ class UpstreamReport(NamedTuple):
 
 
 class ProbeTarget(NamedTuple):
-    """A task that gets no requests until a gateway reports that its server is ready."""
+    """A task that waits for a gateway to find its server ready, or that has a health check."""
 
     function: str = ""
     task: str = ""
@@ -86,10 +190,21 @@ class ProbeTarget(NamedTuple):
     is_running: bool = False
     #: Whether another container may have the address by now.
     is_stale: bool = False
+    is_ready: bool = False
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> ProbeTarget:
         return cls(**_typed_fields(cls._field_defaults, fields))
+
+
+class ProbeResult(NamedTuple):
+    """What gateways have found out about a task."""
+
+    #: When a probe first passed. 0 if none has.
+    ready_at: float = 0.0
+    is_ready: bool = False
+    #: Why the last probe or connection has failed.
+    problem: str = ""
 
 
 def _typed_fields(defaults: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from funker.backends.models import AdoptedAction
 from funker.spec.rollout import RolloutRecord
 
 
@@ -19,6 +20,12 @@ class SetReplicas:
     name: str
     replicas: int
     reason: str = field(default="", compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ActOnAdopted:
+    name: str
+    action: AdoptedAction
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,4 +70,4 @@ class ForgetRollouts:
 
 
 RolloutCommand = SaveRollout | RunStep | LiftAccess | ForgetRollouts
-Command = RepairReplicas | SetReplicas | LogMessage | RolloutCommand
+Command = RepairReplicas | SetReplicas | ActOnAdopted | LogMessage | RolloutCommand

@@ -33,6 +33,7 @@ from funker.reconciler import backups, notifications
 from funker.reconciler.adopted.prometheus import Prometheus
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
+    ActOnAdopted,
     Command,
     LogMessage,
     RepairReplicas,
@@ -228,7 +229,7 @@ class Reconciler:
     async def _observe_adopted(self) -> None:
         """Raises `BackendError`, after which only a complete observation tries again."""
         self._observe_adopted_at = math.inf
-        self._adopted, valid_for_s = await self._run_in(
+        self._adopted, valid_for_s, self._planner.traefiks = await self._run_in(
             self._fleet_thread, self._fleet.observe_adopted
         )
         self._observe_adopted_at = time.monotonic() + valid_for_s
@@ -237,12 +238,12 @@ class Reconciler:
 
     async def _follow_adopted(self) -> bool:
         """Observe only the adopted services. If they have changed, act on that and return True."""
-        previous = self._adopted
+        previous = self._adopted, self._planner.traefiks
         try:
             await self._observe_adopted()
         except BackendError:  # the next observation logs the engine's error
             return False
-        if self._adopted == previous:
+        if (self._adopted, self._planner.traefiks) == previous:
             return False
         await self._sync_with_router(self._planner.observe_adopted(self._adopted, time.monotonic()))
         return True
@@ -306,6 +307,8 @@ class Reconciler:
                     )
                 case RepairReplicas(name):
                     await self._repair_replicas(name)
+                case ActOnAdopted():
+                    await self._act_on_adopted(command)
                 case _:
                     task = asyncio.create_task(self._advance_rollout(command))
                     self._rollout_tasks.add(task)
@@ -328,6 +331,16 @@ class Reconciler:
             # Report it for this function only. The next observation logs any engine outage.
             commands = self._planner.on_repair_failed(name, error.message)
         await self._execute(commands)
+
+    async def _act_on_adopted(self, command: ActOnAdopted) -> None:
+        try:
+            await self._run_in(
+                self._fleet_thread, self._fleet.act_on_adopted, command.name, command.action
+            )
+        except FunkerError as error:
+            self._planner.adopted.on_action_failed(command.name, error.message, time.monotonic())
+        else:
+            self._observe_adopted_at = time.monotonic()
 
     async def _advance_rollout(self, command: RolloutCommand) -> None:
         """Execute a command of the rollout tracker and those that follow, without blocking."""

@@ -32,6 +32,7 @@ from funker.protocol.status import (
     RouterStatus,
     functions_from_json,
 )
+from funker.protocol.upstreams import ReportedTraefik
 from funker.reconciler.adopted.supervisor import Supervisor
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.autoscaling.keep_awake import KeepAwake
@@ -88,6 +89,7 @@ class Planner:
         self._started = False
         self._epoch = ""
         self.keys: Sequence[Key] = ()
+        self.traefiks: Sequence[ReportedTraefik] = ()
         #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
         #: The backend's reports on missing images and on the registry's disk.
@@ -178,11 +180,12 @@ class Planner:
         for name, function_status in router.functions.items():
             if not function_status.is_asleep:
                 self._activate(name)
-        for name in self.adopted.on_status(router, now) if status else ():
+        for name in self.adopted.on_status(router, now, unix) if status else ():
             self._activate(name)
         for name, state in self._active.items():
             function_status = router.functions.get(name, FunctionStatus())
             scaling_problem = self._autoscaler.problem(name) or self.adopted.problem(name)
+            scaling_problem = scaling_problem or self.adopted.hold(name)
             commands += state.log_problems(function_status, scaling_problem, now)
             if status and name not in self.adopted:
                 state.track_errors(function_status)
@@ -259,6 +262,8 @@ class Planner:
         problem = self.jobs_problem
         body["jobs_problem"] = problem and {"message": problem.message, "hint": problem.hint}
         body["facts"] = [report.to_json() for report in self._health_reports(now)]
+        if self.traefiks:
+            body["traefiks"] = [traefik._asdict() for traefik in self.traefiks]
         return json.dumps(body).encode()
 
     def on_snapshot_confirmed(self, status: Mapping[str, Any]) -> None:
@@ -294,6 +299,7 @@ class Planner:
                 **_snapshot_entry(state.function, gets_share=self._gets_share(name)),
                 "wanted": self._autoscaler.desired_replicas(name),
                 **self._problem_fields(name, state),
+                "cannot_wake": state.function.placement_problem,
                 "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
                 **_rollout_entry(self.rollouts.records(name)),
                 "scaling": self._scaling_report(name, now, unix),
@@ -428,7 +434,7 @@ class _FunctionState:
         self.function = function
         if function.running or function.image != previous.image:
             self.start_error = ""
-        elif function.wanted:
+        elif function.wanted and not function.adopted:  # an adopted service has it in its record
             self.start_error = "" if function.has_only_warnings else function.problem
         changes = []
         spec = function.spec

@@ -43,7 +43,7 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import PROBES_QUERY, UPSTREAMS_QUERY
+from funker.protocol.upstreams import PROBES_QUERY, TRAEFIKS_ENTRY, UPSTREAMS_QUERY
 from funker.router.auth import CONTROL_DOMAIN, PUBLIC_DOMAIN, Authenticator
 from funker.router.core import takeover
 from funker.router.core.events import (
@@ -497,7 +497,9 @@ class RouterServer:
             return None
         if what == PROBES_QUERY:
             return [target._asdict() for target in self._core.probe_targets(time.monotonic())]
-        return {name: upstream._asdict() for name, upstream in self._core.upstreams().items()}
+        reply = {name: upstream._asdict() for name, upstream in self._core.upstreams().items()}
+        # An object, which gateways up to release 0.2.0-5 read as a service without any network.
+        return reply | {TRAEFIKS_ENTRY: {"all": [each._asdict() for each in self._core.traefiks]}}
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)
@@ -540,6 +542,10 @@ class RouterServer:
             can_read_aws_schedules=True,
             can_resume_workflows=True,
             provided=self._core.providers.provided(now),
+            verdicts=self._core.verdicts.current(now) if for_reconciler else None,
+            probes=self._core.probe_results(time.time() - time.monotonic())
+            if for_reconciler
+            else None,
             functions=functions,
         )
 

@@ -2,11 +2,10 @@
 
 function            `FunctionConfig` and `FunctionSpec`: all settings of a function
 settings_table      one row per setting: flag, help text, field, variable and label
-policies            autoscaling, awake hours, retries, schedules and event subscriptions
+policies            autoscaling, when to sleep and wake, retries, schedules and event subscriptions
 attachments         secrets, configs, mounts and networks
 resource_limits     ulimits and generic resources
 web_defaults        the defaults that `--port` implies
-no_wake             the paths and user agents whose requests don't wake an app
 route               custom domains, path prefixes, public paths and CORS origins
 access              who may reach a function over HTTP, also while versions overlap
 release_command     the syntax of release commands

@@ -32,7 +32,6 @@ from funker.protocol.defaults import (
 )
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
-from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.build_options import (
     check_dockerfile,
     check_target,
@@ -51,6 +50,7 @@ from funker.spec.parse.values import (
 )
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.schedule import Schedule
 from funker.spec.policies.triggers import Triggers

@@ -24,10 +24,10 @@ from typing import Any, TypeVar
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Value
 from funker.spec.function import DEFAULT_WATCH_S, FunctionSettings, parse_watch
-from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.values import SpecError, is_port
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.triggers import Triggers
 from funker.spec.route import parse_origins, parse_public_paths, split_list

@@ -172,8 +172,13 @@ def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Co
     if place_without_image and not (state.running or state.replicas or is_stopped(state)):
         message = f"Can't start: its image is gone from {one_line(place_without_image)}"
         yield Condition("bad", "start", f"{message}. Deploy it again")
+    elif state.cannot_wake and state.wanted == 0 and (state.adopted or not is_stopped(state)):
+        yield Condition("bad", "start", f"Can't wake: {one_line(state.cannot_wake)}")
     elif reason := start_failure(state):
-        yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
+        # For an adopted service, this names the last version that has served.
+        is_new = state.cannot_wake and reason not in state.cannot_wake
+        detail = f"; {one_line(state.cannot_wake or '')}" if is_new else ""
+        yield Condition("bad", "start", f"Can't start: {one_line(reason)}{detail}")
     elif _is_start_overdue(state):
         yield Condition("bad", "start", "No replica is ready, so calls get no response")
 

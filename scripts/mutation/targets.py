@@ -108,9 +108,15 @@ AREAS: dict[str, list[Group]] = {
             "traefik/route_copy traefik/provider",
             "unit/spec/adoption",
         ),
-        Group("funker/reconciler/adopted", "supervisor drain", "unit/reconciler/adopted"),
-        Group("funker/router/core/adopted", "stand_ins providers", "unit/router/core/adopted"),
-        Group("funker/gateway/adopted", "directory", ""),
+        Group(
+            "funker/reconciler/adopted",
+            "supervisor drain routes starts trial stored_data",
+            "unit/reconciler/adopted",
+        ),
+        Group(
+            "funker/router/core/adopted", "stand_ins providers verdicts", "unit/router/core/adopted"
+        ),
+        Group("funker/gateway/adopted", "directory clearance", ""),
     ],
     "replay": [
         Group("funker/jobs/queue", "steps journal children/child_waits", _STEPS),

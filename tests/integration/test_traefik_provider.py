@@ -5,20 +5,13 @@ The tests use the `traefik` on the PATH if there is one, so they can check other
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import hashlib
-import http.client
 import itertools
 import json
-import re
-import socket
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import NamedTuple
 
 import pytest
 
@@ -26,54 +19,18 @@ from funker.spec.adoption.traefik import schema
 from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService, build_document
 from funker.spec.adoption.traefik.routing import TraefikLabels
 from tests.conda_forge import conda_program
+from tests.integration.traefik_rig import (
+    HEALTH_PATH,
+    LOGIN,
+    TRAEFIK,
+    USERS,
+    Server,
+    get,
+    is_listening,
+    version_of,
+)
 from tests.ports import free_port
 from tests.waiting import until
-
-TRAEFIK = "traefik=3.7.1"
-HEALTH_PATH = "/_/health?from=traefik"
-USERS = "ann:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()).decode()
-LOGIN = {"Authorization": "Basic " + base64.b64encode(b"ann:secret").decode()}
-
-
-class Server:
-    """Responds with its name, and records the requests. It can stop and start again."""
-
-    def __init__(self, name, respond=None):
-        self.port = free_port()
-        self.url = f"http://127.0.0.1:{self.port}"
-        self.requests = []
-        self.health_checks = []
-        self._respond = respond or (lambda _request: (200, name))
-        self.start()
-
-    def start(self):
-        server = self
-
-        class Handler(BaseHTTPRequestHandler):
-            def do_GET(self):
-                (server.health_checks if self.path == HEALTH_PATH else server.requests).append(self)
-                status, body = server._respond(self)
-                with contextlib.suppress(ConnectionError):  # a reload cancels health checks
-                    self.send_response(status)
-                    self.send_header("Content-Length", str(len(body.encode())))
-                    self.end_headers()
-                    self.wfile.write(body.encode())
-
-            def log_message(self, *_):
-                pass
-
-        self._server = ThreadingHTTPServer(("127.0.0.1", self.port), Handler)
-        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
-
-    def stop(self):
-        self._server.shutdown()
-        self._server.server_close()
-
-
-class Response(NamedTuple):
-    status: int
-    body: str
-    headers: http.client.HTTPMessage
 
 
 class Traefik:
@@ -88,8 +45,7 @@ class Traefik:
         self.auth = Server("auth", lambda request: (200 if request.headers["Ticket"] else 403, ""))
         self.port, self.api_port = free_port(), free_port()
         self._revisions = itertools.count()
-        banner = subprocess.run([program, "version"], capture_output=True, text=True).stdout
-        self.version = tuple(map(int, re.search(r"(\d+)\.(\d+)\.(\d+)", banner).groups()))
+        self.version = version_of(program)
         shared = directory / "shared.yaml"
         login = {"basicAuth": {"users": [USERS]}}
         shared.write_text(json.dumps({"http": {"middlewares": {"login": login}}}))
@@ -116,10 +72,6 @@ class Traefik:
         self.process.wait()
         for server in (self.provider, self.gateway, self.app, self.pages, self.auth):
             server.stop()
-
-    def is_listening(self):
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.api_port)) == 0
 
     def service(self, name, *lines):
         """Return an adopted service at `name.test`. The lines are labels below `traefik.http`."""
@@ -149,11 +101,7 @@ class Traefik:
         return {service.name for service in provided} - {marker}
 
     def get(self, name, path="/", headers=None, *, port=None):
-        connection = http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=30)
-        with contextlib.closing(connection):
-            connection.request("GET", path, headers={"Host": f"{name}.test"} | (headers or {}))
-            response = connection.getresponse()
-            return Response(response.status, response.read().decode(), response.headers)
+        return get(port or self.port, name, path, headers)
 
     def api(self, path):
         return json.loads(self.get("api", f"/api/{path}", port=self.api_port).body)
@@ -172,7 +120,7 @@ def traefik(tmp_path_factory):
     directory = tmp_path_factory.mktemp("traefik")
     program = conda_program("traefik", TRAEFIK, directory)
     with contextlib.closing(Traefik(program, directory)) as running:
-        until(running.is_listening)
+        until(lambda: is_listening(running.api_port))
         yield running
 
 

@@ -14,7 +14,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from http.client import IncompleteRead
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from websockets.sync.client import connect
 
 from funker.protocol.key_permissions import TRAEFIK as TRAEFIK_PERMISSION
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
-from funker.reconciler.adopted.supervisor import FAILOVER_AFTER_S
+from funker.reconciler.adopted.routes import FAILOVER_AFTER_S
 from funker.reconciler.autoscaling.recommender import STABILIZATION_WINDOW_S
 from tests.conda_forge import conda_program
 from tests.swarm.adopted_stacks import (
@@ -318,6 +318,18 @@ def test_a_login_that_is_added_without_the_reconciler_applies(swarm):
             assert replace(web, headers=LOGIN).request().status == 200
         replace(web, headers=LOGIN).wait_until_proxied()
         assert anonymous_status(web) == 401
+
+
+def test_a_hold_survives_a_restart_of_the_reconciler(swarm):
+    with web_app(swarm, "held", SLEEPS) as web:
+        web.wait_until_asleep()
+        swarm.funker.ok("wake", web.name)
+        with staying_awake(web):
+            with swarm.without("funker_reconciler"):
+                pass
+            web.wait_for_ls_message("Kept awake by `funker wake`")
+        swarm.funker.ok("wake", web.name, "--for", "0")
+        web.wait_until_asleep()
 
 
 # Stacks with data
@@ -812,6 +824,108 @@ def test_a_published_port_keeps_a_service_awake(swarm):
         with staying_awake(web):
             web.wait_for_ls_message("connections to its published port 8000 bypass Funker")
         assert request((swarm.addresses[1], 8000), "example.com").status == 200
+
+
+# Requests that don't wake, awake hours, and holds
+
+NO_WAKE = {
+    "funker.http.no-wake-paths": "/robots.txt,/anonymous",
+    "funker.http.no-wake-agents": "Googlebot",
+}
+CRAWLER = {"user-agent": "Mozilla/5.0 (compatible; Googlebot/2.1)"}
+
+
+def holds(web):
+    return web.swarm.api.configs(filters={"label": f"funker.hold-of={web.name}"})
+
+
+@concurrent
+def test_listed_requests_neither_keep_a_service_awake_nor_wake_it(swarm):
+    with web_app(swarm, "blog", SLEEPS | NO_WAKE) as web:
+        web.wait_until_proxied()
+        with web.load(0.2):
+            assert web.request(headers=CRAWLER).status == 200
+        until(lambda: web.request(headers=CRAWLER).status == 503, "a refusal")
+        with web.staying_asleep():
+            assert web.request("/robots.txt").status == 503
+            assert web.request(headers=CRAWLER).status == 503
+            assert web.request("/robots.txt", headers={"user-agent": "Uptime-Kuma/1"}).status == 200
+        assert web.request().status == 200
+
+
+@concurrent
+def test_a_listed_request_needs_the_login_whether_or_not_the_service_sleeps(swarm):
+    stack = unique("notes")
+    name = f"{stack}_web"
+    labels = route(name) | login_labels(name, "basicauth") | SLEEPS | NO_WAKE
+    with swarm.stack(stack, web=app(labels)) as (anonymous,):
+        web = replace(anonymous, headers=LOGIN)
+        web.wait_until_proxied()
+        with web.load(0.2):
+            assert anonymous_status(web) == anonymous.request(headers=CRAWLER).status == 401
+        with web.staying_asleep():
+            assert anonymous_status(web) == anonymous.request(headers=CRAWLER).status == 401
+            assert web.request(headers=CRAWLER).status == 503
+
+
+@concurrent
+def test_a_service_wakes_when_its_hours_begin_and_sleeps_after_they_end(swarm):
+    with web_app(swarm, "office", SLEEPS) as web:
+        web.wait_until_asleep()
+        start = (datetime.now(UTC) + timedelta(seconds=80)).replace(second=0, microsecond=0)
+        end = start + timedelta(minutes=1)
+        web.update(f"--label-add=funker.awake-hours={start:%a %H:%M}-{end:%H:%M}")
+        web.wait_for_tasks(1, within=80 + WAIT_TIMEOUT_S)
+        assert datetime.now(UTC) >= start
+        web.wait_for_ls_message("In its awake hours")
+        web.wait_for_tasks(0, within=60 + WAIT_TIMEOUT_S)
+        assert datetime.now(UTC) >= end
+
+
+@concurrent
+def test_invalid_hours_keep_a_service_awake_and_are_reported(swarm):
+    with web_app(swarm, "typo", SLEEPS | {"funker.awake-hours": "9-17"}) as web:
+        web.wait_for_ls_message("label funker.awake-hours")
+        check_stays_awake(web)
+
+
+@concurrent
+def test_wake_holds_a_database_for_a_dump_and_changes_only_its_count(swarm):
+    swarm.servers_image.result()
+    stack = unique("dump")
+    labels = route(f"{stack}_web", 80)
+    with running_wiki(swarm, stack, "/srv/entrypoint.sh", labels) as (web, db):
+        web.wait_until_served()
+        labels |= SLEEPS | {"funker.needs": "db"}
+        swarm.deploy(stack, wiki_stack("/srv/entrypoint.sh", labels, ADOPTED))
+        db.wait_until_asleep()
+        original = {**db.spec, "Mode": None}
+        assert f"funker wake {db.name}" in swarm.funker("scale", f"{db.name}=1").stderr
+
+        with web.staying_asleep():
+            swarm.funker.ok("wake", db.name, "--for", "1h")
+            (task,) = db.tasks
+            assert swarm.container(task).exec_run("pg_isready -h 127.0.0.1").exit_code == 0
+            check_stays_awake(db)
+            db.wait_for_ls_message("Kept awake by `funker wake`")
+            swarm.funker.ok("wake", db.name, "--for", "0")
+            db.wait_until_asleep()
+        assert ({**db.spec, "Mode": None}, holds(db)) == (original, [])
+
+        swarm.funker.ok("wake", web.name, "--for", f"{AWAKE_S}s")
+        assert len(web.tasks) == len(db.tasks) == 1
+        db.wait_until_asleep()
+        until(lambda: not holds(web), "the removal of the hold")
+
+
+@concurrent
+def test_wake_fails_with_the_reason_if_no_node_fits(swarm):
+    with web_app(swarm, "stranded", SLEEPS) as web:
+        web.wait_until_asleep()
+        web.update("--constraint-add=node.hostname==missing")
+        failed = swarm.funker("wake", web.name, "--timeout", "40s")
+        assert (failed.code, "node" in failed.stderr.partition("isn't ready")[2]) == (1, True)
+        assert holds(web) == []
 
 
 # Kinds of clients

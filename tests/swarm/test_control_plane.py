@@ -119,13 +119,19 @@ def stack_deploy(engine: Engine, *files: str, **variables: str) -> None:
         "FUNKER_DOCKER_SOCKET": reconciler["Mounts"][0]["Source"],
     }
     words = [word for file in files for word in ("-c", file)]
-    subprocess.run(
-        ["docker", "stack", "deploy", *words, "funker"],
-        cwd=ROOT,
-        env={**os.environ, **settings, **variables},
-        capture_output=True,
-        check=True,
-    )
+    while True:
+        done = subprocess.run(
+            ["docker", "stack", "deploy", *words, "funker"],
+            cwd=ROOT,
+            env={**os.environ, **settings, **variables},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        # The swarm may complete an earlier update between Docker's read and write.
+        if "update out of sequence" not in done.stderr:
+            assert done.returncode == 0, done.stderr
+            return
 
 
 def router_status(address: str, keys: Keys | None) -> Mapping[str, Any] | None:

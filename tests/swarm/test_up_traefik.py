@@ -125,6 +125,19 @@ def test_a_traefik_with_a_file_only_gets_instructions(swarm, program, tmp_path):
         assert deployed.revision == before
 
 
+def test_a_router_to_the_api_in_a_file_keeps_the_api_off(swarm, program, tmp_path):
+    router = {"rule": "PathPrefix(`/api`)", "service": "api@internal"}
+    (tmp_path / "api.yaml").write_text(json.dumps({"http": {"routers": {"api": router}}}))
+    service = traefik(program, PORT, "--providers.file.directory=/routes")
+    service["volumes"].append(f"{tmp_path}:/routes:ro")
+    with running(swarm, "routes", service) as deployed:
+        planned = swarm.funker("up", "--traefik", deployed.name, "--dry-run")
+        assert "a router of its file provider" in " ".join(planned.stderr.split())
+        (tmp_path / "api.yaml").write_text("{}")
+        planned = swarm.funker("up", "--traefik", deployed.name, "--dry-run")
+        assert "--api=true" in planned.stdout
+
+
 def test_a_traefik_that_fails_with_the_options_is_restored(swarm, program):
     """Another program in its container has the API's port."""
     service = traefik(program, PORT)

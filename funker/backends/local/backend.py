@@ -239,6 +239,9 @@ class Local(StoreBackend, RolloutStore, HoldStore):
             hint="Give the path of a stack file, or select a swarm with `--backend swarm`.",
         )
 
+    def read_text(self, service: str, path: str) -> str | None:  # noqa: ARG002 - there are none
+        return None
+
     def add_options(
         self,
         service: str,

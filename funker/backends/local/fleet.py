@@ -9,14 +9,14 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from funker.backends.errors import NoController
+from funker.backends.errors import NoController, Removed
 from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import read_public_key
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.models import AdoptedObservation, DeployedFunction, OldReplicas
+from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction, OldReplicas
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
 from funker.protocol.status import HealthReport
@@ -87,6 +87,10 @@ class LocalFleet:
 
     def observe_adopted(self) -> AdoptedObservation:
         return AdoptedObservation()
+
+    def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
+        del action
+        raise Removed(name)  # only a swarm has adopted services
 
     def lost_nodes(self) -> list[str]:
         return []

@@ -246,6 +246,11 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def inventory(self) -> Inventory:
         return list_inventory(self._engine)
 
+    def read_text(self, service: str, path: str) -> str | None:
+        from funker.backends.swarm.control_plane.up import proxy_files
+
+        return proxy_files.read_text(self._engine, service, path)
+
     def add_options(
         self, service: str, *, arguments: Sequence[str] = (), variables: Sequence[str] = ()
     ) -> None:

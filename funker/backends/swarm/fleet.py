@@ -10,7 +10,7 @@ import contextlib
 import functools
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, NamedTuple
@@ -20,7 +20,7 @@ import docker.errors
 from funker.backends.errors import BackendError
 from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
-from funker.backends.models import AdoptedObservation, DeployedFunction
+from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node
@@ -78,11 +78,12 @@ _PRUNE_INTERVAL_S = 86_400.0
 class SwarmFleet:
     """Implements `base.Fleet`."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, trusted_traefiks: Collection[str] = ()) -> None:
+        """`trusted_traefiks` get the routes of adopted services without a token."""
         self._engine = engine
         self._services = Services(engine)
         self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
-        self._adopted = AdoptedFleet(engine, lambda: self._events.count)
+        self._adopted = AdoptedFleet(engine, lambda: self._events.count, trusted_traefiks)
         self._storage = StorageMonitor(engine)
         self._abandoned_stops = stop_first.AbandonedStops(engine)
         #: Created with the storage monitor's thread.
@@ -133,6 +134,9 @@ class SwarmFleet:
 
     def observe_adopted(self) -> AdoptedObservation:
         return self._adopted.observe()
+
+    def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
+        self._adopted.act(name, action)
 
     def lost_nodes(self) -> list[str]:
         return sorted(
@@ -203,6 +207,7 @@ class SwarmFleet:
             return None
 
     def close(self) -> None:
+        self._adopted.close()
         self._storage.close()
         if self._image_events is not None:
             self._image_events.close()
@@ -239,6 +244,7 @@ class SwarmFleet:
         return replace(
             function,
             cores=placement.cores(service["Spec"]["TaskTemplate"], self._nodes),
+            placement_problem=placement.why_no_node(service["Spec"]["TaskTemplate"], self._nodes),
             routed=is_routed(service["Spec"], funker_networks),
             updating=is_updating(service) or stop_first.is_stopped(service),
             problem=missing_reason or function.problem,

@@ -13,8 +13,7 @@ call            call: a single call, or a load test
 jobs            submit, publish, jobs: background jobs, events and workflow steps
 replay          replay: runs a job's call again on this machine
 functions       ls, inspect, rm: deployed functions
-scale           scale: sets the number of replicas
-wake            wake: keeps a function or an adopted service awake
+scaling         scale, restart, wake: set the number of replicas, or keep some awake
 logs            logs: the output of functions
 calls           calls: call history and traces
 nodes           nodes: the nodes and their replicas

@@ -48,6 +48,7 @@ from funker.protocol.messages import (
     Call,
     Cancel,
     Error,
+    Judged,
     Probed,
     Provided,
     Query,
@@ -168,7 +169,7 @@ class LoopTransport:
     def cancel(self, id: str) -> None:
         self._on(CancelRequested(id))
 
-    def report(self, served: Served | Probed | Provided | Cancel | Withdraw) -> None:
+    def report(self, served: Served | Probed | Provided | Judged | Cancel | Withdraw) -> None:
         """Send a gateway's report, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))
 

@@ -45,6 +45,7 @@ from funker.protocol.messages import (
     Call,
     Cancel,
     Error,
+    Judged,
     Message,
     More,
     Part,
@@ -169,7 +170,7 @@ class Reported(NamedTuple):
     Best effort: the message isn't resent if the router fails.
     """
 
-    served: Served | Probed | Provided | Cancel | Withdraw
+    served: Served | Probed | Provided | Judged | Cancel | Withdraw
 
 
 class QuerySubmitted(NamedTuple):

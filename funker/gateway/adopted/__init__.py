@@ -3,8 +3,11 @@
 It is never published, needs no token, and serves no functions. The public port serves no adopted
 services, because that would bypass the proxy's middlewares.
 
-directory   selects the service for a request
-provider    the routes for Traefik's HTTP provider
-proxy_port  handles the requests
-prober      finds out when a new task's server is ready
+directory          selects the service for a request
+proxy_port         handles the requests
+provider_endpoint  serves Traefik's HTTP provider
+provider           builds the routes for it
+clearance          decides which routes may outlive their originals
+traefik_api        reads Traefik's running configuration
+prober             finds out whether a task's server is ready
 """

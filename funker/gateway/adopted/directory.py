@@ -1,6 +1,6 @@
 """Selects the adopted service for a request on the proxy port. Pure.
 
-- A service gets requests only from the networks that it shares with the gateway.
+- A service gets requests only from peers that share a network with it.
 - Traefik names the service in a header that the gateway's own routes add. It is signed, because
   other routes to the gateway would pass on a client's header, without that service's middlewares.
 - The signature covers the routes. A Traefik that can't update its copy of them would otherwise keep
@@ -14,14 +14,14 @@ import functools
 import hmac
 import json
 import math
-from collections.abc import Mapping
-from ipaddress import IPv6Address, ip_address, ip_network
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import NamedTuple
 
 from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import SERVICE_HEADER_NAME
 from funker.gateway.request.routes import host_of
-from funker.protocol.upstreams import Upstream
+from funker.protocol.upstreams import ReportedTraefik, Upstream
 
 #: How long a copy of routes works after they have changed. Traefik polls the gateway every 5 s, and
 #: would need up to 15 s to see the same change in a service's labels.
@@ -30,6 +30,7 @@ OUTDATED_ROUTES_TIMEOUT_S = 20.0
 _SIGNATURE_CHARS = 32
 #: The number of proxy addresses whose services are cached.
 _MAX_CACHED_PEERS = 256
+_UNKNOWN_TRAEFIK = ReportedTraefik()
 
 
 class Signer:
@@ -40,13 +41,26 @@ class Signer:
     def signature(self, message: bytes) -> str:
         return hmac.digest(self._secret, message, "sha256").hex()[:_SIGNATURE_CHARS]
 
-    def header_value(self, service: str, upstream: Upstream) -> str:
-        signed = json.dumps(["service", service, upstream.routes], sort_keys=True)
+    def header_value(self, service: str, upstream: Upstream, *, is_tied: bool = False) -> str:
+        purpose = "tied service" if is_tied else "service"
+        signed = json.dumps([purpose, service, upstream.routes], sort_keys=True)
         return f"{service}:{self.signature(signed.encode())}"
+
+    def api_host(self, traefik_address: str) -> str:
+        """Return the host name with which gateways read one Traefik's API."""
+        return f"{self.signature(json.dumps(['api', traefik_address]).encode())}.invalid"
+
+
+class Route(NamedTuple):
+    """The service of a request."""
+
+    service: str
+    #: Whether the request came by a copy of routes that outlives its original.
+    is_untied: bool = False
 
 
 class _Header(NamedTuple):
-    service: str
+    route: Route
     #: When it is no longer accepted, on the monotonic clock.
     expires_at: float = math.inf
 
@@ -54,13 +68,23 @@ class _Header(NamedTuple):
 class Directory:
     """One version of the router's list of adopted web services."""
 
-    def __init__(self, upstreams: Mapping[str, Upstream], signer: Signer) -> None:
+    def __init__(
+        self,
+        upstreams: Mapping[str, Upstream],
+        signer: Signer,
+        traefiks: Sequence[ReportedTraefik] = (),
+    ) -> None:
         self.upstreams = upstreams
+        self.traefiks = traefiks
         self._signer = signer
+        self._traefik_at = {address: each for each in traefiks for address in each.addresses}
         self._headers = {
-            signer.header_value(name, upstream).encode(): _Header(name)
+            signer.header_value(name, upstream, is_tied=is_tied).encode(): _Header(
+                Route(name, is_untied=not is_tied)
+            )
             for name, upstream in upstreams.items()
             if upstream.routes
+            for is_tied in (False, True)
         }
         self._networks = {
             name: [ip_network(subnet, strict=False) for subnet in upstream.subnets]
@@ -73,11 +97,16 @@ class Directory:
         #: Returns the names of the services that share a network with a peer's IP address.
         self.services_for = functools.lru_cache(_MAX_CACHED_PEERS)(self._services_for)
 
-    def followed_by(self, upstreams: Mapping[str, Upstream], now: float) -> Directory:
+    def followed_by(
+        self,
+        upstreams: Mapping[str, Upstream],
+        now: float,
+        traefiks: Sequence[ReportedTraefik] = (),
+    ) -> Directory:
         """Return the next version, which accepts this one's headers while Traefik catches up."""
-        directory = Directory(upstreams, self._signer)
-        for value, (service, expires_at) in self._headers.items():
-            retired = _Header(service, min(expires_at, now + OUTDATED_ROUTES_TIMEOUT_S))
+        directory = Directory(upstreams, self._signer, traefiks)
+        for value, (route, expires_at) in self._headers.items():
+            retired = _Header(route, min(expires_at, now + OUTDATED_ROUTES_TIMEOUT_S))
             directory._headers.setdefault(value, retired)
         return directory
 
@@ -88,25 +117,46 @@ class Directory:
     def accepts(self, header_value: str) -> bool:
         return header_value.encode() in self._headers
 
-    def service(self, head: Head) -> str:
-        """Return the name of the request's service, or ""."""
+    def route(self, head: Head) -> Route | None:
         reachable = self.services_for(head.client)
         for name, value in head.headers:
             header = self._headers.get(value) if name == SERVICE_HEADER_NAME else None
-            if header is not None and header.service in reachable:
-                return header.service
+            if header is not None and header.route.service in reachable:
+                return header.route
         candidates = reachable.intersection(self._by_host.get(host_of(head.headers), ()))
-        return next(iter(candidates)) if len(candidates) == 1 else ""
+        return Route(next(iter(candidates))) if len(candidates) == 1 else None
+
+    def traefik_at(self, peer: str) -> ReportedTraefik:
+        """Return the Traefik that has this address, or the defaults for an unknown one."""
+        return self._traefik_at.get(str(_parse_address(peer)), _UNKNOWN_TRAEFIK)
+
+    def subnet_of(self, peer: str) -> str:
+        """Return the subnet through which a peer reaches the gateway, or "" if it is unknown."""
+        address = _parse_address(peer)
+        subnets = {*self.traefik_at(peer).subnets}.union(
+            *(upstream.subnets for upstream in self.upstreams.values())
+        )
+        matching = (
+            each for each in subnets if address and address in ip_network(each, strict=False)
+        )
+        return min(matching, default="")
 
     def _services_for(self, peer: str) -> frozenset[str]:
-        try:
-            address = ip_address(peer)
-        except ValueError:
+        if (address := _parse_address(peer)) is None:
             return frozenset()
-        if isinstance(address, IPv6Address):
-            address = address.ipv4_mapped or address
+        # A Traefik on several of the gateway's networks always connects through the same one.
+        other_subnets = {*self.traefik_at(peer).subnets}
         return frozenset(
             name
             for name, networks in self._networks.items()
             if any(address in network for network in networks)
+            or not other_subnets.isdisjoint(self.upstreams[name].subnets)
         )
+
+
+def _parse_address(peer: str) -> IPv4Address | IPv6Address | None:
+    try:
+        address = ip_address(peer)
+    except ValueError:
+        return None
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address

@@ -1,6 +1,7 @@
-"""Probes the new tasks of adopted services, and tells the router when their servers are ready.
+"""Probes the tasks of adopted services, and tells the router whether their servers are ready.
 
-The gateway does this because it is the only component on the users' networks.
+The gateway does this because it is the only component on the users' networks. It also repeats
+Traefik's health check, because Traefik's copy of the routes leads to the gateway and not to tasks.
 """
 
 from __future__ import annotations
@@ -8,14 +9,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import ssl
+import string
 import time
 from collections.abc import Callable, Mapping
+from urllib.parse import quote
 
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.gateway.proxy.task_address import require_listed
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Probed
-from funker.protocol.upstreams import PROBES_QUERY, ProbeTarget, Upstream
+from funker.protocol.upstreams import PROBES_QUERY, UNREACHABLE, HealthCheck, ProbeTarget, Upstream
 
 #: Most servers don't have this path, so a 404 counts as ready.
 DEFAULT_PATH = "/_/health"
@@ -29,7 +33,6 @@ INTERFACE_DELAY_S = 0.35
 _DELAY_INCREASE = 1.5
 _DELAY_DECREASE = 0.85
 MAX_INTERFACE_DELAY_S = 2.0
-_UNREACHABLE = "the gateway can't reach its port"
 #: Probes get rarer, and wait longer for a connection, in proportion to the time since the first.
 _BACKOFF_RATIO = 0.02
 MIN_INTERVAL_S = 0.02
@@ -40,6 +43,8 @@ MIN_CONNECT_TIMEOUT_S = 0.1
 RESPONSE_TIMEOUT_S = 30.0
 #: Failures are reported after this long. Until then, they are part of a normal start.
 REPORT_AFTER_S = 2.0
+#: The shortest interval between two health checks of a task.
+MIN_CHECK_INTERVAL_S = 0.5
 #: A success is repeated after this long if the router still lists the task.
 REPEAT_INTERVAL_S = 0.5
 
@@ -52,9 +57,10 @@ class Prober:
     ) -> None:
         self._router = router
         self._upstreams = upstreams
-        #: The router's latest list, and the loop for each of its tasks, by task ID.
+        #: The router's latest list, by task ID.
         self._targets: dict[str, ProbeTarget] = {}
-        self._loops: dict[str, asyncio.Task[None]] = {}
+        #: The loop for each of its tasks, by task ID and whether the task is ready.
+        self._loops: dict[tuple[str, bool], asyncio.Task[None]] = {}
         #: The delay of the first probe, by service.
         self._delays_s: dict[str, float] = {}
 
@@ -70,10 +76,27 @@ class Prober:
 
     def _update(self, targets: list[ProbeTarget], group: asyncio.TaskGroup) -> None:
         self._targets = {target.task: target for target in targets}
-        for task in self._loops.keys() - self._targets.keys():
-            self._loops.pop(task).cancel()
-        for task in self._targets.keys() - self._loops.keys():
-            self._loops[task] = group.create_task(self._probe_repeatedly(task))
+        listed = {(target.task, target.is_ready) for target in targets}
+        for key in self._loops.keys() - listed:
+            self._loops.pop(key).cancel()
+        for task, is_ready in listed - self._loops.keys():
+            loop = self._check_repeatedly(task) if is_ready else self._probe_repeatedly(task)
+            self._loops[task, is_ready] = group.create_task(loop)
+
+    async def _check_repeatedly(self, task: str) -> None:
+        """Perform the health check of a task that is ready, and report when it fails."""
+        checked_at = time.monotonic()
+        while True:
+            await asyncio.sleep(MIN_CHECK_INTERVAL_S)
+            target = self._targets[task]
+            upstream = self._upstreams().get(target.function)
+            if upstream is None or not upstream.health_check:
+                continue
+            check = HealthCheck.from_json(upstream.health_check)
+            if time.monotonic() >= checked_at + check.interval_s:
+                checked_at = time.monotonic()
+                if problem := await check_health(target, upstream, check.timeout_s):
+                    self._router.report(Probed(task=task, problem=problem))
 
     async def _probe_repeatedly(self, task: str) -> None:
         started_at = time.monotonic()
@@ -108,7 +131,7 @@ def next_interface_delay(delay_s: float, problem: str) -> float:
 
     The best time for that probe is after the interface is up, and before the server is ready.
     """
-    if problem.startswith(_UNREACHABLE):
+    if problem.startswith(UNREACHABLE):
         return min(delay_s * _DELAY_INCREASE, MAX_INTERFACE_DELAY_S)
     if problem:
         return delay_s
@@ -116,30 +139,72 @@ def next_interface_delay(delay_s: float, problem: str) -> float:
 
 
 async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
-    """Send one probe. Return why the server isn't ready, or ""."""
-    host, slash, path = upstream.probe_path.partition("/")
-    path = slash + path or DEFAULT_PATH
-    host = host or upstream.probe_host or target.address
-    headers = f"host: {host}\r\nuser-agent: funker-probe\r\nconnection: close"
+    """Send the readiness probe and any health check. Return why the server isn't ready, or ""."""
+    if not upstream.health_check or upstream.health_check["path"] != upstream.probe_path:
+        host, slash, path = upstream.probe_path.partition("/")
+        check = HealthCheck(
+            path=slash + path or DEFAULT_PATH,
+            headers={"host": host} if host else {},
+            timeout_s=RESPONSE_TIMEOUT_S,
+        )
+        status, problem = await _request(target, upstream, check, connect_timeout_s)
+        is_ready = status < 400 if upstream.probe_path else status not in _STARTING_STATUSES
+        if problem or not is_ready:
+            return problem or f"{check.path} returns status {status}"
+    return await check_health(target, upstream, connect_timeout_s) if upstream.health_check else ""
+
+
+async def check_health(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
+    """Perform Traefik's health check once. Return why it fails, or ""."""
+    check = HealthCheck.from_json(upstream.health_check)
+    status, problem = await _request(target, upstream, check, connect_timeout_s)
+    # Traefik would follow a redirect, perhaps to another host, where the gateway must not go.
+    is_redirect = 300 <= status < 400
+    is_healthy = (status == check.status or is_redirect) if check.status else status < 400
+    return problem or ("" if is_healthy else f"{check.path} returns status {status}")
+
+
+async def _request(
+    target: ProbeTarget, upstream: Upstream, check: HealthCheck, connect_timeout_s: float
+) -> tuple[int, str]:
+    """Return the response's status, or 0 and why there is none."""
+    port = check.port or upstream.port
     try:
         if target.is_stale:
             await require_listed(target.function, target.address)
         async with asyncio.timeout(connect_timeout_s):
-            reader, writer = await asyncio.open_connection(target.address, upstream.port)
+            reader, writer = await asyncio.open_connection(target.address, port)
     except ConnectionRefusedError:
-        return f"nothing listens on its port {upstream.port}"
+        return 0, f"nothing listens on its port {port}"
     except OSError:
-        return f"{_UNREACHABLE} {upstream.port}"
+        return 0, f"{UNREACHABLE} {port}"
     try:
-        writer.write(f"GET {path} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
-        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+        async with asyncio.timeout(check.timeout_s):
+            if check.uses_tls:
+                await writer.start_tls(_unverified_tls())
+            writer.write(_serialize(check, upstream.probe_host or target.address))
             line = await reader.readline()
     except (OSError, ValueError):
         line = b""
     finally:
         writer.close()
     if (match := _status_line(line)) is None:
-        return f"its port {upstream.port} sends no HTTP/1.1 response"
-    status = int(match[1])
-    is_ready = status < 400 if upstream.probe_path else status not in _STARTING_STATUSES
-    return "" if is_ready else f"{path} returns status {status}"
+        return 0, f"its port {port} sends no HTTP/1.1 response"
+    return int(match[1]), ""
+
+
+def _serialize(check: HealthCheck, default_host: str) -> bytes:
+    path = quote(f"/{check.path.removeprefix('/')}", safe=string.punctuation)
+    headers = {"host": default_host, "user-agent": "funker-probe", **check.headers}
+    lines = [f"{check.method} {path} HTTP/1.1", *map(": ".join, headers.items())]
+    # A label may contain line breaks.
+    one_line_each = (" ".join(line.splitlines()) for line in lines)
+    return "\r\n".join([*one_line_each, "connection: close", "", ""]).encode()
+
+
+def _unverified_tls() -> ssl.SSLContext:
+    """Return a context for a health check. No certificate names the address of a task."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

@@ -11,10 +11,13 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
+from funker.gateway.adopted.clearance import Copy, judge_all
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.http.parser import Head
+from funker.protocol.upstreams import Original, Verdict
 from funker.spec.adoption.traefik.instances import has_label
-from funker.spec.adoption.traefik.provider import ProvidedService, build_document
+from funker.spec.adoption.traefik.provider import ApiAccess, ProvidedService, build_document
+from funker.spec.adoption.traefik.running_config import RunningConfig
 
 DOCUMENT_PATH = "/traefik"
 HEALTH_PATH = "/healthz"
@@ -44,6 +47,8 @@ class Document(NamedTuple):
     services: Mapping[str, ProvidedService]
     version: str
     body: bytes
+    #: On each service that this Traefik would route to, whether or not it gets a copy.
+    verdicts: Mapping[str, Verdict]
 
 
 def unknown_parameter(head: Head) -> str:
@@ -61,13 +66,34 @@ def loaded_version(head: Head) -> str:
     return dict(_parameters(head)).get(_VERSION_PARAMETER, "")
 
 
-def document_for(selection: Selection, directory: Directory, signer: Signer) -> Document:
-    services = [
-        ProvidedService(name, upstream.port, upstream.routes, signer.header_value(name, upstream))
-        for name in sorted(directory.services_for(selection.proxy))
+def document_for(
+    selection: Selection, directory: Directory, signer: Signer, config: RunningConfig | None = None
+) -> Document:
+    """`config` is that Traefik's running configuration, if it can be read."""
+    traefik = directory.traefik_at(selection.proxy)
+    labels = (*selection.labels, *traefik.required_labels)
+    ignored = {
+        name
+        for name, upstream in directory.upstreams.items()
+        if not all(has_label(upstream.selectors, label) for label in labels)
+    }
+    upstreams = {
+        name: upstream
+        for name in sorted(directory.services_for(selection.proxy) - ignored)
         if (upstream := directory.upstreams[name]).routes
-        and all(has_label(upstream.selectors, label) for label in selection.labels)
-    ]
+    }
+    clearances = judge_all(upstreams, traefik, config, ignored=ignored)
+    label_provider = (config or traefik).label_provider
+    services = []
+    for name, upstream in upstreams.items():
+        if (copy := clearances[name].copy) is not Copy.NONE:
+            is_tied = copy is Copy.TIED
+            header_value = signer.header_value(name, upstream, is_tied=is_tied)
+            balancer = Original.from_json(upstream.original).balancer
+            tied_to = f"{balancer}@{label_provider}" if is_tied else ""
+            services.append(
+                ProvidedService(name, upstream.port, upstream.routes, header_value, tied_to)
+            )
     version = signer.signature(json.dumps([selection.authority, services], sort_keys=True).encode())
     parameters = [(_VERSION_PARAMETER, version)]
     parameters += [(_LABEL_PARAMETER, label) for label in selection.labels]
@@ -75,9 +101,19 @@ def document_for(selection: Selection, directory: Directory, signer: Signer) -> 
         services,
         gateway_url=f"http://{selection.authority}",
         check_path=f"{HEALTH_PATH}?{urlencode(parameters)}",
+        api_access=_api_access(selection.proxy, directory, signer),
     )
     by_name = {service.name: service for service in services}
-    return Document(by_name, version, json.dumps(document).encode())
+    verdicts = {name: clearance.verdict for name, clearance in clearances.items()}
+    return Document(by_name, version, json.dumps(document).encode(), verdicts)
+
+
+def _api_access(proxy: str, directory: Directory, signer: Signer) -> ApiAccess | None:
+    traefik = directory.traefik_at(proxy)
+    subnet = directory.subnet_of(proxy)
+    if not (traefik.api_port and subnet) or traefik.is_api_port_published:
+        return None
+    return ApiAccess(signer.api_host(proxy), subnet)
 
 
 def _parameters(head: Head) -> list[tuple[str, str]]:

@@ -176,7 +176,8 @@ def _asleep_response(request: Request) -> Response:
     name = request.target.function
     status = request.function.status
     headers = [(b"cache-control", b"no-store")]
-    if status.failing or (status.problem and not status.warned):
+    has_failed = status.failing or (status.problem and not status.warned)
+    if status.cannot_wake or status.sleeps is False or has_failed:
         # The reason is omitted because it may quote the app's output.
         return text_response(503, f"{name} can't start", headers)
     return text_response(200, f"{name} is asleep", headers)

@@ -9,13 +9,20 @@ from funker.backends.models import AdoptedService
 from funker.protocol.upstreams import Upstream, UpstreamReport, UpstreamTask
 
 
-def snapshot_fields(
-    service: AdoptedService, *, draining: Container[str], has_routes: bool, is_stale: bool
+def upstream_field(
+    service: AdoptedService,
+    *,
+    leaving: Container[str],
+    has_routes: bool,
+    verdict: str,
+    is_discovered: bool,
+    is_held: bool,
+    is_stale: bool,
 ) -> dict[str, Any]:
-    """Return the fields that a function's entry lacks. `draining` has task IDs."""
+    """Return the field `upstream`, if the service has one. `leaving` has task IDs."""
     web = service.settings.web
     if web is None:
-        return {"adopted": service.summary()}
+        return {}
     upstream = Upstream(
         port=web.port,
         subnets=service.subnets,
@@ -26,6 +33,11 @@ def snapshot_fields(
         probe_host=next(iter(web.hosts), ""),
         slots=web.slots or 0,
         timeout_s=float(web.timeout_s or 0),
+        original=web.original._asdict() if web.original else {},
+        health_check=web.health_check._asdict() if web.health_check else {},
+        verdict=verdict,
+        is_discovered=is_discovered,
+        is_held=is_held,
     )
     tasks = [
         UpstreamTask(
@@ -35,10 +47,10 @@ def snapshot_fields(
             task.address,
             task.image,
             is_running=task.state == "running",
-            is_leaving=not task.is_wanted or task.id in draining,
+            is_leaving=not task.is_wanted or task.id in leaving,
         )
         for task in service.tasks
         if task.address and task.is_up
     ]
     report = UpstreamReport(upstream, tasks, is_stale)
-    return {"adopted": service.summary(), "upstream": report.to_json()}
+    return {"upstream": report.to_json()}

@@ -1,15 +1,18 @@
 """Adds the rules for adopted services around the autoscaler. Pure.
 
-Floors keep a service from scaling down. It has one while
+A service sleeps only if Funker has seen that it can. Floors keep it from scaling down while
 
-- its route isn't known to lead to the gateway, or Traefik may have failed over to its tasks,
+- its routes aren't known to lead to the gateway, or to be safe without a task (`routes`),
+- its version hasn't served (`trial`), or its container has data (`stored_data`),
 - a service that needs it is awake,
-- its query has a positive value, or has no value.
+- its query has a positive value, or has no complete value.
 
 A new replica count is held back while
 
-- an update is unfinished, because a write would break its rollback,
+- an update or a trial is unfinished, because a write would break its rollback,
+- a service could wake on a node without its data. This outranks every reason to wake,
 - a waking service's companions aren't running, or its last task still has its data,
+- a service that falls asleep hasn't been inspected, or its record isn't stored,
 - the tasks that a scale-down will stop have requests.
 """
 
@@ -18,30 +21,45 @@ from __future__ import annotations
 import graphlib
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
-from funker.backends.models import AdoptedService, DeployedFunction
+from funker.backends.models import (
+    AdoptedService,
+    AdoptedTask,
+    DeployedFunction,
+    InspectedContainer,
+    Rollback,
+)
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
+from funker.protocol.upstreams import TRAEFIK_DISCOVERY_S, ProbeResult
+from funker.reconciler.adopted import trial
 from funker.reconciler.adopted.drain import (
     DEFAULT_DRAIN_TIMEOUT_S,
     MARKING_TIMEOUT_S,
+    MAX_STABLY_SORTED_SLOTS,
     Drain,
     tasks_to_stop,
 )
 from funker.reconciler.adopted.prometheus import Reading
-from funker.reconciler.adopted.report import snapshot_fields
+from funker.reconciler.adopted.report import upstream_field
+from funker.reconciler.adopted.routes import Routes
+from funker.reconciler.adopted.starts import Starts
+from funker.reconciler.adopted.stored_data import ContainerData, misplaced_tasks, with_data_node
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
-from funker.reconciler.commands import Command, SetReplicas
+from funker.reconciler.commands import ActOnAdopted, Command, LogMessage, SetReplicas
+from funker.spec.adoption.data_node import wake_obstacle
+from funker.spec.adoption.record import AdoptionRecord
 
 #: A service starts without its companions if they aren't running after this many seconds.
 COMPANION_TIMEOUT_S = 300.0
 #: Seconds for which a problem must last to be reported. Until then, it is part of a normal start.
 REPORT_AFTER_S = 15.0
-#: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
-FAILOVER_AFTER_S = 4.0
+#: Seconds before a failed action is repeated.
+ACTION_RETRY_DELAY_S = 2.0
+#: Unreachable tasks are replaced this often in a row. After that, the cause isn't in the task.
+MAX_REPLACEMENTS = 3
 #: Above any valid maximum. Keeps a huge value of a query from overflowing.
 _MAX_REPLICAS = 100_000
 
@@ -50,17 +68,62 @@ _MAX_REPLICAS = 100_000
 class _State:
     function: DeployedFunction
     service: AdoptedService
+    routes: Routes
+    #: As it should be stored.
+    record: AdoptionRecord
     status: FunctionStatus = field(default_factory=FunctionStatus)
-    #: Whether it has worked through the gateway. Until then, Traefik doesn't get its routes.
-    is_verified: bool = False
+    starts: Starts = field(default_factory=Starts)
+    data: ContainerData = field(default_factory=ContainerData)
     #: When a wake-up was first held back. It goes on even if the request gives up meanwhile.
     waking_since: float | None = None
     drain: Drain | None = None
+    #: How often unreachable tasks were replaced since one was ready.
+    replacements: int = 0
+    #: When its last request came.
+    used_at: float = -math.inf
+    #: Why a rollback was requested. Empty once it has been observed.
+    rollback_reason: str = ""
+    #: Why the last action has failed, and when to repeat it.
+    action_error: str = ""
+    retry_at: float = -math.inf
     #: The reported problem.
     problem: str = ""
     #: The current problem without its details, and when it began.
     problem_kind: str = ""
     problem_since: float = 0.0
+    #: What the router was last told about waking it.
+    reported: tuple[object, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return self.function.name
+
+    @property
+    def is_scaled(self) -> bool:
+        return self.function.spec.scale is not None and not self.function.pinned
+
+    @property
+    def is_woken_by_funker(self) -> bool:
+        return self.is_scaled or self.service.must_wake
+
+    @property
+    def ready_tasks(self) -> list[AdoptedTask]:
+        return [task for task in self.service.tasks if self.starts.is_ready(self.service, task)]
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the stored record is current, so that a later reconciler would find its data."""
+        return self.record == self.service.record
+
+    @property
+    def is_on_trial(self) -> bool:
+        return self.is_scaled and trial.is_on_trial(self.function, self.record)
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether a write would keep a rollback from restoring the version that has served."""
+        has_good_version = bool(self.record.served_template and self.function.wanted)
+        return self.service.is_locked or (self.is_on_trial and has_good_version)
 
 
 class Supervisor:
@@ -71,9 +134,8 @@ class Supervisor:
         #: By name. A service comes before those that it needs.
         self._states: dict[str, _State] = {}
         self._dependents: dict[str, list[str]] = {}
-        self._provided: Mapping[str, float] = {}
-        #: Whether the router is too new to know what Traefik has loaded.
-        self._is_router_new = True
+        #: The Unix time of the router's latest status.
+        self._unix = 0.0
         #: The latest reading of each query.
         self.readings: Mapping[str, Reading] = {}
         #: Whether the engine is unreachable, so that the tasks may have changed.
@@ -94,7 +156,8 @@ class Supervisor:
             assert service is not None
             state = self._states.get(name)
             if state is None or state.function.created != function.created:
-                state = _State(function, service, is_verified=service.has_slept)
+                record = trial.with_known_version(function, service)
+                state = _State(function, service, Routes.of(service), record)
             state.function = function
             state.service = service
             states[name] = state
@@ -103,39 +166,152 @@ class Supervisor:
         order = graphlib.TopologicalSorter(self._dependents).static_order()
         self._states = {name: states[name] for name in order}
 
-    def on_status(self, router: RouterStatus, now: float) -> list[str]:
-        """Record the reply to a snapshot. Return the services whose problem has changed."""
-        self._provided = router.provided
-        self._is_router_new = router.uptime_s < PROVIDER_TIMEOUT_S
+    def on_status(self, router: RouterStatus, now: float, unix: float) -> list[str]:
+        """Record the reply to a snapshot. Return the services that the router needs news of."""
+        self._unix = unix
+        probes = {task: ProbeResult(*fields) for task, fields in (router.probes or {}).items()}
+        for name, state in self._states.items():
+            state.status = router.functions.get(name, FunctionStatus())
+            if state.status.last_call_s is not None:
+                state.used_at = now - state.status.last_call_s
+            state.routes.on_status(name, router)
+            state.starts.on_status(state.service, probes, unix)
+            state.data.observe(state.service, now)
+            self._record_version(state)
+            self._record_start(state)
         changed = []
         for name, state in self._states.items():
-            status = state.status = router.functions.get(name, FunctionStatus())
-            state.is_verified = state.is_verified or bool(status.free or status.busy)
             problem = next(self._problems(state, now), "")
             if (kind := problem.partition(":")[0]) != state.problem_kind:
                 state.problem_kind = kind
                 state.problem_since = now
-            problem = problem if now >= state.problem_since + REPORT_AFTER_S else ""
-            if problem != state.problem:
-                state.problem = problem
+            is_lasting = now >= state.problem_since + REPORT_AFTER_S
+            state.problem = problem if is_lasting else state.data.problem
+            reported = (state.problem, self._cannot_wake(state), state.routes.verdict.kind)
+            if reported != state.reported:
+                state.reported = reported
                 changed.append(name)
         return changed
 
+    def on_action_failed(self, name: str, reason: str, now: float) -> None:
+        if (state := self._states.get(name)) is not None:
+            state.action_error = reason
+            state.rollback_reason = ""
+            state.retry_at = now + ACTION_RETRY_DELAY_S
+
+    def _record_version(self, state: _State) -> None:
+        function = state.function
+        record = state.record
+        if not trial.is_on_trial(function, record):
+            state.record = record._replace(rolled_back=state.rollback_reason or record.rolled_back)
+            state.rollback_reason = ""
+        elif trial.has_served(function, state.service, record, state.ready_tasks, self._unix):
+            state.record = record._replace(
+                served_template=function.template, served_image=function.image, rolled_back=""
+            )
+            state.rollback_reason = ""
+
+    def _record_start(self, state: _State) -> None:
+        function = state.function
+        service = state.service
+        # Without a probe, a task that crashes looks ready for a moment.
+        min_age_s = 0.0 if service.settings.web else service.version.monitor_s
+        ages_s = (self._unix - task.state_since for task in state.ready_tasks)
+        if service.has_finished or any(max(0.0, age_s) >= min_age_s for age_s in ages_s):
+            state.replacements = 0
+            state.record = state.record._replace(start_failure="")
+        elif function.wanted and not (function.placement_problem or state.is_on_trial):
+            is_missing = not (function.running or function.has_only_warnings)
+            failure = function.problem if is_missing else state.starts.failure(service, self._unix)
+            state.record = state.record._replace(
+                start_failure=failure or state.record.start_failure
+            )
+
+    # Reports
+
     def problem(self, name: str) -> str:
         return self._states[name].problem if name in self._states else ""
+
+    def hold(self, name: str) -> str:
+        """Return why the service stays at zero replicas for the sake of data, or ""."""
+        if (state := self._states.get(name)) is None or self._autoscaler.desired_replicas(name):
+            return ""
+        if not state.is_woken_by_funker:
+            return ""
+        service = state.service
+        if service.settings.has_local_data and (
+            obstacle := wake_obstacle(name, state.record, service.nodes)
+        ):
+            return str(obstacle)
+        held = next(filter(self.hold, state.service.settings.companions), "")
+        return held and f"it needs {held}, which could start without its data"
+
+    def _cannot_wake(self, state: _State) -> str:
+        """Return why a request would find no working task, or ""."""
+        if not state.is_woken_by_funker:
+            return ""
+        if problem := self.hold(state.name) or state.function.placement_problem:
+            return problem
+        if self.is_stale:
+            return "the reconciler can't reach the engine"
+        if state.is_on_trial:
+            return trial.trial_problem(state.record)
+        if failure := state.record.start_failure:
+            return f"its last start has failed: {failure}"
+        for name in state.service.settings.companions:
+            companion = self._states[name]
+            if not (companion.is_woken_by_funker or companion.function.wanted):
+                return f"it needs {name}, which is stopped"
+            problem = companion.function.placement_problem or self._cannot_wake(companion)
+            if problem and not companion.function.running:
+                return f"it needs {name}, and {problem}"
+        return ""
 
     def snapshot_fields(self, name: str) -> dict[str, Any]:
         """Return what the service's entry in the next snapshot has, unlike a function's."""
         if (state := self._states.get(name)) is None:
             return {}
+        service = state.service
         if state.drain is not None:
             state.drain.is_announced = True
-        return snapshot_fields(
-            state.service,
-            draining=state.drain.tasks if state.drain else (),
-            has_routes=state.is_verified and not state.service.is_withdrawn,
-            is_stale=self.is_stale,
-        )
+        is_held = bool(self.hold(name))
+        # A service that is no longer adopted keeps its routes only while it is about to wake.
+        is_withdrawn = service.is_withdrawn or (is_held and not state.is_scaled)
+        draining = state.drain.tasks if state.drain else frozenset()
+        running_since = (task.state_since for task in service.tasks if task.is_running)
+        return {
+            "adopted": service.summary(),
+            "cannot_wake": self._cannot_wake(state),
+            "rolled_back": state.record.rolled_back,
+            **upstream_field(
+                service,
+                leaving=draining | self._misplaced_tasks(state),
+                has_routes=state.routes.is_verified and not is_withdrawn,
+                verdict=state.routes.verdict.kind,
+                is_discovered=self._unix
+                >= min(running_since, default=math.inf) + TRAEFIK_DISCOVERY_S,
+                is_held=is_held,
+                is_stale=self.is_stale,
+            ),
+        }
+
+    def _problems(self, state: _State, now: float) -> Iterator[str]:
+        settings = state.service.settings
+        policy = state.function.spec.scale
+        if state.waking_since is not None and (missing := self._missing_companion(state)):
+            yield f"it waits for {missing}, which isn't running"
+        if state.status.unready:
+            yield f"a task is running, but isn't ready: {state.status.unready}"
+        if state.action_error and now < state.retry_at + REPORT_AFTER_S:
+            yield f"the engine refuses a request about it: {state.action_error}"
+        if state.data.problem:
+            yield state.data.problem
+        if policy is not None and settings.metric:
+            if problem := self._reading(settings.metric.query, now).problem:
+                yield f"its query has no complete value, so it doesn't scale down: {problem}"
+            if policy.min:
+                return
+        yield from state.routes.problems(state.service)
 
     # Floors
 
@@ -147,65 +323,39 @@ class Supervisor:
 
     def _floors(self, state: _State, now: float) -> Iterator[Floor]:
         settings = state.service.settings
-        name = state.function.name
-        current = self._autoscaler.expected_replicas(name) or 0
+        current = self._autoscaler.expected_replicas(state.name) or 0
         if state.waking_since is not None:
             yield Floor(1, "it is waking")
-        if dependent := next(filter(self._is_awake, self._dependents[name]), ""):
+        if state.is_on_trial:
+            yield Floor(1, "its version hasn't served yet")
+        if state.data.keeps_awake(now):
+            yield Floor(1, "its container may have data")
+        if dependent := next(filter(self._is_awake, self._dependents[state.name]), ""):
             assert settings.scale is not None
             replicas = settings.scale.max if settings.kind == "companion" else 1
             yield Floor(replicas, f"{dependent} needs it")
-        if not self._leads_to_gateway(state):
-            replicas = min(current, 1) if settings.metric else current
-            reason = "its requests may bypass the gateway"
-            yield Floor(replicas if self._is_router_new else max(replicas, 1), reason)
-        elif self._provided.get(name, 0.0) > FAILOVER_AFTER_S:
-            yield Floor(current, "Traefik doesn't reach the gateway")
+        yield from state.routes.floors(state.service, current)
         if (metric := settings.metric) is not None:
-            value = self._reading(metric.query, now).value
-            if value is None:
-                yield Floor(current, "its query has no value")
-            else:
+            value, problem, _ = self._reading(metric.query, now)
+            if problem:
+                yield Floor(current, "its query has no complete value")
+            if value is not None:
                 replicas = math.ceil(round(min(value / metric.target, _MAX_REPLICAS), 6))
                 reason = f"its query is {value:.4g}, and its target {metric.target:g} per replica"
                 yield Floor(max(replicas, value > 0), reason)
 
     def _is_awake(self, name: str) -> bool:
         service = self._states[name].service
-        return bool(service.tasks or service.must_wake or self._autoscaler.wants_replicas(name))
-
-    def _leads_to_gateway(self, state: _State) -> bool:
-        if (web := state.service.settings.web) is None:
-            return True  # its policy already allows for that
-        return state.is_verified and (web.routes is None or state.function.name in self._provided)
+        is_waking = service.must_wake or self._autoscaler.wants_replicas(name)
+        return bool(service.tasks or (is_waking and not self.hold(name)))
 
     def _reading(self, query: str, now: float) -> Reading:
         return self.readings.get(query, Reading(problem="Prometheus is slow")).as_of(now)
 
-    def _problems(self, state: _State, now: float) -> Iterator[str]:
-        settings = state.service.settings
-        policy = state.function.spec.scale
-        if state.waking_since is not None and (missing := self._missing_companion(state)):
-            yield f"it waits for {missing}, which isn't running"
-        if state.status.unready:
-            yield f"a task is running, but isn't ready: {state.status.unready}"
-        if policy is not None and settings.metric:
-            if problem := self._reading(settings.metric.query, now).problem:
-                yield f"its query has no value, so it doesn't scale down: {problem}"
-            if policy.min:
-                return
-        is_expected = state.is_verified and not state.service.is_withdrawn
-        if is_expected and not self._leads_to_gateway(state):
-            yield (
-                "Traefik hasn't loaded its routes from the gateway: it stays awake, and outdated "
-                "routes get 404. Give Traefik the options that `funker adopt` prints, with a valid "
-                "token, and see Traefik's log"
-            )
-
     # Commands
 
     def filter(self, commands: Sequence[Command], now: float, *, is_fresh: bool) -> list[Command]:
-        """Return the commands that may run now.
+        """Return the commands that may run now, and those that the services need first.
 
         `is_fresh` means that they follow the router's reply to the latest snapshot.
         """
@@ -220,40 +370,108 @@ class Supervisor:
             if not (isinstance(command, SetReplicas) and command.name in counts)
         ]
         for name, state in self._states.items():
-            current = self._autoscaler.desired_replicas(name)
-            command = counts.get(name)
-            if state.service.must_wake and not current:
-                command = SetReplicas(name, 1, "it may no longer sleep")
-            replicas = current if command is None or state.service.is_locked else command.replicas
-            if replicas >= current:
-                self._end_drain(state, current, now)
-            if current or state.function.pinned:
-                state.waking_since = None
-            if command is None or replicas == current:
-                continue
-            if replicas < current:
-                is_allowed = self._is_drained(state, replicas, now, is_fresh=is_fresh)
-            else:
-                is_allowed = bool(current) or self._may_wake(state, now)
-            if is_allowed:
-                allowed.append(command)
+            allowed += self._scale(state, counts.get(name), now, is_fresh=is_fresh)
+            allowed += self._actions(state, now)
         return allowed
+
+    def _scale(
+        self, state: _State, command: SetReplicas | None, now: float, *, is_fresh: bool
+    ) -> list[Command]:
+        name = state.name
+        current = self._autoscaler.desired_replicas(name)
+        if current and self._misplaced_tasks(state):
+            return [SetReplicas(name, 0, "it has started on a node without its data")]
+        if state.service.must_wake and not current:
+            command = SetReplicas(name, 1, "it may no longer sleep")
+        if state.is_locked or self.hold(name):
+            command = None
+            state.waking_since = None
+        replacement = self._replacement(state, current)
+        command = replacement or (command and _next_step(command, state.service, current))
+        replicas = current if command is None else command.replicas
+        state.record = with_data_node(
+            state.record, state.service, has_replicas=bool(current), keeps_replicas=bool(replicas)
+        )
+        if replicas >= current:
+            self._end_drain(state, current, now)
+        if replicas or not current:
+            state.data.cancel()
+        if current or state.function.pinned:
+            state.waking_since = None
+        if command is None or replicas == current:
+            return []
+        if replicas > current:
+            return [command] if current or self._may_wake(state, now) else []
+        if replacement is not None and state.is_recorded:
+            state.replacements += 1
+            return [LogMessage(f"{name}: replacing a task: {command.reason}", name), command]
+        may_stop = replicas or (self._has_no_data(state, now) and state.is_recorded)
+        is_drained = may_stop and self._is_drained(state, replicas, now, is_fresh=is_fresh)
+        return [command] if is_drained else []
+
+    def _actions(self, state: _State, now: float) -> Iterator[Command]:
+        """Yield the commands to inspect it, store its record, and roll it back."""
+        if now < state.retry_at:
+            return
+        if (request := state.data.take_request()) is not None:
+            yield ActOnAdopted(state.name, request)
+        if not state.is_recorded:
+            yield ActOnAdopted(state.name, state.record)
+        companions = [self._states[name].service for name in state.service.settings.companions]
+        if state.is_on_trial and (
+            reason := trial.rollback_reason(state.function, state.service, state.record, companions)
+        ):
+            state.rollback_reason = reason
+            yield ActOnAdopted(state.name, Rollback(state.function.template))
+
+    def _misplaced_tasks(self, state: _State) -> frozenset[str]:
+        return misplaced_tasks(state.record, state.service) if state.is_scaled else frozenset()
+
+    def _replacement(self, state: _State, current: int) -> SetReplicas | None:
+        """Return the scale-down that stops only the tasks without a network, if there are any."""
+        service = state.service
+        unreachable = state.starts.unreachable(service, self._unix)
+        # A task that Traefik reaches directly may have data, although the gateway can't reach it.
+        gets_no_requests = (
+            state.routes.lead_to_gateway(service) and not state.routes.has_failed_over
+        )
+        may_write = (
+            state.is_scaled and not state.is_locked and state.replacements < MAX_REPLACEMENTS
+        )
+        replicas = current - len(unreachable)
+        if not (unreachable and gets_no_requests and may_write) or replicas < 0:
+            return None
+        could_move = service.settings.has_local_data and sum(n.is_match for n in service.nodes) > 1
+        if could_move or tasks_to_stop(service.tasks, replicas) != unreachable:
+            return None
+        return SetReplicas(state.name, replicas, "the gateway has never reached its address")
+
+    def _has_no_data(self, state: _State, now: float) -> bool:
+        containers = [
+            InspectedContainer(
+                task.container_id, task.node_id, state.starts.ended_at(task, self._unix)
+            )
+            for task in state.service.tasks
+            if task.is_wanted and task.is_up and task.container_id
+        ]
+        return state.data.may_remove(state.service, containers, state.used_at, now)
 
     def _may_wake(self, state: _State, now: float) -> bool:
         if state.waking_since is None:
             state.waking_since = now
-        if state.service.settings.has_data and state.service.tasks:
+        # The removal of an unreachable task could take the network from its successor, too.
+        if state.service.tasks and (state.service.settings.has_data or state.replacements):
             return False
         has_waited = now >= state.waking_since + COMPANION_TIMEOUT_S
         return has_waited or not self._missing_companion(state)
 
     def _missing_companion(self, state: _State) -> str:
-        missing = (
-            name
-            for name in state.service.settings.companions
-            if not (self._states[name].function.running and self._autoscaler.desired_replicas(name))
-        )
-        return next(missing, "")
+        for name in state.service.settings.companions:
+            companion = self._states[name]
+            is_up = companion.function.running or companion.service.has_finished
+            if not (is_up and self._autoscaler.desired_replicas(name)):
+                return name
+        return ""
 
     def _is_drained(self, state: _State, replicas: int, now: float, *, is_fresh: bool) -> bool:
         """Begin or continue to drain for a scale-down. Return whether it is complete."""
@@ -279,3 +497,12 @@ class Supervisor:
         is_recent = drain.written_at is not None and now < drain.written_at + MARKING_TIMEOUT_S
         if not (has_surplus and is_recent):
             state.drain = None
+
+
+def _next_step(command: SetReplicas, service: AdoptedService, current: int) -> SetReplicas:
+    """Return the first step of a scale-down. In one step from many replicas, all might drain."""
+    slots = {task.slot for task in service.tasks if task.is_wanted}
+    step = min(current, MAX_STABLY_SORTED_SLOTS)
+    if len(slots) > MAX_STABLY_SORTED_SLOTS and 0 < command.replicas < step:
+        return replace(command, replicas=step)
+    return command

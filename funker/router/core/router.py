@@ -23,6 +23,7 @@ from funker.protocol.messages import (
     Error,
     Failed,
     Health,
+    Judged,
     Message,
     More,
     Output,
@@ -42,12 +43,15 @@ from funker.protocol.status import FunctionStatus
 from funker.protocol.upstreams import (
     PROBES_QUERY,
     UPSTREAMS_QUERY,
+    ProbeResult,
     ProbeTarget,
+    ReportedTraefik,
     Upstream,
     UpstreamReport,
 )
 from funker.router.core.adopted.providers import Providers
 from funker.router.core.adopted.stand_ins import UNCONFIRMED_ROUTES_TIMEOUT_S, StandIns
+from funker.router.core.adopted.verdicts import Verdicts
 from funker.router.core.call_leases import CallLeases
 from funker.router.core.call_state import CallStates
 from funker.router.core.events import (
@@ -146,6 +150,8 @@ class Router:
         self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._are_routes_confirmed = True
         self.providers = Providers()
+        self.verdicts = Verdicts()
+        self.traefiks: Sequence[ReportedTraefik] = ()
         self._is_catalogue_cached = False
         self._calls = CallStates(
             calls=self._open,
@@ -278,6 +284,9 @@ class Router:
     def probe_targets(self, now: float) -> list[ProbeTarget]:
         return [*self._stand_ins.probe_targets(is_overdue=self._is_overdue(now))]
 
+    def probe_results(self, unix_offset_s: float) -> dict[str, ProbeResult]:
+        return self._stand_ins.probe_results(unix_offset_s)
+
     def _is_overdue(self, now: float) -> bool:
         """Whether the reconciler hasn't confirmed the catalogue recently."""
         return self._is_catalogue_cached or self._names.is_overdue(now)
@@ -371,10 +380,12 @@ class Router:
                 served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._leases.on_served(peer, id, served, now)
             case Probed(task=task, problem=problem) if self.access.acts_as_gateway(peer):
-                self._stand_ins.on_probed(task, problem)
+                self._stand_ins.on_probed(task, problem, now)
                 self.long_polls.changed(PROBES_QUERY, "")
             case Provided() if self.access.acts_as_gateway(peer):
                 self.providers.on_report(message, now)
+            case Judged() if self.access.acts_as_gateway(peer):
+                self.verdicts.on_report(message, now)
             case Output(id=id, text=text):
                 self._calls.actions.append(LogOutput(peer, id, text))
             case _:
@@ -513,6 +524,9 @@ class Router:
             self._names.confirm(now)
             self._replicas.update_some(catalogue.desired_replicas, catalogue.policies, now)
         self._update_upstreams(catalogue.upstreams)
+        if catalogue.traefiks != self.traefiks:
+            self.traefiks = catalogue.traefiks
+            self.long_polls.changed(UPSTREAMS_QUERY, "")
         if not self._is_catalogue_cached:
             self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._lookup.jobs_problem = catalogue.jobs_problem

@@ -50,10 +50,10 @@ from funker.spec.labels import (
     PORT_LABEL,
     read_policies,
 )
-from funker.spec.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.route import parse_hosts, split_list
 from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL

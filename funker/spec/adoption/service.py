@@ -39,6 +39,8 @@ class ServiceDescription:
     files: tuple[str, ...] = ()
     #: The target ports that are published on the nodes.
     published_ports: tuple[int, ...] = ()
+    #: False with `endpoint_mode: dnsrr`.
+    has_virtual_ip: bool = True
     #: The full names of its networks.
     networks: tuple[str, ...] = ()
     #: Its other DNS names, including the short name in its stack.

@@ -5,8 +5,9 @@ The labels say what the user wants, and `Adoption.scale` what is safe:
 - A service whose load Funker can't see keeps its replica count.
 - A service that nothing would wake, or that could wake without its data, keeps at least one.
 
-Each such limit comes with a finding. Whether Traefik has loaded a service's routes changes over
-time, so the reconciler checks that.
+Each such limit comes with a finding. These are only the limits that the services' specs show.
+Before a service sleeps, the reconciler also needs a verdict on its routes, and an inspection of its
+containers.
 """
 
 from __future__ import annotations
@@ -14,14 +15,15 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import PurePosixPath
 from typing import Any, Literal
 
+from funker.protocol.upstreams import HealthCheck, Original
 from funker.spec.adoption import labels as label
 from funker.spec.adoption.dependencies import Dependencies, looks_up_peers
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.images import DATABASES, has_data_mount, image_name
 from funker.spec.adoption.labels import AdoptionLabels, Metric, read_labels
-from funker.spec.adoption.service import ServiceDescription
+from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.traefik.instances import Traefik, find_traefiks, oldest_version
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
 from funker.spec.policies.call_policy import CallPolicy
@@ -48,10 +50,13 @@ class WebSettings:
     is_routed_by_host: bool = False
     #: Its routers and middlewares for Traefik's HTTP provider. None if it doesn't need that.
     routes: Mapping[str, Any] | None = None
+    #: What Traefik has by the service's own labels. None without `routes`.
+    original: Original | None = None
     #: The labels by which a Traefik can select the services that it routes to.
     selectors: Mapping[str, str] = field(default_factory=dict)
     #: From its label, or else from Traefik's health check.
     probe_path: str = ""
+    health_check: HealthCheck | None = None
     is_sticky: bool = False
     no_wake_labels: Mapping[str, str] = field(default_factory=dict)
     slots: int | None = None
@@ -73,6 +78,10 @@ class Adoption:
     companions: tuple[str, ...] = ()
     #: Whether it may wake only after its last task has exited.
     has_data: bool = False
+    #: Whether it has data that only the node of its last task has.
+    has_local_data: bool = False
+    #: The paths in its containers whose data may be lost.
+    disposable_paths: tuple[str, ...] = ()
     #: Why `scale` or `web` is less than the labels ask for.
     obstacles: tuple[Finding, ...] = ()
     warnings: tuple[Finding, ...] = ()
@@ -92,7 +101,12 @@ def read_adoptions(
     """Return the settings of the adopted ones among all services of a swarm, by name."""
     enabled = {service.name: service for service in services if label.is_enabled(service.labels)}
     labels = {name: read_labels(service.labels) for name, service in enabled.items()}
-    traefik = traefik_labels(services)
+    unreachable = {
+        name
+        for name, service in enabled.items()
+        if {*service.networks}.isdisjoint(gateway_networks)
+    }
+    traefik = traefik_labels(services, unreachable=unreachable)
     proxies = find_traefiks(services)
     routings = {name: traefik.routing(name) for name in enabled}
     dependencies = Dependencies(services, enabled)
@@ -111,10 +125,23 @@ def read_adoptions(
     return adoptions
 
 
-def traefik_labels(services: Collection[ServiceDescription]) -> TraefikLabels:
-    """Read the labels of all services, as the oldest Traefik among them would."""
-    labels = {service.name: service.labels for service in services}
-    return TraefikLabels(labels, traefik_version=oldest_version(find_traefiks(services)))
+def traefik_labels(
+    services: Collection[ServiceDescription], *, unreachable: Collection[str] = ()
+) -> TraefikLabels:
+    """Read the labels of all services, as the oldest Traefik among them would.
+
+    `unreachable` are the names of those that share no network with the gateway.
+    """
+    traefiks = find_traefiks(services)
+    return TraefikLabels(
+        {service.name: service.labels for service in services},
+        traefik_version=oldest_version(traefiks),
+        unreachable=unreachable,
+        without_vip={service.name for service in services if not service.has_virtual_ip},
+        entry_point_middlewares=[
+            name for each in traefiks for name in each.entry_point_middlewares
+        ],
+    )
 
 
 def _why_not_enabled(service: ServiceDescription) -> Iterator[Finding]:
@@ -163,8 +190,10 @@ class _Reader:
             metric=labels.metric,
             companions=self.dependencies.companions(self.service.name),
             has_data=bool(self.service.mounts),
+            has_local_data=bool(self._local_data),
+            disposable_paths=labels.disposable_paths,
             obstacles=(*errors, *(proxy_obstacles if needs_proxy else ()), *scale_obstacles),
-            warnings=(*labels.ignored, *self._warnings(scale)),
+            warnings=(*labels.ignored, *self.dependencies.unknown_needs(self.service.name)),
         )
 
     @property
@@ -221,24 +250,36 @@ class _Reader:
         port = labels.port or routing.port
         assert port is not None
         claimed_hosts = _claimed_hosts(labels, routing)
+        check = routing.health_check
         return WebSettings(
             port=port,
             networks=tuple(sorted(shared_networks, key=lambda name: name != self._traefik_network)),
             hosts=claimed_hosts or routing.hosts,
             is_routed_by_host=bool(claimed_hosts),
             routes=routing.routes,
+            original=routing.original
+            and routing.original._replace(
+                dns_names=self._dns_names, has_routes_in_labels=labels.has_routes_in_labels
+            ),
             selectors={
                 name: value
                 for name, value in self.service.labels.items()
                 if not name.lower().startswith(("traefik.http.", "funker."))
             },
-            probe_path=labels.probe_path or routing.probe_path,
+            probe_path=labels.probe_path or (check.path if check else ""),
+            health_check=check,
             is_sticky=labels.is_sticky or routing.is_sticky,
             no_wake_labels=labels.no_wake_labels,
             slots=labels.slots,
             calls=labels.calls,
             timeout_s=labels.timeout_s,
         )
+
+    @property
+    def _dns_names(self) -> list[str]:
+        names = {self.service.name, *self.service.aliases}
+        qualified = (f"{name}.{network}" for name in names for network in self.service.networks)
+        return sorted({*names, *qualified})
 
     def _requested_policy(self) -> tuple[ScalePolicy | None, list[Finding]]:
         """Return the policy in the labels, with the defaults for this kind of service."""
@@ -304,39 +345,39 @@ class _Reader:
             yield self._published_port()
         yield from self.routing.sleep_obstacles
         yield from self.dependencies.sleep_obstacles(service.name)
-        if image_name(service.image) in DATABASES and not has_data_mount(service):
-            problem = "it is a database without a volume, so each sleep would delete its data"
-            yield Finding(problem, "Mount a named volume")
         for mount in service.mounts:
-            if mount.is_bind or mount.is_read_only:
-                continue
-            if not mount.source:
-                problem = f"its anonymous volume at {mount.target} would be empty after each sleep"
-                yield Finding(problem, "Give the volume a name")
-            elif service.node_count > 1 and not (mount.is_shared or self.labels.has_shared_volumes):
-                yield Finding(
-                    f"it could wake on another node, where the volume {mount.source} is empty",
-                    "Add a placement constraint for the node with the data, or the label "
-                    f"{label.SHARED_VOLUMES}=true if all nodes have it",
-                )
+            if ".Task.ID" in mount.source or ".Task.Name" in mount.source:
+                problem = f"each task has a new volume at {mount.target}"
+                yield Finding(problem, "Give the volume a fixed name")
+        for mount in self._local_data if service.node_count > 1 else ():
+            data = mount.source if mount.is_bind else f"the volume {mount.source}"
+            yield Finding(
+                f"it could wake on another node, where {data} is empty",
+                "Add a placement constraint for the node with the data, or the label "
+                f"{label.SHARED_VOLUMES}=true if all nodes have it",
+            )
+
+    @property
+    def _local_data(self) -> list[DataMount]:
+        """Its mounts whose content may differ between nodes, and matters."""
+        if self.labels.has_shared_volumes:
+            return []
+        return [
+            mount
+            for mount in self.service.mounts
+            if mount.source
+            and not mount.is_shared
+            # Swarm starts no task on a node that lacks a bind mount's path, but it creates volumes.
+            and not (
+                mount.is_bind and (mount.is_read_only or mount.source.startswith(_SYSTEM_PATHS))
+            )
+            and not any(
+                map(PurePosixPath(mount.target).is_relative_to, self.labels.disposable_paths)
+            )
+        ]
 
     def _published_port(self) -> Finding:
         return Finding(
             f"connections to its published port {self.service.published_ports[0]} bypass Funker",
             "Remove `ports:` if nobody needs them",
         )
-
-    def _warnings(self, scale: ScalePolicy | None) -> Iterator[Finding]:
-        yield from self.dependencies.unknown_needs(self.service.name)
-        binds = [
-            mount
-            for mount in self.service.mounts
-            if mount.is_bind and not (mount.is_read_only or mount.source.startswith(_SYSTEM_PATHS))
-        ]
-        may_move = scale is not None and not scale.min and self.service.node_count > 1
-        if binds and may_move and not self.labels.has_shared_volumes:
-            yield Finding(
-                f"it may wake on any node that has {binds[0].source}",
-                f"Add a placement constraint, or the label {label.SHARED_VOLUMES}=true if all "
-                "nodes have the same data there",
-            )

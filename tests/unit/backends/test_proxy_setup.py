@@ -145,6 +145,16 @@ def test_funker_changes_a_traefik_only_if_that_exposes_nothing(service, labels, 
 
 
 @pytest.mark.parametrize(
+    ("text", "is_changed"),
+    [("service: wiki@swarm", True), ("service: api@internal", False), (None, False)],
+)
+def test_a_traefik_with_routes_in_files_is_changed_only_if_they_were_read(text, is_changed):
+    files = {("edge_traefik", "/dynamic"): text}
+    setup = plan_setup("edge_traefik", [traefik(FILES)], read_text=lambda *key: files[key])
+    assert setup.changes_traefik == is_changed
+
+
+@pytest.mark.parametrize(
     ("arguments", "other", "is_joined"),
     [
         ([], peer("second"), True),

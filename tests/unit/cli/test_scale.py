@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.cli.commands import scale
+from funker.cli.commands.scaling import scale
 from funker.cli.exit_codes import UsageError
 
 

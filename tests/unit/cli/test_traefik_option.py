@@ -37,6 +37,7 @@ def swarm(fake_backend):
     fake_backend.preview_up = lambda *_, **__: []
     fake_backend.up = lambda overrides, **_: writes.append(overrides) or ["the controller is up"]
     fake_backend.add_options = lambda _, **options: writes.append(options)
+    fake_backend.read_text = lambda *_: None
     return fake_backend
 
 

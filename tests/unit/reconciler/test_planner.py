@@ -235,6 +235,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
                 "warned": False,
                 "sleeps": False,
                 "timeout_s": 60.0,
+                "cannot_wake": "",
                 "hint": "",
                 "calls": {
                     "idempotent": True,

@@ -2,28 +2,42 @@
 
 The engine has events for services, but none for tasks. So services are listed after an event, and
 tasks are polled: often while they change, once a second while a service is awake, and never while
-it sleeps.
+it sleeps. Traefik's tasks are polled too, because the gateway recognizes it by their addresses.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 
-from funker.backends.models import AdoptedObservation, DeployedFunction
+from funker.backends.errors import Removed
+from funker.backends.models import (
+    AdoptedAction,
+    AdoptedObservation,
+    DeployedFunction,
+    InspectionRequest,
+    Rollback,
+)
+from funker.backends.swarm.adopted.inspector import Inspector
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
+from funker.backends.swarm.adopted.records import load_records, remove_records, save_record
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, Releases
+from funker.backends.swarm.adopted.traefiks import missing_setup, reported_traefik
+from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import labels_of
+from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.protocol.upstreams import ReportedTraefik
 from funker.spec.adoption.labels import ENABLE
+from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import Adoption, read_adoptions
+from funker.spec.adoption.traefik.instances import Traefik, find_traefiks
 
 #: Interval for the tasks of a service that is changing. It adds to the time of a wake-up.
 FAST_POLL_INTERVAL_S = 0.1
@@ -33,8 +47,10 @@ POLL_INTERVAL_S = 1.0
 FAST_POLL_DURATION_S = 30.0
 #: Interval for listing services without an event, in case one was missed.
 RESYNC_INTERVAL_S = 30.0
-#: The swarm begins an update within this time of a new task template, and only then reports it.
-UPDATE_LEAD_S = 2.0
+#: The swarm acts on a change of a service within this time.
+REACTION_TIME_S = 0.5
+#: Interval for Traefik's tasks. A new one gets its addresses about a second before it starts.
+TRAEFIK_POLL_INTERVAL_S = 2.0
 
 
 @dataclass(slots=True)
@@ -45,16 +61,23 @@ class _Observed:
     #: Derived from the fields above. None after they have changed.
     function: DeployedFunction | None = None
     changed_at: float = -math.inf
-    template_changed_at: float = -math.inf
+    #: See `AdoptedService.traefik_setup`.
+    traefik_setup: str = ""
     poll_at: float = 0.0
 
 
 class AdoptedFleet:
-    def __init__(self, engine: Engine, event_count: Callable[[], int]) -> None:
+    def __init__(
+        self, engine: Engine, event_count: Callable[[], int], trusted_traefiks: Collection[str] = ()
+    ) -> None:
         """`event_count` returns a number that changes with each event of a service or a node."""
         self._engine = engine
         self._event_count = event_count
+        self._trusted_traefiks = trusted_traefiks
         self._releases = Releases()
+        self._inspector = Inspector(engine)
+        #: By service ID.
+        self._records: dict[str, AdoptionRecord] = {}
         self._observed: dict[str, _Observed] = {}
         self._listing: SwarmListing | None = None
         #: The event count at the last listing. None after a write, whose event may be late.
@@ -63,6 +86,9 @@ class AdoptedFleet:
         #: The last arguments of `read_adoptions`, which is slow for many services, and its result.
         self._inputs: tuple[list[ServiceDescription], set[str]] = ([], set())
         self._adoptions: dict[str, Adoption] = {}
+        self._traefiks: list[Traefik] = []
+        self._reported_traefiks: list[ReportedTraefik] = []
+        self._poll_traefiks_at = math.inf
 
     def __contains__(self, name: str) -> bool:
         return name in self._observed
@@ -74,9 +100,11 @@ class AdoptedFleet:
             self._listed_count = count
             self._resync_at = now + RESYNC_INTERVAL_S
         self._poll_tasks(now)
-        poll_at = min((each.poll_at for each in self._observed.values()), default=math.inf)
+        if now >= self._poll_traefiks_at:
+            self._poll_traefiks(now)
+        poll_at = min([self._poll_traefiks_at, *(each.poll_at for each in self._observed.values())])
         functions = [self._current(observed, now) for observed in self._observed.values()]
-        return AdoptedObservation(functions, poll_at - now)
+        return AdoptedObservation(functions, poll_at - now, self._reported_traefiks)
 
     def scale(self, name: str, replicas: int) -> None:
         """Set the replica count, unless the service has changed since it was observed."""
@@ -90,9 +118,29 @@ class AdoptedFleet:
         with self._engine.errors():
             Services(self._engine).set_replicas_if(service, replicas, is_unchanged)
 
+    def act(self, name: str, action: AdoptedAction) -> None:
+        if name not in self._observed:
+            raise Removed(name)
+        service = self._observed[name].service
+        match action:
+            case AdoptionRecord():
+                save_record(self._engine, service["ID"], action)
+                self._records[service["ID"]] = action
+            case InspectionRequest():
+                self._inspector.request(name, action)
+            case Rollback(template=template) if template == template_hash(service["Spec"]):
+                self._listed_count = None
+                with self._engine.errors():
+                    Services(self._engine).roll_back(service)
+
+    def close(self) -> None:
+        self._inspector.close()
+
     def _list_services(self, now: float) -> None:
-        if self._listing is not None and not (self._observed or self._has_labelled_service()):
+        is_in_use = self._observed or self._trusted_traefiks
+        if self._listing is not None and not (is_in_use or self._has_labelled_service()):
             return
+        records = load_records(self._engine)
         previous_layout = self._listing.layout if self._listing else None
         self._listing = services, layout = list_swarm(self._engine, previous_layout)
         adoptable = [describe(each, layout) for each in services.values() if is_adoptable(each)]
@@ -106,11 +154,44 @@ class AdoptedFleet:
         if inputs != self._inputs:
             self._inputs = inputs
             self._adoptions = read_adoptions(*inputs)
+            self._traefiks = find_traefiks(adoptable)
+        for name in self._observed.keys() - self._adoptions.keys():
+            self._inspector.forget(name)
         has_new_layout = layout != previous_layout
         self._observed = {
             name: self._updated(services[name], adoption, now, has_new_layout=has_new_layout)
             for name, adoption in sorted(self._adoptions.items())
         }
+        for observed in self._observed.values():
+            networks = layout.network_names(observed.service)
+            observed.traefik_setup = missing_setup(self._traefiks, networks)
+        self._records = records
+        # A service that sleeps without its labels may get them back, and has to find its data then.
+        needed = {
+            service["ID"]
+            for name, service in services.items()
+            if name in self._observed or desired_replicas(service["Spec"]) == 0
+        }
+        if records.keys() - needed:
+            remove_records(self._engine, keep=needed)
+        self._poll_traefiks_at = now
+
+    def _poll_traefiks(self, now: float) -> None:
+        assert self._listing is not None
+        services, layout = self._listing
+        is_in_use = self._observed or self._trusted_traefiks
+        traefiks = self._traefiks if is_in_use else []
+        tasks = list_tasks(self._engine, [services[each.name] for each in traefiks], layout)
+        self._reported_traefiks = [
+            reported_traefik(
+                traefik,
+                tasks[services[traefik.name]["ID"]],
+                layout,
+                is_trusted=traefik.name in self._trusted_traefiks,
+            )
+            for traefik in traefiks
+        ]
+        self._poll_traefiks_at = _aligned(now, TRAEFIK_POLL_INTERVAL_S) if traefiks else math.inf
 
     def _has_labelled_service(self) -> bool:
         with self._engine.errors():
@@ -122,8 +203,6 @@ class AdoptedFleet:
         observed = self._observed.get(service["Spec"]["Name"])
         if observed is None or observed.service["ID"] != service["ID"]:
             return _Observed(service, adoption, changed_at=now)
-        if observed.service["Spec"]["TaskTemplate"] != service["Spec"]["TaskTemplate"]:
-            observed.template_changed_at = now
         if observed.service != service:
             observed.changed_at = now
         if has_new_layout or (observed.service, observed.adoption) != (service, adoption):
@@ -152,10 +231,13 @@ class AdoptedFleet:
     def _current(self, observed: _Observed, now: float) -> DeployedFunction:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
-        if function.wanted and now < observed.template_changed_at + UPDATE_LEAD_S:
-            adopted = replace(function.adopted, is_locked=True)
-            function = replace(function, updating=True, adopted=adopted)
-        return self._releases.apply(function, now)
+        adopted = replace(
+            function.adopted,
+            record=self._records.get(observed.service["ID"], AdoptionRecord()),
+            inspection=self._inspector.result(function.name),
+            traefik_setup=observed.traefik_setup,
+        )
+        return self._releases.apply(replace(function, adopted=adopted), now)
 
 
 def _next_poll_at(function: DeployedFunction, changed_at: float, now: float) -> float:
@@ -163,12 +245,16 @@ def _next_poll_at(function: DeployedFunction, changed_at: float, now: float) -> 
     tasks = len(function.adopted.tasks)
     is_settled = tasks == function.running == function.wanted and not function.updating
     # Right after a change of the service, the swarm may not have acted on it yet.
-    duration_s = UPDATE_LEAD_S / 4 if is_settled else FAST_POLL_DURATION_S
+    duration_s = REACTION_TIME_S if is_settled else FAST_POLL_DURATION_S
     if now < changed_at + duration_s and not function.failing:
         interval_s = FAST_POLL_INTERVAL_S
     elif tasks or function.wanted:
         interval_s = POLL_INTERVAL_S
     else:
         return math.inf
-    # Aligned, so that one request covers all services.
+    return _aligned(now, interval_s)
+
+
+def _aligned(now: float, interval_s: float) -> float:
+    """Return the next multiple of the interval, so that one pass covers all services."""
     return (math.floor(now / interval_s) + 1) * interval_s

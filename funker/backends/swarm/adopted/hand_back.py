@@ -1,7 +1,8 @@
 """Hands adopted services back to the swarm and their proxies, for `funker down`.
 
 The controller does this best, because it holds requests until a service is up, and can withdraw its
-routes from Traefik. Whatever it leaves asleep is woken directly once it is gone.
+routes from Traefik. Whatever it leaves asleep is woken directly once it is gone, unless it could
+start without its data.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from funker.backends.errors import BackendError
 from funker.backends.proxy_setup import UPSTREAM
 from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import describe
+from funker.backends.swarm.adopted.records import load_records
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, START_TIMEOUT_S
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
@@ -25,6 +27,9 @@ from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_wanted, sta
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
+from funker.spec.adoption.data_node import wake_obstacle
+from funker.spec.adoption.dependencies import all_needs
+from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.settings import Adoption, read_adoptions
 from funker.spec.adoption.traefik.instances import is_traefik
 
@@ -86,12 +91,35 @@ class _HandBack:
         # Read only once, because no web service may sleep once the gateway is gone.
         self._adoptions = read_adoptions(descriptions, networks)
         self._traefiks = [service.name for service in descriptions if is_traefik(service)]
+        #: Why each service must stay asleep. Read only once: nodes rarely join during a command.
+        self._held = dict(self._find_held(services))
         self._were_asleep = set(self._asleep(services.values()))
         self._has_routes = any(
             adoption.web and adoption.web.routes for adoption in self._adoptions.values()
         )
         self._are_routes_withdrawn = False
         self._failures: dict[str, str] = {}
+
+    def _find_held(self, services: Mapping[str, Service]) -> Iterator[tuple[str, str]]:
+        records = load_records(self._engine)
+        stopped = {
+            name: services[name]
+            for name, adoption in self._adoptions.items()
+            if _has_no_replicas(services[name]) and not adoption.is_pinned
+        }
+        obstacles = {
+            name: wake_obstacle(
+                name, records.get(service["ID"], AdoptionRecord()), self._layout.candidates(service)
+            )
+            for name, service in stopped.items()
+            if self._adoptions[name].has_local_data and self._adoptions[name].scale is not None
+        }
+        companions = {name: adoption.companions for name, adoption in self._adoptions.items()}
+        for name in stopped:
+            if obstacle := obstacles.get(name):
+                yield name, str(obstacle)
+            elif needed := next(filter(obstacles.get, sorted(all_needs(companions, name))), ""):
+                yield name, f"it needs {needed}. Start that one first"
 
     def release(self) -> None:
         """Have the controller wake the services and withdraw their routes, as far as it can."""
@@ -177,6 +205,8 @@ class _HandBack:
             yield f"woke {', '.join(woken)}"
         if any(adoption.scale for adoption in self._adoptions.values()):
             yield "`docker stack deploy` restores the replica counts of adopted services"
+        for name, reason in self._held.items():
+            yield f"{name} is still asleep, because {reason}. Then scale it up"
         for name, reason in self._failures.items():
             yield f"{name} is still asleep ({reason}): run `docker service scale {name}=1`"
         if self._gateway is None:
@@ -206,7 +236,9 @@ class _HandBack:
             name: service
             for service in services
             if (name := service["Spec"]["Name"]) in self._adoptions
-            and self._adoptions[name].may_sleep
+            and self._adoptions[name].scale is not None
+            and not self._adoptions[name].is_pinned
+            and name not in self._held
             and _has_no_replicas(service)
         }
 

@@ -7,7 +7,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
-from funker.backends.swarm.engine.objects import ContainerSpec, Network, Node, Service, Task
+from funker.backends.swarm.adopted.versions import is_current, read_version, template_hash
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    Network,
+    Node,
+    Service,
+    ServiceSpec,
+    Task,
+)
 from funker.backends.swarm.services import placement
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.network import NETWORK
@@ -30,7 +38,7 @@ from funker.backends.swarm.services.tasks import (
     missing_replicas_reason,
     state_of,
 )
-from funker.backends.swarm.stack_versions import template_of
+from funker.spec.adoption.data_node import Candidate
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import STICKY, is_enable_label
 from funker.spec.adoption.service import DataMount, ServiceDescription
@@ -76,6 +84,13 @@ class SwarmLayout:
             if config.get("Subnet")
         )
 
+    def candidates(self, service: Service) -> tuple[Candidate, ...]:
+        matching = placement.matching_nodes(service["Spec"]["TaskTemplate"], self.nodes)
+        return tuple(
+            Candidate(node["ID"], placement.hostname(node), is_match=node in matching)
+            for node in self.nodes
+        )
+
     def hostname(self, node_id: str) -> str:
         return next((placement.hostname(node) for node in self.nodes if node["ID"] == node_id), "")
 
@@ -98,6 +113,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         mounts=tuple(_data_mounts(container)),
         files=tuple(_file_targets(container)),
         published_ports=tuple(int(port.get("TargetPort") or 0) for port in ports),
+        has_virtual_ip=(spec.get("EndpointSpec") or {}).get("Mode") != "dnsrr",
         networks=layout.network_names(service),
         aliases=tuple(sorted(network_aliases(spec))),
         node_count=len(placement.matching_nodes(spec["TaskTemplate"], layout.nodes)),
@@ -153,13 +169,13 @@ def adopted_function(
     web = adoption.web
     live = sorted(
         (
-            _adopted_task(task, spec["Name"], web.networks[0] if web else "", layout)
+            _adopted_task(task, spec, web.networks[0] if web else "", layout)
             for task in tasks
             if state_of(task) not in TERMINAL_STATES
         ),
         key=lambda task: (task.slot, task.id),
     )
-    running = sum(task.is_wanted and task.state == "running" for task in live)
+    running = sum(task.is_running for task in live)
     replicas = desired_replicas(spec)
     wanted = sum(task.is_wanted for task in live) if replicas is None else replicas
     is_paused = adoption.scale is not None and is_locked(service) and _is_paused(service)
@@ -190,37 +206,45 @@ def adopted_function(
         running=running,
         pinned=adoption.is_pinned,
         cores=placement.cores(spec["TaskTemplate"], layout.nodes),
-        template=template_of(spec),
+        template=template_hash(spec),
         updating=is_updating(service),
         warnings=warnings,
         problem=problem or "; ".join(warnings),
         failing=problem if is_failing else "",
+        placement_problem=placement.why_no_node(spec["TaskTemplate"], layout.nodes),
         adopted=AdoptedService(
             settings=adoption,
             subnets=layout.subnets(web.networks) if web else (),
             tasks=tuple(live),
+            version=read_version(service, tasks),
+            nodes=layout.candidates(service) if adoption.has_local_data else (),
             is_locked=is_locked(service),
             has_slept=0 in (replicas, desired_replicas(service.get("PreviousSpec") or spec)),
         ),
     )
 
 
-def _adopted_task(task: Task, service: str, network: str, layout: SwarmLayout) -> AdoptedTask:
+def _adopted_task(task: Task, spec: ServiceSpec, network: str, layout: SwarmLayout) -> AdoptedTask:
     addresses = (
         str(address).partition("/")[0]
         for attachment in task.get("NetworksAttachments") or []
         if attachment["Network"]["Spec"]["Name"] == network
         for address in attachment.get("Addresses") or []
     )
+    status = task["Status"]
     slot = int(task.get("Slot") or 0)
     node_id = str(task.get("NodeID") or "")
     return AdoptedTask(
         id=task["ID"],
-        name=f"{service}.{slot or node_id}.{task['ID']}",
+        name=f"{spec['Name']}.{slot or node_id}.{task['ID']}",
         slot=slot,
         node=layout.hostname(node_id),
+        node_id=node_id,
+        container_id=(status.get("ContainerStatus") or {}).get("ContainerID", ""),
         address=next(addresses, ""),
         image=str((task["Spec"].get("ContainerSpec") or {}).get("Image") or ""),
         state=state_of(task),
         is_wanted=is_wanted(task),
+        is_current=is_current(task, spec),
+        state_since=unix_time(status.get("Timestamp") or task["CreatedAt"]),
     )

@@ -14,14 +14,12 @@ from dataclasses import dataclass, field, replace
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
+from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, TRAEFIK_DISCOVERY_S
 from funker.spec.adoption.labels import MIN, PINNED, is_enabled, own_labels
 from funker.spec.adoption.service import ServiceDescription
 
 #: A label of the gateway's service. While it is set, all services count as no longer adopted.
 RELEASE_ALL_LABEL = "funker.release-adopted"
-#: How long a task must have run before Traefik knows it. Its swarm provider polls every 15 s.
-TRAEFIK_DISCOVERY_S = 20.0
 #: The routes of a service that doesn't start are withdrawn this long after it was woken.
 START_TIMEOUT_S = 120.0
 

@@ -12,6 +12,7 @@ from typing import Any, cast
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
 from funker.backends.labelled_store import HOLD_LABEL, ROLLOUT_LABEL, KeyStore
+from funker.backends.swarm.adopted.records import RECORD_LABEL
 from funker.backends.swarm.backup import helper, image_files, records, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
@@ -41,7 +42,13 @@ from funker.spec.labels import CREATED_LABEL, KEY_LABEL
 #: The fields of a network that a restore needs.
 _NETWORK_FIELDS = ("Name", "Driver", "Attachable", "Internal", "Labels", "Options", "IPAM")
 #: The labels of configs that describe only this swarm.
-_TRANSIENT_LABELS = {saved_settings.LABEL, records.MARKER_LABEL, ROLLOUT_LABEL, HOLD_LABEL}
+_TRANSIENT_LABELS = {
+    saved_settings.LABEL,
+    records.MARKER_LABEL,
+    ROLLOUT_LABEL,
+    HOLD_LABEL,
+    RECORD_LABEL,
+}
 
 
 def export(

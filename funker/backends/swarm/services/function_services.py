@@ -234,6 +234,10 @@ class Services:
 
         return self._edit(service, apply, cached=service)
 
+    def roll_back(self, service: Service) -> None:
+        """Do what `docker service rollback` does. Fails if the service has changed meanwhile."""
+        self._write(service, rollback="previous")
+
     def set_label(self, service: Service, name: str, value: str | None) -> None:
         """Set a label of the service, or remove it if `value` is None. Restarts no task."""
 

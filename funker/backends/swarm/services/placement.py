@@ -154,6 +154,16 @@ def eligible_nodes(template: TaskTemplate, nodes: Sequence[Node]) -> list[Node]:
     return [node for node in matching_nodes(template, nodes) if node_state(node) == "ready"]
 
 
+def why_no_node(template: TaskTemplate, nodes: Sequence[Node]) -> str:
+    """Return why no node accepts a task of the template now, or ""."""
+    if not nodes or eligible_nodes(template, nodes):
+        return ""
+    if not (matching := matching_nodes(template, nodes)):
+        return "no node satisfies its placement constraints"
+    states = ", ".join(sorted(f"{hostname(node)}: {node_state(node)}" for node in matching)[:3])
+    return f"no node that may run it is available ({states})"
+
+
 def matching_nodes(template: TaskTemplate, nodes: Iterable[Node]) -> list[Node]:
     """Return the nodes that satisfy the task template's placement, available or not."""
     placement = template.get("Placement") or {}

@@ -109,17 +109,18 @@ def task_template(spec: FunctionSpec, swarm: SwarmContext) -> TaskTemplate:
 
 def specs_equal(left: Any, right: Any) -> bool:
     """Whether two specs are equivalent. The engine adds and drops empty, zero and false values."""
-    return bool(_normalize(left) == _normalize(right))
+    return bool(normalized_spec(left) == normalized_spec(right))
 
 
-def _normalize(value: Any) -> Any:
+def normalized_spec(value: Any) -> Any:
+    """Return a spec, or a part of one, without the values that make no difference."""
     if isinstance(value, Mapping):
         normalized = {
-            key: _normalize(item) for key, item in value.items() if key not in _IGNORED_FIELDS
+            key: normalized_spec(item) for key, item in value.items() if key not in _IGNORED_FIELDS
         }
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
-        return [_normalize(item) for item in value if not is_exclusion(item)]
+        return [normalized_spec(item) for item in value if not is_exclusion(item)]
     return value
 
 

@@ -3,7 +3,8 @@
 A stand-in exchanges the same messages with the router as the replica of a web app, so queueing,
 draining and failover need no special cases. It grants leases on its task's address.
 
-- It joins once a gateway has probed its task, and leaves when a gateway can't connect.
+- It joins once a gateway has probed its task, and leaves when a gateway can't connect or its
+  health check fails.
 - It drains while the reconciler lists its task as leaving, and joins again if that ends.
 - It is lost, with its leases, when the reconciler no longer lists its task.
 - Its peer id depends only on the task, so the next router finds it in the dispatch log.
@@ -21,7 +22,13 @@ from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import framed
 from funker.protocol.messages import Bye, Call, Cancel, Message, More, Part, Ready, Result
-from funker.protocol.upstreams import ProbeTarget, Upstream, UpstreamReport, UpstreamTask
+from funker.protocol.upstreams import (
+    ProbeResult,
+    ProbeTarget,
+    Upstream,
+    UpstreamReport,
+    UpstreamTask,
+)
 from funker.router.core.functions.access import STAND_IN_KEY
 from funker.router.core.state.replicas import Replicas
 
@@ -40,6 +47,8 @@ class _StandIn:
     function: str
     task: UpstreamTask
     is_ready: bool = False
+    #: When it first became ready.
+    ready_at: float | None = None
     #: Why the last probe or connection has failed.
     problem: str = ""
     #: The slots in its last READY. 0 unless it is serving.
@@ -85,11 +94,13 @@ class StandIns:
         self._join_or_leave(stand_in)
         return stand_in
 
-    def on_probed(self, task: str, problem: str) -> None:
+    def on_probed(self, task: str, problem: str, now: float) -> None:
         """Record a gateway's report on a task. It is ready unless there is a `problem`."""
         if (stand_in := self._by_peer.get(_peer_of(task))) is not None:
             stand_in.is_ready = not problem
             stand_in.problem = problem
+            if stand_in.is_ready and stand_in.ready_at is None:
+                stand_in.ready_at = now
             self._join_or_leave(stand_in)
 
     def upstreams(self, *, are_routes_confirmed: bool) -> dict[str, Upstream]:
@@ -107,12 +118,26 @@ class StandIns:
             # A health check may take a minute to pass. That matters only if requests are waiting.
             is_served = any(stand_in.slots for stand_in in stand_ins)
             is_stale = is_overdue or self.reports[function].is_stale
+            has_health_check = bool(self.reports[function].settings.health_check)
             for stand_in in stand_ins:
                 task = stand_in.task
-                if not (stand_in.is_ready or task.is_leaving) and (
-                    task.is_running or not is_served
-                ):
-                    yield ProbeTarget(function, task.id, task.address, task.is_running, is_stale)
+                is_ready = stand_in.is_ready
+                is_due = has_health_check if is_ready else task.is_running or not is_served
+                if is_due and not task.is_leaving:
+                    yield ProbeTarget(
+                        function, task.id, task.address, task.is_running, is_stale, is_ready
+                    )
+
+    def probe_results(self, unix_offset_s: float) -> dict[str, ProbeResult]:
+        """Return the results by task ID. `unix_offset_s` turns their times into Unix times."""
+        return {
+            stand_in.task.id: ProbeResult(
+                0.0 if stand_in.ready_at is None else stand_in.ready_at + unix_offset_s,
+                stand_in.is_ready,
+                stand_in.problem,
+            )
+            for stand_in in self._by_peer.values()
+        }
 
     def problem(self, function: str) -> str:
         """Return why one of the service's running tasks isn't ready, or ""."""

@@ -8,6 +8,7 @@ The body of a SNAPSHOT is a JSON object:
     environments   a list of `Environment`
     jobs_problem   {"message", "hint"} or null
     facts          a list of `status.HealthReport`
+    traefiks       a list of `upstreams.ReportedTraefik`
 
 A function's other fields are copied into its status (`status.REPORTED_FIELDS`). Only `names` is
 required, and unknown fields are ignored, so the router and the reconciler can run different
@@ -35,7 +36,7 @@ from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
-from funker.protocol.upstreams import UpstreamReport
+from funker.protocol.upstreams import ReportedTraefik, UpstreamReport
 
 _OVERDUE_HINT = (
     "the reconciler isn't responding, so the router doesn't know newly deployed functions: "
@@ -81,6 +82,7 @@ class Catalogue(NamedTuple):
     adopted: Collection[str] = frozenset()
     #: The reports on adopted web services that have changed. None if one is gone.
     upstreams: Mapping[str, UpstreamReport | None] = {}
+    traefiks: Sequence[ReportedTraefik] = ()
 
 
 class CatalogueChanges(NamedTuple):
@@ -93,6 +95,7 @@ class CatalogueChanges(NamedTuple):
     redeployed: Collection[str]
     stop_first: Collection[str]
     upstreams: Mapping[str, UpstreamReport | None] = {}
+    traefiks: Sequence[ReportedTraefik] = ()
 
 
 class NameResolver:
@@ -210,6 +213,7 @@ class ReconcilerReports:
         self.environments: list[Mapping[str, Any]] = []
         self._health_reports: list[HealthReport] = []
         self._upstreams: dict[str, UpstreamReport] = {}
+        self._traefiks: Sequence[ReportedTraefik] = ()
         # The members of the complete SNAPSHOT and of its `functions`, each encoded as JSON.
         self._encoded: dict[str, str] = {}
         self._encoded_functions: dict[str, str] = {}
@@ -233,6 +237,7 @@ class ReconcilerReports:
                 for name, report in reports.items()
                 if "upstream" in report
             }
+            traefiks = tuple(map(ReportedTraefik.from_json, snapshot.get("traefiks", ())))
             environments = list(snapshot.get("environments", ()))
             jobs_problem = _unavailable(snapshot.get("jobs_problem"))
             health_reports = [
@@ -262,17 +267,22 @@ class ReconcilerReports:
             ),
             stop_first=_with_http_setting(functions, "stop_first"),
             upstreams=self._update_upstreams(covered, upstreams),
+            traefiks=traefiks,
         )
         if is_complete and (self.received_at is None or self.environments != environments):
             changed.append("")
-        if is_complete or changed or changes.upstreams or health_reports != self._health_reports:
+        has_new_lists = (health_reports, traefiks) != (self._health_reports, self._traefiks)
+        if is_complete or changed or changes.upstreams or has_new_lists:
             self._is_saved = False
         self.received_at = now
         self.version += 1
         self._health_reports = health_reports
+        self._traefiks = traefiks
         if not is_complete:
             self.functions.update(functions)
-            self._encoded |= _encode_members({"facts": snapshot.get("facts", ())})
+            self._encoded |= _encode_members(
+                {name: snapshot.get(name, ()) for name in ("facts", "traefiks")}
+            )
             self._encoded_functions |= _encode_members(reports)
             return changes
         self.functions = functions

@@ -116,7 +116,11 @@ class Scheduler:
         pool = self._replicas.pools.get(function)
         if call.message.probe:
             if pool is None or pool.refuses_probes:
-                return asleep_error(call, function)
+                error = asleep_error(call, function)
+                if self._names.is_overdue(now):
+                    message = f"{function} is asleep, and no reconciler is there to wake it"
+                    return error.replace(code="router_unavailable", message=message)
+                return error
             pool.may_have_probes = True
         if pool is None:
             pool_count = len(self._replicas.pools)

@@ -4,4 +4,6 @@
 interprets those of one service, and `index` resolves references between services. `route_copy`
 copies routers, which `decoding` validates against `schema`. `obstacles` and `priorities` find out
 what prevents that, and `rules` which requests a router matches.
+
+`instances` reads the options of Traefik itself, and `running_config` what its API returns.
 """

@@ -114,19 +114,21 @@ def _decode_scalar(node: LabelNode, kind: Scalar) -> object:
         case Scalar.INTEGER:
             value = parse_integer(text)
         case Scalar.DURATION:
-            value = text if _is_duration(text) else None
+            value = None if parse_duration(text) is None else text
     if value is None or node.children:
         raise _invalid(node, f"must be one label with {kind.value}", "Correct it")
     return value
 
 
-def _is_duration(text: str) -> bool:
-    if parse_integer(text) is not None:  # seconds
-        return True
+def parse_duration(text: str) -> float | None:
+    """Return the seconds of a duration in Go's syntax, without its sign. None if it is invalid."""
+    if (seconds := parse_integer(text)) is not None:
+        return abs(seconds)
     if not _DURATION.fullmatch(text):
-        return False
+        return None
     parts = _DURATION_PART.findall(text)
-    return sum(float(number) * _NS_PER_UNIT[unit] for number, unit in parts) < _MAX_INT64 / 2
+    nanoseconds = sum(float(number) * _NS_PER_UNIT[unit] for number, unit in parts)
+    return nanoseconds / 1e9 if nanoseconds < _MAX_INT64 / 2 else None
 
 
 def _decode_plugin(node: LabelNode, version: Version | None) -> dict[str, object]:

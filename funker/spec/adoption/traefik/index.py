@@ -48,13 +48,17 @@ class LabelIndex:
 
     def reachable_middlewares(self, service: ServiceLabels) -> list[str]:
         """Return the names of the middlewares in labels that a service uses, defined or not."""
+        return self.with_chain_members(service.used_middlewares)
+
+    def with_chain_members(self, references: Iterable[str]) -> list[str]:
+        """Return the names in labels that these references lead to, also through chains."""
         names: set[str] = set()
-        references = service.used_middlewares
-        while references:
-            name = label_name(references.pop())
+        pending = [*references]
+        while pending:
+            name = label_name(pending.pop())
             if name is not None and name not in names:
                 names.add(name)
-                references += self._chain_members.get(name, ())
+                pending += self._chain_members.get(name, ())
         return sorted(names)
 
     def _add_definitions(self, service: ServiceLabels) -> None:

@@ -37,7 +37,7 @@ def route_obstacles(service: ServiceLabels, index: LabelIndex) -> Iterator[Findi
 
 
 def sleep_obstacles(
-    service: ServiceLabels, index: LabelIndex, copied: Collection[str]
+    service: ServiceLabels, index: LabelIndex, copied: Collection[str], *, has_virtual_ip: bool
 ) -> Iterator[Finding]:
     """Yield the reasons why Traefik needs a task of the service, given who else is copied."""
     for name in service.balancers:
@@ -48,39 +48,47 @@ def sleep_obstacles(
                 "Serve the error pages from a service that stays awake",
             )
     if service.uses_virtual_ip:
+        if not has_virtual_ip:
+            yield Finding(
+                "Traefik ignores it, because its lbswarm label needs a virtual IP",
+                "Set endpoint_mode to vip, or remove that label",
+            )
         return
     if service.leads_to_gateway:
         # Traefik ignores a service that has labels with both prefixes.
         prefix = DOCKER_PROVIDER if service.root.find(DOCKER_PROVIDER) else SWARM_PROVIDER
-        yield Finding(
-            "Traefik drops its routers while it has no tasks",
-            f"Add the label traefik.{prefix}.lbswarm=true",
-        )
+        fix = f"Add the label traefik.{prefix}.lbswarm=true"
+        if not has_virtual_ip:
+            fix = "Use server.port and Traefik's HTTP provider instead of server.url"
+        yield Finding("Traefik drops its routers while it has no tasks", fix)
     if service.root.find("tls.stores"):
         yield Finding(
             "Traefik drops its traefik.tls.stores labels while it has no tasks",
             "Move them to a service that stays awake, such as Traefik",
         )
     for name in service.middlewares:
-        if user := _dependent_user(name, service, index, copied):
+        users = (user for user in borrowers(name, service, index) if user not in copied)
+        if user := next(users, ""):
             yield Finding(
-                f"{user.name} uses its middleware {name}, which Traefik drops while it sleeps",
-                f"Define the middleware on {user.name} too, or on a service that stays awake",
+                f"{user} uses its middleware {name}, which Traefik drops while it sleeps",
+                f"Define the middleware on {user} too, or on a service that stays awake",
             )
 
 
-def _dependent_user(
-    middleware: str, service: ServiceLabels, index: LabelIndex, copied: Collection[str]
-) -> ServiceLabels | None:
-    """Return a service that might lose the middleware if `service` sleeps."""
-    for definer in index.middleware_definers[middleware]:
-        if definer is not service and (not definer.is_adopted or definer.uses_virtual_ip):
-            return None
-    users = index.middleware_users[middleware]
-    return next(
-        (user for user in users if user.name not in copied and middleware not in user.middlewares),
-        None,
+def is_dropped_in_sleep(middleware: str, service: ServiceLabels, index: LabelIndex) -> bool:
+    """Whether Traefik might have no other definition of the middleware while `service` sleeps."""
+    return not any(
+        definer.uses_virtual_ip or (definer is not service and not definer.is_adopted)
+        for definer in index.middleware_definers[middleware]
     )
+
+
+def borrowers(middleware: str, service: ServiceLabels, index: LabelIndex) -> list[str]:
+    """Return the services whose own routers might lose the middleware if `service` sleeps."""
+    if not is_dropped_in_sleep(middleware, service, index):
+        return []
+    users = index.middleware_users[middleware]
+    return [user.name for user in users if middleware not in user.middlewares]
 
 
 def _router_obstacles(service: ServiceLabels) -> Iterator[Finding]:

@@ -49,6 +49,16 @@ class Priorities:
                     )
                     break
 
+    def rivals(self, service: ServiceLabels) -> set[str]:
+        """Return the other services that need a copy if this one has one."""
+        owners = {
+            rival.owner
+            for router in service.routers
+            for rival in self._neighbours(router)
+            if _compete(router, rival)
+        }
+        return owners - {service.name}
+
     def _neighbours(self, router: Router) -> Iterator[Router]:
         for priority in range(router.priority, router.copy_priority + 1):
             by_host = self._routers[priority]

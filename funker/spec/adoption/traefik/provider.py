@@ -2,6 +2,10 @@
 
 The names in it start with the swarm service and a dot. Neither the name of a swarm service nor a
 name in a label can contain a dot, so they never collide.
+
+A *tied* copy refers to the Traefik service in the original labels. Traefik then drops it in the
+same reload as the original routers, which it does whenever the service has no running task. An
+*untied* copy stays, so that requests can wake the service.
 """
 
 from __future__ import annotations
@@ -12,7 +16,13 @@ from typing import Any, NamedTuple
 #: Tells the gateway which service a request is for.
 SERVICE_HEADER = "Funker-Service"
 
+#: The paths of Traefik's API that the gateway reads.
+API_PATHS = ("/api/rawdata", "/api/entrypoints", "/api/overview")
+
 _GATEWAY = "funker-gateway"
+_API_ROUTER = "funker-api"
+#: No response has this status.
+_UNUSED_STATUS = "999"
 _HEALTH_INTERVAL = "2s"
 _HEALTH_TIMEOUT = "1900ms"  # some versions lengthen the interval unless it exceeds the timeout
 
@@ -25,6 +35,16 @@ class ProvidedService(NamedTuple):
     routes: Mapping[str, Any]
     #: The value of `SERVICE_HEADER`, signed by the gateway.
     header_value: str
+    #: The original's Traefik service, like `wiki@swarm`. Empty if the copy is untied.
+    tied_to: str = ""
+
+
+class ApiAccess(NamedTuple):
+    """Who may read Traefik's API."""
+
+    #: A secret host name. Unlike a header, it has the same matcher in both syntaxes of rules.
+    host: str
+    subnet: str
 
 
 def build_document(
@@ -33,21 +53,30 @@ def build_document(
     gateway_url: str,
     check_path: str,
     tasks_host: str = "tasks.{name}",
+    api_access: ApiAccess | None = None,
 ) -> dict[str, Any]:
     """Return Traefik's dynamic configuration, which leads the services' routers to the gateway.
 
-    While the gateway fails its health check, they lead to `tasks_host` instead.
+    While the gateway fails its health check, they lead to `tasks_host` or to their original
+    instead.
     """
+    routers = {_API_ROUTER: _api_router(api_access)} if api_access else {}
     if not services:
-        return {}  # Traefik rejects empty sections
+        return {"http": {"routers": routers}} if routers else {}  # Traefik rejects empty sections
     health_check = {"path": check_path, "interval": _HEALTH_INTERVAL, "timeout": _HEALTH_TIMEOUT}
     gateway = {"loadBalancer": {"servers": [{"url": gateway_url}], "healthCheck": health_check}}
-    http: dict[str, Any] = {"routers": {}, "middlewares": {}, "services": {_GATEWAY: gateway}}
+    http: dict[str, Any] = {"routers": routers, "middlewares": {}, "services": {_GATEWAY: gateway}}
     for service in sorted(services, key=lambda service: service.name):
         http["routers"] |= _routers(service)
         http["middlewares"] |= _middlewares(service)
         http["services"] |= _load_balancers(service, tasks_host)
     return {"http": http}
+
+
+def _api_router(access: ApiAccess) -> dict[str, Any]:
+    paths = " || ".join(f"Path(`{path}`)" for path in API_PATHS)
+    rule = f"Host(`{access.host}`) && ClientIP(`{access.subnet}`) && Method(`GET`) && ({paths})"
+    return {"rule": rule, "entryPoints": ["traefik"], "service": "api@internal"}
 
 
 def _routers(service: ProvidedService) -> dict[str, Any]:
@@ -56,6 +85,8 @@ def _routers(service: ProvidedService) -> dict[str, Any]:
         middlewares = [_qualify(service, reference) for reference in router["middlewares"]]
         if "service" in router:  # leads elsewhere, so the signed header stays out of it
             target = _qualify(service, router["service"])
+            if service.tied_to:
+                middlewares.append(_generated(service, "tie"))
         else:
             target = _generated(service, "failover")
             middlewares.append(_generated(service, "header"))
@@ -73,6 +104,9 @@ def _middlewares(service: ProvidedService) -> dict[str, Any]:
         if (errors := copy.get("errors")) and "service" in errors:
             copy["errors"] = errors | {"service": _qualify(service, errors["service"])}
         middlewares[_qualify(service, name)] = copy
+    if service.tied_to:  # changes no response, but Traefik drops its routers without the original
+        errors = {"status": [_UNUSED_STATUS], "service": service.tied_to}
+        middlewares[_generated(service, "tie")] = {"errors": errors}
     headers = {"customRequestHeaders": {SERVICE_HEADER: service.header_value}}
     return middlewares | {_generated(service, "header"): {"headers": headers}}
 
@@ -82,11 +116,12 @@ def _load_balancers(service: ProvidedService, tasks_host: str) -> dict[str, Any]
         url = f"http://{tasks_host.format(name=name)}:{port}"
         return {"loadBalancer": {"servers": [{"url": url}], "passHostHeader": passes_host}}
 
-    fallback = _generated(service, "tasks")
+    fallback = service.tied_to or _generated(service, "tasks")
     balancers = {
-        _generated(service, "failover"): {"failover": {"service": _GATEWAY, "fallback": fallback}},
-        fallback: to_tasks(service.name, service.port),
+        _generated(service, "failover"): {"failover": {"service": _GATEWAY, "fallback": fallback}}
     }
+    if not service.tied_to:
+        balancers[fallback] = to_tasks(service.name, service.port)
     for name, other in sorted(service.routes["services"].items()):
         balancer = to_tasks(other["name"], other["port"], passes_host=other["passHostHeader"])
         balancers[_qualify(service, name)] = balancer

@@ -10,8 +10,9 @@ from collections.abc import Mapping
 from functools import cached_property
 
 from funker.protocol.defaults import PROXY_PORT
+from funker.protocol.upstreams import HealthCheck
 from funker.spec.adoption.labels import is_enabled
-from funker.spec.adoption.traefik.decoding import parse_integer
+from funker.spec.adoption.traefik.decoding import parse_duration, parse_integer
 from funker.spec.adoption.traefik.label_tree import BOOLEANS, LabelNode, parse_labels
 from funker.spec.adoption.traefik.rules import Rule, parse_rule
 from funker.spec.parse.values import is_port
@@ -44,7 +45,7 @@ class LoadBalancer:
         self.scheme = node.text("loadbalancer.server.scheme").lower() or "http"
         self.transport = node.text("loadbalancer.serverstransport")
         self.passes_host = BOOLEANS.get(node.text("loadbalancer.passhostheader"), True)
-        self.probe_path = node.text("loadbalancer.healthcheck.path")
+        self.health_check = _health_check(node.find("loadbalancer.healthcheck"))
         self.middlewares = node.names("middlewares")
         self.is_sticky = _is_on(node, "loadbalancer.sticky") and _is_on(
             node, "loadbalancer.sticky.cookie"
@@ -126,6 +127,25 @@ class ServiceLabels:
         """The references in the service's routers and load balancers."""
         users: list[Router | LoadBalancer] = [*self.routers, *self.balancers.values()]
         return [reference for user in users for reference in user.middlewares]
+
+
+def _health_check(node: LabelNode | None) -> HealthCheck | None:
+    if node is None or not node.text("path"):
+        return None
+    default = HealthCheck()
+    headers = {header.name.lower(): header.value for header in node.below("headers")}
+    if hostname := node.text("hostname"):
+        headers["host"] = hostname
+    return HealthCheck(
+        path=node.text("path"),
+        port=int(node.text("port")) if is_port(node.text("port")) else 0,
+        uses_tls=node.text("scheme").lower() == "https",
+        method=node.text("method").upper() or default.method,
+        headers=headers,
+        status=parse_integer(node.text("status")) or 0,
+        interval_s=float(parse_duration(node.text("interval")) or default.interval_s),
+        timeout_s=float(parse_duration(node.text("timeout")) or default.timeout_s),
+    )
 
 
 def _is_on(node: LabelNode, path: str) -> bool:

@@ -6,10 +6,13 @@
 /order?KEY      records the key in the soak test's ledger
 /auth           accepts only the user `ada`, for Traefik's forwardauth
 /unavailable    responds with 503
+/health         responds with 500 while the file /tmp/sick exists
+/file?PATH      writes a POST's body to a file, and responds with the file
 /ws             a WebSocket that echoes short messages
 
 VERSION        is part of each response. With `broken`, it never listens, and fails at /tmp/finish
 START_DELAY_S  the time until it listens
+START_FILE     a file that it writes at each start
 REQUEST_LOG    a file that gets each request's target
 """
 
@@ -66,6 +69,13 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(200, query.encode())
         elif path == "/auth":
             self.respond(200 if self.headers["authorization"] == LOGIN else 401, b"")
+        elif path == "/health":
+            self.respond(500 if Path("/tmp/sick").exists() else 200, b"")
+        elif path == "/file":
+            if body:
+                Path(query).write_bytes(body)
+            is_there = Path(query).exists()
+            self.respond(200 if is_there else 404, Path(query).read_bytes() if is_there else b"")
         elif path == "/unavailable":
             self.respond(503, b"")
         else:
@@ -122,6 +132,8 @@ def wait_for_finish():
 if os.environ.get("VERSION") == "broken":
     wait_for_finish()
     sys.exit("this version is broken")
+if start_file := os.environ.get("START_FILE"):
+    Path(start_file).write_text("written at each start")
 time.sleep(float(os.environ.get("START_DELAY_S", "0")))
 server = Server(("", 8000), Handler)
 signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())

@@ -11,7 +11,7 @@ from funker.gateway.request.adopted_request import AdoptedRequest
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.routes import Target
 from funker.protocol.status import FunctionStatus
-from funker.protocol.upstreams import Upstream
+from funker.protocol.upstreams import ReportedTraefik, Upstream
 
 SIGNER = Signer(b"secret")
 PROXY = "10.0.1.2"
@@ -31,6 +31,11 @@ DIRECTORY = Directory(UPSTREAMS, SIGNER)
 
 def signed(name, signer=SIGNER):
     return signer.header_value(name, UPSTREAMS[name])
+
+
+def service_of(directory, request_head):
+    route = directory.route(request_head)
+    return route.service if route else ""
 
 
 def head(client=PROXY, query="", **headers):
@@ -54,7 +59,7 @@ def head(client=PROXY, query="", **headers):
     ],
 )
 def test_a_signed_header_or_a_claimed_host_selects_a_service_on_the_network(request_head, service):
-    assert DIRECTORY.service(request_head) == service
+    assert service_of(DIRECTORY, request_head) == service
 
 
 def test_a_copy_of_routes_that_have_changed_works_only_while_traefik_catches_up():
@@ -62,10 +67,10 @@ def test_a_copy_of_routes_that_have_changed_works_only_while_traefik_catches_up(
     upstreams = {**UPSTREAMS, "wiki": UPSTREAMS["wiki"]._replace(routes=with_login)}
     directory = DIRECTORY.followed_by(upstreams, 0).followed_by(upstreams, 10)
     outdated = head(funker_service=signed("wiki"))
-    assert directory.service(outdated) == "wiki"
+    assert service_of(directory, outdated) == "wiki"
     directory.expire_headers(OUTDATED_ROUTES_TIMEOUT_S)
-    assert directory.service(outdated) == ""
-    assert directory.service(head(funker_service=signed("notes"))) == "notes"
+    assert service_of(directory, outdated) == ""
+    assert service_of(directory, head(funker_service=signed("notes"))) == "notes"
 
 
 def test_the_service_sees_the_proxy_s_headers_unchanged():
@@ -126,7 +131,7 @@ def test_a_health_check_names_the_document_that_it_came_with():
 
 
 def test_only_the_header_of_the_gateway_s_routes_selects_a_service():
-    assert DIRECTORY.service(head(cookie=signed("wiki"))) == ""
+    assert service_of(DIRECTORY, head(cookie=signed("wiki"))) == ""
     assert [DIRECTORY.accepts(value) for value in (signed("wiki"), "wiki")] == [True, False]
 
 
@@ -146,4 +151,31 @@ def test_a_host_selects_a_service_only_if_no_other_on_the_proxy_s_network_has_it
         "blog": Upstream(80, ["fd00::/64", "10.0.1.1/24", "10.0.3.0/24"], hosts=["a.example"]),
         "news": Upstream(80, ["10.0.2.0/23"], hosts=["a.example"]),
     }
-    assert Directory(upstreams, SIGNER).service(head(client, host="a.example")) == service
+    assert service_of(Directory(upstreams, SIGNER), head(client, host="a.example")) == service
+
+
+def test_a_traefik_gets_the_routes_of_all_of_its_networks_and_of_its_required_labels():
+    traefik = ReportedTraefik(addresses=["10.9.0.5"], subnets=["10.9.0.0/24", "10.0.1.0/24"])
+
+    def services(traefik, proxy):
+        selection = provider.Selection(proxy, "funker_gateway:8082", ())
+        directory = Directory(UPSTREAMS, SIGNER, [traefik])
+        return [*provider.document_for(selection, directory, SIGNER).services]
+
+    assert services(traefik, "::ffff:10.9.0.5") == ["notes", "wiki"]
+    assert services(traefik, "10.9.0.6") == []
+    assert services(traefik._replace(required_labels=["zone=internal"]), "10.9.0.5") == ["notes"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "has_router"),
+    [({}, True), ({"api_port": 0}, False), ({"is_api_port_published": True}, False)],
+)
+def test_the_document_opens_traefik_s_api_only_on_a_port_that_is_not_published(fields, has_router):
+    directory = Directory(UPSTREAMS, SIGNER, [ReportedTraefik(addresses=[PROXY], **fields)])
+    router = json.loads(document(directory=directory).body)["http"]["routers"].get("funker-api")
+    assert bool(router) == has_router
+    if router:
+        assert router["entryPoints"] == ["traefik"]
+        assert f"Host(`{SIGNER.api_host(PROXY)}`) && ClientIP(`10.0.1.0/24`)" in router["rule"]
+        assert SIGNER.api_host(PROXY) != SIGNER.api_host("10.0.1.3")

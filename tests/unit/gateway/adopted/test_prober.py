@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from funker.gateway.adopted.prober import probe
-from funker.protocol.upstreams import ProbeTarget, Upstream
+from funker.protocol.upstreams import HealthCheck, ProbeTarget, Upstream
 from tests.ports import free_port
 
 TARGET = ProbeTarget("wiki", "t1", "127.0.0.1", is_running=True)
@@ -56,3 +56,26 @@ def test_an_outdated_address_that_dns_does_not_list_gets_no_request():
     problem, requests = probe_server(b"HTTP/1.1 200 OK\r\n\r\n", TARGET._replace(is_stale=True))
     assert problem
     assert requests == []
+
+
+@pytest.mark.parametrize(
+    ("expected", "status", "is_healthy"),
+    [(0, 204, True), (0, 404, False), (204, 200, False), (401, 401, True), (200, 302, True)],
+)
+def test_traefik_s_health_check_keeps_its_method_headers_and_status(expected, status, is_healthy):
+    headers = {"host": "check", "x-token": "a\r\nb"}
+    check = HealthCheck("/up?deep", method="HEAD", headers=headers, status=expected)
+    problem, (request,) = probe_server(
+        b"HTTP/1.1 %d X\r\n\r\n" % status, probe_path=check.path, health_check=check._asdict()
+    )
+    assert (not problem) == is_healthy
+    assert request.startswith(b"HEAD /up?deep HTTP/1.1\r\nhost: check\r\n")
+    assert b"\r\nx-token: a b\r\n" in request
+
+
+def test_a_task_is_ready_only_if_its_own_probe_and_a_health_check_on_another_port_pass():
+    check = HealthCheck("/health", port=free_port())
+    problem, requests = probe_server(
+        b"HTTP/1.1 200 OK\r\n\r\n", probe_path="/up", health_check=check._asdict()
+    )
+    assert (problem, len(requests)) == (f"nothing listens on its port {check.port}", 1)

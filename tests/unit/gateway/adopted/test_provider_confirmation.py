@@ -1,43 +1,54 @@
 """Which services count as routed to the gateway while Traefik's document keeps changing."""
 
+import asyncio
 import json
 import time
-from types import SimpleNamespace
 from urllib.parse import urlsplit
 
-from funker.gateway.adopted.directory import OUTDATED_ROUTES_TIMEOUT_S, Signer
-from funker.gateway.adopted.provider import Selection
-from funker.gateway.adopted.proxy_port import ProxyPort
+from funker.gateway.adopted.directory import OUTDATED_ROUTES_TIMEOUT_S, Directory, Signer
+from funker.gateway.adopted.provider_endpoint import ProviderEndpoint
+from funker.gateway.adopted.traefik_api import TraefikApi
 from funker.gateway.http.parser import Head
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream
+from funker.protocol.messages import Provided
+from funker.protocol.upstreams import CLEARED, PROVIDER_TIMEOUT_S, ReportedTraefik, Upstream
 from funker.router.core.adopted.providers import Providers
+from funker.router.core.adopted.verdicts import Verdicts
 
 TRAEFIK = Head("GET", headers=[(b"host", b"funker_gateway:8082")], client="10.0.1.2")
+WITHOUT_API = ReportedTraefik(addresses=[TRAEFIK.client], is_trusted=True, api_port=0)
 
 
 class Controller:
-    """A gateway's proxy port, whose reports go straight to the router's state."""
+    """A gateway's endpoint for Traefik, whose reports go straight to the router's state."""
 
     def __init__(self):
         self.now = 0.0
+        self.verdicts = Verdicts()
         self._providers = Providers()
-        self._port = ProxyPort(SimpleNamespace(router=self), None, Signer(b"secret"))
+        signer = Signer(b"secret")
+        self._directory = Directory({}, signer)
+        self._endpoint = ProviderEndpoint(self, signer, TraefikApi(signer), lambda: self._directory)
 
     def report(self, message):
-        self._providers.on_report(message, self.now)
+        receiver = self._providers if isinstance(message, Provided) else self.verdicts
+        receiver.on_report(message, self.now)
+
+    def fetch(self, head):
+        return asyncio.run(self._endpoint.document_response(head))
 
     def set_rules(self, **rules):
         """Replace all services. Returns the health check that comes with the new document."""
-        self._port._update({name: upstream(rule) for name, rule in rules.items()})
-        document = json.loads(self._port._document(Selection.read(TRAEFIK)).body)
+        upstreams = {name: upstream(rule) for name, rule in rules.items()}
+        self._directory = self._directory.followed_by(upstreams, time.monotonic(), [WITHOUT_API])
+        document = json.loads(self.fetch(TRAEFIK).body)
         balancer = document["http"]["services"]["funker-gateway"]["loadBalancer"]
         return TRAEFIK._replace(query=urlsplit(balancer["healthCheck"]["path"]).query.encode())
 
     def expire_outdated_routes(self):
-        self._port.directory.expire_headers(time.monotonic() + OUTDATED_ROUTES_TIMEOUT_S)
+        self._directory.expire_headers(time.monotonic() + OUTDATED_ROUTES_TIMEOUT_S)
 
     def provided_after(self, health_check):
-        self._port._health_response(health_check)
+        asyncio.run(self._endpoint.on_health_check(health_check))
         return sorted(self._providers.provided(self.now))
 
 
@@ -79,3 +90,18 @@ def test_an_unknown_version_confirms_nothing():
     controller = Controller()
     controller.set_rules(web="a")
     assert controller.provided_after(TRAEFIK._replace(query=b"routes=unknown")) == []
+
+
+def test_a_service_is_cleared_only_once_traefik_has_loaded_its_copy():
+    controller = Controller()
+    health_check = controller.set_rules(web="a")
+    assert controller.verdicts.current(0) == {}
+    controller.provided_after(health_check)
+    assert controller.verdicts.current(0)["web"].kind == CLEARED
+
+
+def test_only_the_address_of_a_named_traefik_needs_no_token():
+    controller = Controller()
+    controller.set_rules(web="a")
+    statuses = [controller.fetch(TRAEFIK._replace(client=f"10.0.1.{n}")).status for n in (2, 3)]
+    assert statuses == [200, 401]

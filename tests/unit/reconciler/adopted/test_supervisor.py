@@ -6,14 +6,23 @@ import json
 
 import pytest
 
-from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.backends.models import (
+    AdoptedService,
+    AdoptedTask,
+    DeployedFunction,
+    Inspection,
+    InspectionRequest,
+    Rollback,
+)
+from funker.protocol.upstreams import CLEARED, ProbeResult, Verdict
 from funker.reconciler.adopted.drain import DEFAULT_DRAIN_TIMEOUT_S, tasks_to_stop
 from funker.reconciler.adopted.prometheus import MAX_AGE_S, Reading
 from funker.reconciler.adopted.supervisor import COMPANION_TIMEOUT_S
-from funker.reconciler.commands import LogMessage, SetReplicas
+from funker.reconciler.commands import ActOnAdopted, LogMessage, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.spec import ScalePolicy
 from funker.spec.adoption.labels import Metric
+from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.settings import Adoption, WebSettings
 from funker.spec.function import FunctionSettings
 
@@ -41,6 +50,18 @@ class Swarm:
         self.load = {name: {} for name in adoptions}
         self.template = "first"
         self.router = {"epoch": "one", "uptime_s": 600, "provided": dict.fromkeys(adoptions, 1)}
+        self.router["verdicts"] = dict.fromkeys(adoptions, Verdict(CLEARED))
+        #: Other fields of each service's `DeployedFunction`.
+        self.fields = {name: {} for name in adoptions}
+        #: The node of new tasks.
+        self.node = "node1"
+        #: The fields of each inspection's result. With None, inspections stay pending.
+        self.findings = {}
+        self.inspections = []
+        self.rollbacks = []
+        self.can_store = True
+        #: The results of probes that don't simply pass, by task ID.
+        self.probes = {}
         self.stuck = set()
         self.is_probe_passing = True
         self.query_value = None
@@ -61,14 +82,43 @@ class Swarm:
             )
             self.entries |= json.loads(self.planner.snapshot(self.now, self.now))["functions"]
             functions = {name: self._status(name) for name in self.adoptions}
-            commands += self.planner.on_status({**self.router, "functions": functions}, self.now)
+            status = {**self.router, "functions": functions, "probes": self._probes()}
+            commands += self.planner.on_status(status, self.now, self.now)
             for command in commands:
-                assert isinstance(command, SetReplicas | LogMessage), "only the count may change"
+                assert isinstance(command, SetReplicas | LogMessage | ActOnAdopted)
                 if isinstance(command, SetReplicas):
                     self.counts[command.name] = command.replicas
                     self.writes.append((command.name, command.replicas))
                     self.planner.on_scaled(command.name, command.replicas, self.now)
+                elif isinstance(command, ActOnAdopted):
+                    self._act(command.name, command.action)
         return self
+
+    def restart_reconciler(self):
+        self.planner = Planner()
+        return self
+
+    def _act(self, name, action):
+        match action:
+            case AdoptionRecord() if self.can_store:
+                self.state[name]["record"] = action
+            case AdoptionRecord():
+                self.planner.adopted.on_action_failed(name, "no quorum", self.now)
+            case InspectionRequest():
+                self.inspections.append(action)
+                is_done = self.findings is not None
+                result = Inspection(request=action, **self.findings) if is_done else None
+                self.state[name]["inspection"] = result
+            case Rollback():
+                self.rollbacks.append(name)
+
+    def _probes(self):
+        return {
+            task.id: self.probes.get(task.id, ProbeResult(task.state_since + 0.5, is_ready=True))
+            for tasks in self.tasks.values()
+            for task in tasks
+            if task.state == "running" and self.is_probe_passing
+        }
 
     def draining_tasks(self, name):
         return [
@@ -78,14 +128,19 @@ class Swarm:
     def _advance_tasks(self, name):
         tasks = [task for task in self.tasks[name] if task.is_wanted or name in self.stuck]
         surplus = tasks_to_stop(tasks, self.counts[name])
-        state = {} if name in self.stuck else {"state": "running"}
+        started = {} if name in self.stuck else {"state": "running", "state_since": self.now}
         tasks = [
-            dataclasses.replace(task, is_wanted=task.is_wanted and task.id not in surplus, **state)
+            dataclasses.replace(
+                task,
+                is_wanted=task.is_wanted and task.id not in surplus,
+                **(started if task.state == "starting" else {}),
+            )
             for task in tasks
         ]
         for slot in range(sum(task.is_wanted for task in tasks), self.counts[name]):
             id = f"t{next(self._ids)}"
-            fields = {"node": "node1", "address": "10.0.1.9", "state": "starting"}
+            fields = {"node": self.node, "node_id": self.node, "container_id": f"of {id}"}
+            fields |= {"address": "10.0.1.9", "state": "starting"}
             tasks.append(AdoptedTask(id=id, name=id, slot=slot + 1, **fields))
         self.tasks[name] = tasks
 
@@ -100,6 +155,7 @@ class Swarm:
             running=self._running(name),
             template=self.template,
             cores=4,
+            **self.fields[name],
             adopted=AdoptedService(
                 settings=adoption, tasks=tuple(self.tasks[name]), **self.state[name]
             ),
@@ -277,7 +333,7 @@ def test_a_missing_or_stale_value_never_scales_down(readings):
     swarm.run(10).query_value = None
     swarm.planner.adopted.readings = readings
     assert swarm.run(300).counts == {"worker": 4}
-    assert "its query has no value" in swarm.entries["worker"]["problem"]
+    assert "its query has no complete value" in swarm.entries["worker"]["problem"]
 
 
 @pytest.mark.parametrize(

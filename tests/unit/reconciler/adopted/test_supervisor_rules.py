@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
+from funker.protocol.upstreams import CLEARED, OBJECTED, PROVIDER_TIMEOUT_S, UNOBSERVED, Verdict
 from funker.reconciler.adopted.drain import tasks_to_stop
 from funker.reconciler.adopted.prometheus import Reading
 from funker.reconciler.adopted.supervisor import Supervisor
@@ -58,14 +58,16 @@ class Reconciler:
         self.supervisor.observe(named)
 
     def report(self, status=SERVING, now=100, **router):
-        router = {"uptime_s": 600, "provided": {"web": 0}} | router
-        return self.supervisor.on_status(RouterStatus(functions={"web": status}, **router), now)
+        router = {"uptime_s": 600, "provided": {"web": 0}, "verdicts": {"web": [CLEARED]}} | router
+        status = RouterStatus(functions={"web": status}, **router)
+        return self.supervisor.on_status(status, now, now)
 
     def floor(self, name="web"):
         return dict(self.supervisor.floors(100))[name].replicas
 
     def allows(self, replicas, now=100, *, is_fresh=True):
-        return bool(self.supervisor.filter([SetReplicas("web", replicas)], now, is_fresh=is_fresh))
+        command = SetReplicas("web", replicas)
+        return command in self.supervisor.filter([command], now, is_fresh=is_fresh)
 
     def announce(self):
         """Send a snapshot. Return the service's report in it."""
@@ -112,8 +114,48 @@ def test_a_service_keeps_its_replicas_while_requests_may_bypass_the_gateway(
     assert reconciler.floor() == floor
 
 
+@pytest.mark.parametrize(
+    ("has_slept", "replicas", "verdict", "floor"),
+    [
+        (False, 3, Verdict(CLEARED), 0),
+        (False, 3, None, 1),
+        (True, 3, None, 1),
+        (True, 0, None, 0),
+        (True, 0, Verdict(OBJECTED, "a login"), 1),
+        (True, 0, Verdict(UNOBSERVED, "no API"), 1),
+    ],
+)
+def test_a_service_falls_asleep_only_while_traefik_clears_it_and_wakes_on_a_refusal(
+    has_slept, replicas, verdict, floor
+):
+    reconciler = Reconciler(replicas, web=service(WEB, has_slept=has_slept))
+    problem = reconciler.problem_after(15, verdicts={"web": verdict} if verdict else {})
+    assert reconciler.floor() == floor
+    assert problem == (f"it stays awake: {verdict.problem}" if verdict and floor else "")
+
+
+@pytest.mark.parametrize(("setup", "floor"), [("", 0), ("Add --providers.http.endpoint", 1)])
+def test_a_silent_traefik_wakes_a_service_at_once_only_if_its_options_lack_the_gateway(
+    setup, floor
+):
+    reconciler = Reconciler(web=service(WEB, has_slept=True, traefik_setup=setup))
+    reconciler.report(uptime_s=10)
+    assert reconciler.floor() == 0
+    problem = reconciler.problem_after(15, provided={"web": 5}, uptime_s=10)
+    assert (reconciler.floor(), bool(problem)) == (floor, bool(floor))
+    assert problem.endswith(setup)
+
+
+@pytest.mark.parametrize(("value", "floor"), [(0, 3), (50, 5)])
+def test_a_partial_value_of_a_query_scales_up_but_never_down(value, floor):
+    reconciler = Reconciler(3, web=service(MEASURED))
+    reconciler.supervisor.readings = {"jobs": Reading(value, "the reply is partial", at=100)}
+    reconciler.report()
+    assert reconciler.floor() == floor
+
+
 def test_a_new_reconciler_wakes_no_service_before_it_has_heard_from_the_router():
-    reconciler = Reconciler(web=service(WEB))
+    reconciler = Reconciler(web=service(WEB, has_slept=True))
     assert (reconciler.floor(), reconciler.announce()["is_stale"]) == (0, False)
 
 
@@ -152,6 +194,7 @@ def test_traefik_gets_the_routes_of_a_service_once_it_has_worked_and_until_it_is
 
 def test_a_problem_is_reported_after_fifteen_seconds_even_if_its_details_change():
     reconciler = Reconciler(web=service(WEB))
+    reconciler.report(now=99)
     reports = [
         (100, "connect: refused"),
         (114.5, "status: 500"),
@@ -250,6 +293,18 @@ def test_a_drain_ends_at_its_first_deadline_even_if_more_tasks_join_it(timeout_s
         False,
         True,
     ]
+
+
+def test_a_scale_down_from_many_replicas_stops_at_twelve_first_so_that_some_keep_serving():
+    tasks = [AdoptedTask(id=f"t{n}", name="", slot=n, node=f"node{n % 3}") for n in range(15)]
+    reconciler = Reconciler(15, web=with_tasks(tasks=tasks))
+    reconciler.allows(1)
+    assert reconciler.draining() == ["t12", "t13", "t14"]
+    commands = reconciler.supervisor.filter([SetReplicas("web", 1)], 100, is_fresh=True)
+    assert commands == [SetReplicas("web", 12)]
+    reconciler.counts["web"] = 12
+    assert not reconciler.allows(1), "it has yet to see which tasks the swarm has stopped"
+    assert len(reconciler.draining()) == 3
 
 
 def test_a_task_without_a_container_needs_no_drain():

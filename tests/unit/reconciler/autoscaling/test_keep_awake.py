@@ -86,12 +86,7 @@ def sleeping_stack():
     swarm = AdoptedSwarm(web=dataclasses.replace(WEB, companions=("db",)), db=companion)
     assert swarm.run(60).counts == {"web": 0, "db": 0}
     swarm.writes.clear()
-    swarm.planner.on_status = _with_wall_clock(swarm.planner.on_status)
     return swarm
-
-
-def _with_wall_clock(on_status):
-    return lambda status, now: on_status(status, now, now)
 
 
 @pytest.mark.parametrize(

@@ -120,8 +120,27 @@ def test_a_cluster_scales_above_the_minimum_that_its_labels_state():
 @pytest.mark.parametrize(
     ("services", "reason"),
     [
-        ([web(mounts=(DataMount("/data"),))], "anonymous volume"),
-        ([web(mounts=(BIND, DataMount("/data")))], "anonymous volume"),
+        ([web(mounts=(DataMount("/data", "v{{.Task.ID}}"),))], "each task has a new volume"),
+        ([web(mounts=(BIND,), node_count=2)], "another node, where /srv is empty"),
+        ([web(mounts=(VOLUME._replace(is_read_only=True),), node_count=2)], "another node"),
+        (
+            [
+                web({"traefik.http.middlewares.secure.headers.framedeny": "true"}),
+                traefik(
+                    "--providers.swarm", "--entryPoints.web.http.middlewares=a@file,secure@swarm"
+                ),
+            ],
+            "an entry point of Traefik uses its middleware secure",
+        ),
+        (
+            [
+                web({"traefik.http.middlewares.secure.headers.framedeny": "true"}),
+                service("other", {"traefik.http.middlewares.all.chain.middlewares": "secure"}),
+                traefik("--providers.swarm", "--entrypoints.web.http.middlewares[0]=all@swarm"),
+            ],
+            "an entry point of Traefik uses its middleware secure",
+        ),
+        ([web({"traefik.swarm.lbswarm": "true"}, has_virtual_ip=False)], "needs a virtual IP"),
         ([web(QUERY, networks=("other",))], "none of its networks"),
         ([web(), service("cron", {"funker.needs": "db web"})], "lacks funker.enable"),
         ([web(), service("cron", {}, arguments=("http://web/",))], "funker.needs=web"),
@@ -134,7 +153,6 @@ def test_a_cluster_scales_above_the_minimum_that_its_labels_state():
         ),
         ([web(mounts=(VOLUME,), node_count=2)], "could wake on another node"),
         ([web(QUERY, published_ports=(80,))], "published port"),
-        ([web(image="postgres:17")], "database without a volume"),
         ([web({"funker.needs": "web"})], "needs itself"),
         ([web(), service("cron", {}, environment={"URL": "http://web/"})], "connects to it"),
         ([web(), service("cron", {"funker.needs": "web"})], "lacks funker.enable"),
@@ -151,7 +169,7 @@ def test_a_replica_stays_if_sleep_could_lose_data_or_callers(services, reason):
     [
         web({"funker.shared-volumes": "true"}, mounts=(VOLUME,), node_count=2),
         web(mounts=(VOLUME._replace(is_shared=True),), node_count=2),
-        web(mounts=(VOLUME._replace(is_read_only=True),), node_count=2),
+        web({"funker.disposable": "/data/"}, mounts=(VOLUME,), node_count=2),
         web(mounts=(BIND._replace(is_read_only=True),), node_count=2),
         web({"funker.shared-volumes": "true"}, mounts=(BIND,), node_count=2),
         web(mounts=(BIND,)),
@@ -250,15 +268,37 @@ def test_a_label_without_effect_gets_a_warning(label, warning):
     assert warning in str(finding)
 
 
-def test_a_bind_mount_that_may_differ_between_nodes_gets_a_warning_if_the_service_may_sleep():
-    (finding,) = adoption(web(mounts=(BIND,), node_count=2)).warnings
-    assert "it may wake on any node that has /srv" in str(finding)
-    for labels in ({**ROUTER, **ENABLED}, {**ROUTER, **ENABLED, "funker.scale.min": "1"}):
-        assert adoption(service("web", labels, mounts=(BIND,), node_count=2)).warnings == ()
+@pytest.mark.parametrize(("has_virtual_ip", "is_advised"), [(True, True), (False, False)])
+def test_lbswarm_is_advised_only_with_a_virtual_ip(has_virtual_ip, is_advised):
+    labels = {
+        "traefik.http.routers.web.rule": "Host(`shop.example.com`)",
+        "traefik.http.services.web.loadbalancer.server.url": "http://funker_gateway:8082",
+        "funker.port": "80",
+    }
+    result = adoption(service("web", labels | SLEEPS, has_virtual_ip=has_virtual_ip))
+    assert (result.may_sleep, "lbswarm" in obstacles(result)) == (False, is_advised)
+
+
+def test_a_copy_may_not_tie_with_an_adopted_service_that_the_gateway_cannot_reach():
+    def prioritized(name, priority, network):
+        labels = {
+            f"traefik.http.routers.{name}.rule": "Host(`shop.example.com`)",
+            f"traefik.http.routers.{name}.priority": priority,
+            f"traefik.http.services.{name}.loadbalancer.server.port": "80",
+        }
+        return service(name, labels | SLEEPS, networks=(network,))
+
+    site = prioritized("site", "1", "proxy")
+    assert adoption(site, prioritized("admin", "2", "proxy")).web.original.rivals == ["shop_admin"]
+    assert "could then take requests" in obstacles(
+        adoption(site, prioritized("admin", "2", "other"))
+    )
 
 
 def test_what_only_prevents_sleep_is_no_obstacle_for_a_service_with_a_minimum():
-    result = adoption(web({"funker.scale.min": "1"}, image="postgres:17"))
+    result = adoption(
+        web({"funker.scale.min": "1", "funker.scale.max": "20"}, mounts=(BIND,), node_count=2)
+    )
     assert (limits(result), result.obstacles) == ((1, 20), ())
 
 

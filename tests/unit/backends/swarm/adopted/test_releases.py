@@ -19,7 +19,7 @@ RUNNING = {
     "Slot": 1,
     "Spec": {},
     "DesiredState": "running",
-    "Status": {"State": "running"},
+    "Status": {"State": "running", "Timestamp": "2026-01-01T00:00:00Z"},
 }
 
 

@@ -69,7 +69,11 @@ def test_the_labels_give_the_port_hosts_network_health_path_and_stickiness():
         )
     )
     assert (result.port, result.hosts, result.network) == (80, ("wiki.test", "www.test"), "web")
-    assert (result.probe_path, result.is_sticky, result.leads_to_gateway) == ("/up", True, False)
+    assert (result.health_check.path, result.is_sticky, result.leads_to_gateway) == (
+        "/up",
+        True,
+        False,
+    )
     assert result.is_routed
     assert not result.obstacles + result.sleep_obstacles
 

@@ -1,0 +1,49 @@
+"""Describes the swarm's Traefik services to the gateway, and to the owners of services. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from funker.backends.proxy_setup import missing_options
+from funker.backends.swarm.adopted.reader import SwarmLayout
+from funker.backends.swarm.engine.objects import Task
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
+from funker.protocol.upstreams import ReportedTraefik
+from funker.spec.adoption.traefik.instances import Traefik
+
+
+def reported_traefik(
+    traefik: Traefik, tasks: Sequence[Task], layout: SwarmLayout, *, is_trusted: bool
+) -> ReportedTraefik:
+    addresses = (
+        str(address).partition("/")[0]
+        for task in tasks
+        if state_of(task) not in TERMINAL_STATES  # the swarm reuses the address of an ended task
+        for attachment in task.get("NetworksAttachments") or []
+        if attachment["Network"]["Spec"]["Name"] in traefik.networks
+        for address in attachment.get("Addresses") or []
+    )
+    may_have_api = not traefik.options or (traefik.has_api and traefik.has_api_entry_point)
+    return ReportedTraefik(
+        name=traefik.name,
+        addresses=sorted(addresses),
+        subnets=sorted(layout.subnets(traefik.networks)),
+        is_trusted=is_trusted,
+        required_labels=list(traefik.required_labels),
+        label_provider=traefik.label_provider,
+        has_only_labels=traefik.has_only_labels,
+        api_port=traefik.api_port if may_have_api else 0,
+        is_api_port_published=traefik.api_port in traefik.published_ports,
+    )
+
+
+def missing_setup(traefiks: Sequence[Traefik], networks: Collection[str]) -> str:
+    """Return what to do if no Traefik on these networks has the gateway in its options."""
+    nearby = [traefik for traefik in traefiks if not {*traefik.networks}.isdisjoint(networks)]
+    if not nearby or any(traefik.polls_gateway or not traefik.options for traefik in nearby):
+        return ""
+    traefik = nearby[0]
+    return (
+        f"Run `funker up --traefik {traefik.name}`, and keep these lines in its stack file: "
+        f"{' '.join(missing_options(traefik))}"
+    )

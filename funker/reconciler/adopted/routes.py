@@ -1,0 +1,94 @@
+"""Follows whether a service's requests come through the gateway, and could wake it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from funker.backends.models import AdoptedService
+from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.protocol.upstreams import CLEARED, PROVIDER_TIMEOUT_S, Verdict
+from funker.reconciler.autoscaling.recommender import Floor
+
+#: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
+FAILOVER_AFTER_S = 4.0
+
+_DEFAULT_SETUP = (
+    "Run `funker up --traefik SERVICE`, or give Traefik a valid token, and see Traefik's log"
+)
+
+
+@dataclass(slots=True)
+class Routes:
+    #: Whether it has worked through the gateway. Until then, Traefik doesn't get its routes.
+    is_verified: bool
+    #: The last verdict that has counted.
+    verdict: Verdict
+    #: Whether gateways still report that one. Otherwise, it may be about to change.
+    is_verdict_current: bool = False
+    #: Seconds since the Traefik with its routes has reached a gateway. None if none has them.
+    silence_s: float | None = None
+    #: Whether the router is too new to know what Traefik has loaded.
+    is_router_new: bool = True
+
+    @classmethod
+    def of(cls, service: AdoptedService) -> Routes:
+        """Return the state of a service that this reconciler sees for the first time."""
+        return cls(service.has_slept, Verdict(CLEARED if service.has_slept else ""))
+
+    def on_status(self, name: str, router: RouterStatus) -> None:
+        status = router.functions.get(name, FunctionStatus())
+        self.is_verified = self.is_verified or bool(status.free or status.busy)
+        self.is_router_new = router.uptime_s < PROVIDER_TIMEOUT_S
+        self.silence_s = router.provided.get(name)
+        verdict = (router.verdicts or {}).get(name)
+        self.is_verdict_current = verdict is not None
+        if verdict is not None:
+            self.verdict = Verdict(*verdict)
+
+    def lead_to_gateway(self, service: AdoptedService) -> bool:
+        if (web := service.settings.web) is None:
+            return True  # its policy already allows for that
+        if web.routes is None:
+            return self.is_verified
+        # If Traefik's options have lost the gateway, its silence is no passing failure.
+        is_gone = bool(service.traefik_setup) and self.has_failed_over
+        return self.is_verified and self.silence_s is not None and not is_gone
+
+    @property
+    def has_failed_over(self) -> bool:
+        """Whether Traefik may be sending requests straight to the tasks."""
+        return (self.silence_s or 0.0) > FAILOVER_AFTER_S
+
+    def floors(self, service: AdoptedService, current: int) -> Iterator[Floor]:
+        settings = service.settings
+        if not self.lead_to_gateway(service):
+            replicas = min(current, 1) if settings.metric else current
+            reason = "its requests may bypass the gateway"
+            yield Floor(replicas if self._may_be_unknown(service) else max(replicas, 1), reason)
+        elif self.has_failed_over:
+            yield Floor(current, "Traefik doesn't reach the gateway")
+        if settings.web is None or settings.web.routes is None:
+            return
+        if self.verdict.kind != CLEARED:
+            yield Floor(1, "Traefik's routes aren't known to be safe without a task")
+        elif not self.is_verdict_current:
+            yield Floor(min(current, 1), "Traefik's routes are being checked")
+
+    def problems(self, service: AdoptedService) -> Iterator[str]:
+        if service.is_withdrawn or not self.is_verified:
+            return
+        is_routed = self.lead_to_gateway(service)
+        is_refused = self.is_verdict_current and self.verdict.kind != CLEARED
+        if is_refused and not service.traefik_setup:
+            if service.settings.may_sleep or not is_routed:
+                yield f"it stays awake: {self.verdict.problem}"
+        elif not is_routed:
+            yield (
+                "Traefik hasn't loaded its routes from the gateway: it stays awake, and outdated "
+                f"routes get 404. {service.traefik_setup or _DEFAULT_SETUP}"
+            )
+
+    def _may_be_unknown(self, service: AdoptedService) -> bool:
+        """Whether Traefik may have its routes, although the router hasn't seen that."""
+        return self.is_router_new and not (service.traefik_setup and self.silence_s is not None)

@@ -1,0 +1,145 @@
+"""Keeps a service from losing its data by sleeping, or by waking on another node. Pure.
+
+Invariants:
+
+- Running containers are removed only after an inspection that has found no data, and that began
+  after the service's last request.
+- A service with local data falls asleep only once its record names the node.
+- From then until it runs there again, Funker starts it only if no other node could get it. If
+  somebody else starts it, and it lands on another node, it gets no requests and is stopped again.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from funker.backends.models import AdoptedService, InspectedContainer, Inspection, InspectionRequest
+from funker.spec.adoption.data_node import data_node
+from funker.spec.adoption.labels import DISPOSABLE
+from funker.spec.adoption.record import AdoptionRecord
+
+#: After a failed inspection, the service stays awake for this many seconds before the next.
+RETRY_DELAY_S = 60.0
+
+
+@dataclass(slots=True)
+class ContainerData:
+    """The inspections of one service. Times are seconds on a monotonic clock."""
+
+    _request: InspectionRequest | None = None
+    _is_request_sent: bool = False
+    #: The last inspection, if it has found data or has failed, and its containers still run.
+    _refusal: Inspection | None = None
+    _retry_at: float = math.inf
+
+    def observe(self, service: AdoptedService, now: float) -> None:
+        result = service.inspection
+        if result is not None and result.request == self._request:
+            self._refusal = result if result.volumes or result.files or result.error else None
+            if self._refusal is not None:
+                self._request = None
+                has_data = result.volumes or result.files
+                self._retry_at = math.inf if has_data else now + RETRY_DELAY_S
+        if self._refusal is not None:
+            refused = self._refusal.request
+            running = {task.container_id for task in service.tasks if task.is_wanted}
+            is_gone = running.isdisjoint(container.id for container in refused.containers)
+            if is_gone or refused.disposable_paths != service.settings.disposable_paths:
+                self._refusal = None
+
+    def keeps_awake(self, now: float) -> bool:
+        return self._refusal is not None and now < self._retry_at
+
+    def may_remove(
+        self,
+        service: AdoptedService,
+        containers: Sequence[InspectedContainer],
+        used_at: float,
+        now: float,
+    ) -> bool:
+        """Return whether the containers are known to have no data. May request an inspection."""
+        disposable_paths = service.settings.disposable_paths
+        if not containers or "/" in disposable_paths:
+            return True
+        if self.keeps_awake(now):
+            return False
+        request = self._request
+        if (
+            request is not None
+            and request.requested_at > used_at
+            and request.disposable_paths == disposable_paths
+            and {each.id for each in containers} <= {each.id for each in request.containers}
+        ):
+            return service.inspection is not None and service.inspection.request == request
+        self._request = InspectionRequest(
+            containers=tuple(containers), disposable_paths=disposable_paths, requested_at=now
+        )
+        self._is_request_sent = False
+        return False
+
+    def take_request(self) -> InspectionRequest | None:
+        """Return the inspection to start, once."""
+        was_sent = self._is_request_sent
+        self._is_request_sent = True
+        return None if was_sent else self._request
+
+    def cancel(self) -> None:
+        """Record that the service is in use, so that it needs a new inspection before it sleeps."""
+        self._request = None
+
+    @property
+    def problem(self) -> str:
+        if (refusal := self._refusal) is None:
+            return ""
+        if refusal.volumes:
+            return (
+                f"it stays awake: sleep would delete its anonymous volume at "
+                f"{', '.join(refusal.volumes)}. Copy the data to a named volume and mount that "
+                f"there, or add the label {DISPOSABLE}={','.join(refusal.volumes)}"
+            )
+        if refusal.files:
+            return (
+                f"it stays awake: sleep would delete {', '.join(refusal.files)}, which it has "
+                "written outside of a volume. Copy the data to a named volume and mount that, or "
+                f"list paths without data in the label {DISPOSABLE}"
+            )
+        return (
+            f"it stays awake: Funker can't check its container for data ({refusal.error}). If it "
+            f"has none outside of named volumes, add the label {DISPOSABLE}=/"
+        )
+
+
+def with_data_node(
+    record: AdoptionRecord, service: AdoptedService, *, has_replicas: bool, keeps_replicas: bool
+) -> AdoptionRecord:
+    """Return the record with the node that the service must return to, or with none."""
+    without_node = record._replace(node_id="", node_name="")
+    if not service.settings.has_local_data:
+        return without_node
+    is_awake = has_replicas and keeps_replicas
+    if not record.node_id:
+        matches = [node for node in service.nodes if node.is_match]
+        if is_awake or len(matches) != 1:
+            return record
+        return record._replace(node_id=matches[0].id, node_name=matches[0].name)
+    own = data_node(record, service.nodes)
+    placed = [task for task in service.tasks if task.is_wanted and task.node_id]
+    # Its owner has started it, and has either excluded that node or taken over the count.
+    is_owners_choice = own is None or not own.is_match or service.settings.is_pinned
+    if has_replicas and placed and is_owners_choice:
+        return without_node
+    is_back = own is not None and any(task.is_running and task.node_id == own.id for task in placed)
+    return without_node if is_awake and is_back else record
+
+
+def misplaced_tasks(record: AdoptionRecord, service: AdoptedService) -> frozenset[str]:
+    """Return the IDs of the tasks that have started without their data since the service slept."""
+    own = data_node(record, service.nodes) if record.node_id else None
+    if own is None or not own.is_match:
+        return frozenset()
+    placed = [task for task in service.tasks if task.is_wanted and task.node_id]
+    if any(task.node_id == own.id for task in placed):
+        return frozenset()
+    return frozenset(task.id for task in placed)

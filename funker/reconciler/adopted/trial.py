@@ -1,0 +1,78 @@
+"""Decides when a service's new version has served, or is rolled back. Pure.
+
+Swarm watches an update only if it replaces tasks, so it never does for a sleeping service. And each
+write of a replica count replaces the spec to which a rollback returns. So a new version is *on
+trial* until one of its tasks works, and meanwhile has at least one replica and keeps its count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.spec.adoption.record import AdoptionRecord
+
+#: A companion without a health check may refuse connections for this long after it runs.
+COMPANION_START_S = 10.0
+
+
+def with_known_version(function: DeployedFunction, service: AdoptedService) -> AdoptionRecord:
+    """Return the stored record. If it has no version, the one that has slept counts as served."""
+    record = service.record
+    if record.served_template or not service.has_slept:
+        return record
+    if function.wanted and service.version.previous_template != function.template:
+        return record._replace(served_template=service.version.previous_template)
+    return record._replace(served_template=function.template, served_image=function.image)
+
+
+def is_on_trial(function: DeployedFunction, record: AdoptionRecord) -> bool:
+    return record.served_template != function.template
+
+
+def has_served(
+    function: DeployedFunction,
+    service: AdoptedService,
+    record: AdoptionRecord,
+    ready: Sequence[AdoptedTask],
+    unix: float,
+) -> bool:
+    """Whether the current version has shown that it works. `ready` are its tasks that are."""
+    version = service.version
+    # After a change of networks or constraints, old tasks look current until Swarm replaces them.
+    is_recent = record.served_template and unix < function.updated + version.monitor_s
+    if function.updating or is_recent:
+        return False
+    if service.has_finished:
+        return True
+    return any(task.is_current and unix >= task.state_since + version.monitor_s for task in ready)
+
+
+def rollback_reason(
+    function: DeployedFunction,
+    service: AdoptedService,
+    record: AdoptionRecord,
+    companions: Sequence[AdoptedService],
+) -> str:
+    """Return why to do the rollback that Swarm would have done for an awake service, or ""."""
+    version = service.version
+    can_restore = version.rolls_back and version.previous_template == record.served_template != ""
+    if not (can_restore and version.crash and function.wanted) or service.is_locked:
+        return ""
+    if service.has_finished:
+        return ""
+    # A deploy starts sleeping companions at the same time. A crash for lack of them proves nothing.
+    for companion in companions:
+        starts = [task.state_since for task in companion.tasks if task.is_running]
+        is_up = starts and version.crash.created_at >= min(starts) + COMPANION_START_S
+        if not (is_up or companion.has_finished):
+            return ""
+    return f"A new version was rolled back, because its task has ended: {version.crash.error}"
+
+
+def trial_problem(record: AdoptionRecord) -> str:
+    """Describe a version on trial."""
+    if not record.served_template:
+        return "it hasn't served yet"
+    image = f". The last one that did has the image {record.served_image}"
+    return f"its new version hasn't served{image if record.served_image else ''}"

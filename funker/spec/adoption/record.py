@@ -1,0 +1,38 @@
+"""What Funker stores about an adopted service, because the swarm forgets it during sleep. Pure.
+
+A scale-down deletes the tasks, and each write replaces the previous spec. The stored form is a JSON
+object with the fields of `AdoptionRecord`, and `format`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from typing import NamedTuple
+
+FORMAT = 1
+
+
+class AdoptionRecord(NamedTuple):
+    #: The node with its local data, from the time that it falls asleep until it runs there again.
+    node_id: str = ""
+    node_name: str = ""
+    #: The hash and the image of the last task template that has served.
+    served_template: str = ""
+    served_image: str = ""
+    #: Why its last start has failed. Empty if it hasn't.
+    start_failure: str = ""
+    #: Why Funker has rolled back a newer version. Empty if it hasn't since that one served.
+    rolled_back: str = ""
+
+    def to_bytes(self) -> bytes:
+        return json.dumps({"format": FORMAT, **self._asdict()}).encode()
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> AdoptionRecord:
+        """Return the known fields. Of a damaged or a later format, nothing counts as known."""
+        with contextlib.suppress(ValueError, TypeError, KeyError):
+            fields = json.loads(content)
+            if fields["format"] <= FORMAT:
+                return cls(**{name: str(fields[name]) for name in cls._fields if name in fields})
+        return cls()

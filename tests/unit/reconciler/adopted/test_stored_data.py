@@ -1,0 +1,221 @@
+"""Neither sleeping nor waking loses a service's data."""
+
+from dataclasses import replace
+
+import pytest
+
+from funker.protocol.upstreams import UNREACHABLE, ProbeResult
+from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
+from funker.spec import ScalePolicy
+from funker.spec.adoption.data_node import Candidate, wake_obstacle
+from funker.spec.adoption.record import AdoptionRecord
+from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, Swarm
+
+NOTES = replace(WEB, has_data=True, has_local_data=True)
+NODE1, NODE2 = (Candidate(name, name, is_match=True) for name in ("node1", "node2"))
+EXCLUDED1, EXCLUDED2 = (node._replace(is_match=False) for node in (NODE1, NODE2))
+ON_NODE1 = AdoptionRecord(node_id="node1", node_name="node1")
+
+
+@pytest.mark.parametrize(
+    ("findings", "text"),
+    [
+        ({"volumes": ("/data",)}, "anonymous volume at /data"),
+        ({"files": ("/app/db.sqlite",)}, "would delete /app/db.sqlite"),
+        ({"error": "no image"}, "can't check its container for data (no image)"),
+    ],
+)
+@pytest.mark.parametrize("adoption", [WEB, COMPANION])
+def test_data_or_a_failed_inspection_keeps_a_service_awake_and_is_named(adoption, findings, text):
+    swarm = Swarm(web=adoption)
+    swarm.findings = findings
+    assert swarm.run(RETRY_DELAY_S).writes == []
+    assert text in swarm.entries["web"]["problem"]
+    assert len(swarm.inspections) == 1
+    swarm.findings = {}
+    assert swarm.run(100).counts["web"] == (0 if "error" in findings else 1)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda swarm: swarm.tasks["web"].clear(),
+        lambda swarm: swarm.adoptions.update(web=replace(WEB, disposable_paths=("/app",))),
+    ],
+)
+def test_a_refusal_ends_with_its_task_or_with_a_new_list_of_disposable_paths(change):
+    swarm = Swarm(web=WEB)
+    swarm.findings = {"files": ("/app/db.sqlite",)}
+    swarm.run(30).findings = {}
+    change(swarm)
+    assert swarm.run(30).counts == {"web": 0}
+
+
+@pytest.mark.parametrize(("paths", "writes"), [((), []), (("/",), [("web", 0)])])
+def test_a_pending_inspection_holds_sleep_back_unless_everything_is_disposable(paths, writes):
+    swarm = Swarm(web=replace(WEB, disposable_paths=paths))
+    swarm.findings = None
+    assert swarm.run(100).writes == writes
+
+
+def test_a_request_during_an_inspection_voids_it_even_if_the_idle_time_has_passed_again():
+    swarm = Swarm(web=WEB)
+    swarm.findings = None
+    swarm.run(40).load["web"] = {"last_call_s": 6}
+    swarm.findings = {"files": ("/app/db.sqlite",)}
+    assert swarm.run(5).writes == []
+    assert len(swarm.inspections) == 2
+
+
+def test_files_count_from_the_time_that_the_probe_first_passed_even_after_a_new_router():
+    swarm = Swarm(web=WEB).run(3)
+    (task,) = swarm.tasks["web"]
+    swarm.probes[task.id] = ProbeResult(swarm.now + 1, is_ready=True)
+    (container,) = swarm.run(30).inspections[0].containers
+    assert task.state_since < container.ready_at < task.state_since + 0.5
+
+
+@pytest.mark.parametrize(("age_s", "start_s"), [(10, 2), (86_400, 60)])
+def test_the_start_of_a_task_that_was_already_running_is_taken_to_be_short(age_s, start_s):
+    swarm = Swarm(web=WEB).run(2)
+    task = replace(swarm.tasks["web"][0], state_since=swarm.now - age_s)
+    swarm.tasks["web"] = [task]
+    swarm.probes[task.id] = ProbeResult(swarm.now, is_ready=True)
+    (container,) = swarm.restart_reconciler().run(30).inspections[0].containers
+    assert container.ready_at == pytest.approx(task.state_since + start_s, abs=0.1)
+
+
+def asleep_on_node1(**others):
+    swarm = Swarm(**(others or {"web": NOTES}))
+    for state in swarm.state.values():
+        state["nodes"] = (NODE1, EXCLUDED2)
+    swarm.run(60).writes.clear()
+    assert not any(swarm.counts.values())
+    for state in swarm.state.values():
+        state["has_slept"] = True
+    return swarm
+
+
+def test_a_service_with_local_data_sleeps_only_once_its_node_is_stored():
+    swarm = Swarm(web=NOTES)
+    swarm.state["web"]["nodes"] = (NODE1,)
+    swarm.can_store = False
+    assert swarm.run(60).writes == []
+    assert "no quorum" in swarm.entries["web"]["problem"]
+    swarm.can_store = True
+    assert swarm.run(10).counts == {"web": 0}
+    assert swarm.state["web"]["record"].node_id == "node1"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    "reason",
+    [
+        lambda swarm: swarm.load.update(web={"queued": 1}),
+        lambda swarm: swarm.state["web"].update(must_wake=True),
+        lambda swarm: swarm.adoptions.update(web=replace(NOTES, scale=ScalePolicy(min=1))),
+        lambda swarm: swarm.router.update(provided={}),
+        lambda swarm: setattr(swarm, "template", "second"),
+    ],
+    ids=["a request", "no labels", "a minimum", "no routes", "a new version"],
+)
+def test_nothing_wakes_a_service_while_another_node_could_get_it(reason, restarts):
+    swarm = asleep_on_node1()
+    swarm.state["web"]["nodes"] = (NODE1, NODE2)
+    reason(swarm)
+    if restarts:
+        swarm.restart_reconciler()
+    assert swarm.run(60).writes == []
+    assert "--constraint-add node.hostname==node1 web" in swarm.entries["web"]["cannot_wake"]
+    assert swarm.entries["web"]["upstream"]["settings"]["is_held"]
+    assert not swarm.planner.adopted.is_urgent
+    swarm.state["web"]["nodes"] = (NODE1, EXCLUDED2)
+    assert swarm.run(3).writes == [("web", 1)]
+
+
+def test_a_service_whose_companion_could_start_without_its_data_stays_asleep_too():
+    db = replace(COMPANION, has_local_data=True)
+    swarm = asleep_on_node1(web=replace(WEB, companions=("db",)), db=db)
+    swarm.state["db"]["nodes"] = (NODE1, NODE2)
+    swarm.load["web"] = {"queued": 1}
+    assert swarm.run(400).writes == []
+    assert "it needs db" in swarm.entries["web"]["cannot_wake"]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "lands_on", "is_pinned", "count"),
+    [
+        ((NODE1, NODE2), "node2", False, 0),
+        ((NODE1, NODE2), "node1", False, 1),
+        ((NODE1, NODE2), "node2", True, 1),
+        ((EXCLUDED1, NODE2), "node2", False, 1),
+    ],
+)
+def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_meant_that(
+    nodes, lands_on, is_pinned, count
+):
+    swarm = asleep_on_node1()
+    swarm.adoptions["web"] = replace(NOTES, scale=ScalePolicy(min=1), is_pinned=is_pinned)
+    swarm.fields["web"]["pinned"] = is_pinned
+    swarm.state["web"]["nodes"] = nodes
+    swarm.counts["web"] = 1
+    swarm.node = lands_on
+    assert swarm.run(1).draining_tasks("web") == ([] if count else ["t1"])
+    assert swarm.run(30).counts == {"web": count}
+    assert swarm.state["web"]["record"].node_id == ("" if count else "node1")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "node_id"), [((NODE1, EXCLUDED2), "node1"), ((NODE1, NODE2), "")]
+)
+def test_a_service_that_is_asleep_without_a_record_gets_the_only_eligible_node(nodes, node_id):
+    swarm = Swarm(web=NOTES)
+    swarm.counts["web"] = 0
+    swarm.state["web"] |= {"nodes": nodes, "has_slept": True}
+    assert swarm.run(20).writes == []
+    assert swarm.state["web"]["record"].node_id == node_id
+    assert bool(swarm.entries["web"]["cannot_wake"]) == (not node_id)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "text"),
+    [
+        ([NODE1, EXCLUDED2], None),
+        ([EXCLUDED1, EXCLUDED2], None),
+        ([NODE1._replace(id="rejoined")], None),
+        ([NODE1, NODE2], "node.hostname==node1"),
+        ([NODE1, NODE2._replace(name="node1")], "node.id==node1"),
+        ([EXCLUDED1, NODE2._replace(name="node1")], "doesn't satisfy its constraints"),
+        ([NODE2], "has left the swarm"),
+    ],
+)
+def test_only_the_recorded_node_may_be_able_to_get_the_service(nodes, text):
+    obstacle = wake_obstacle("web", ON_NODE1, nodes)
+    assert obstacle is None if text is None else text in str(obstacle)
+
+
+def test_a_record_names_its_format_and_survives_unknown_fields_and_damage():
+    assert ON_NODE1.to_bytes().startswith(b'{"format": 1, ')
+    assert AdoptionRecord.from_bytes(ON_NODE1.to_bytes()[:-1] + b', "later": 1}') == ON_NODE1
+    unreadable = (b"", b"1", b"[]", b'{"format": 2, "node_id": "node1"}')
+    assert {AdoptionRecord.from_bytes(each) for each in unreadable} == {AdoptionRecord()}
+
+
+@pytest.mark.parametrize(
+    ("problem", "router", "writes"),
+    [
+        (f"{UNREACHABLE} 80", {}, [("web", 0), ("web", 1)] * 3),
+        (f"{UNREACHABLE} 80", {"provided": {"web": 5}}, []),
+        ("nothing listens on its port 80", {}, []),
+    ],
+)
+def test_a_task_that_only_the_gateway_would_use_is_replaced_if_it_has_no_network(
+    problem, router, writes
+):
+    swarm = Swarm(web=WEB).run(30)
+    swarm.probes = {f"t{number}": ProbeResult(problem=problem) for number in range(1, 9)}
+    swarm.load["web"] = {"queued": 1}
+    swarm.run(2).writes.clear()
+    swarm.router |= router
+    assert swarm.run(25).writes == []
+    assert swarm.run(300).writes == writes
