@@ -25,8 +25,7 @@ class TraefikOption:
         self._backend = backend
         self._given = split_names(variables.get(_TRAEFIK, ""))
         self._given_networks = variables.get(_PROXY_NETWORK, "").split()
-        # The local backend refuses the option by itself.
-        self.setups = self._plan() if backend.name == "swarm" else []
+        self.setups = self._plan()
 
     @property
     def variables(self) -> dict[str, str]:

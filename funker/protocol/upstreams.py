@@ -19,6 +19,9 @@ PROVIDER_TIMEOUT_S = 60.0
 #: How long a task must have run before Traefik knows it. Its swarm provider polls every 15 s.
 TRAEFIK_DISCOVERY_S = 20.0
 
+#: Traefik's provider for swarm services in version 2, and in version 3.
+DOCKER_PROVIDER = "docker"
+SWARM_PROVIDER = "swarm"
 #: How the problem of a task begins if its address doesn't respond at all.
 UNREACHABLE = "the gateway can't reach its port"
 
@@ -97,7 +100,7 @@ class ReportedTraefik(NamedTuple):
     #: `KEY=VALUE` for each label that it requires of a service.
     required_labels: Sequence[str] = ()
     #: The provider that reads the labels of services, as in `NAME@swarm`.
-    label_provider: str = "swarm"
+    label_provider: str = SWARM_PROVIDER
     #: Whether its options show that all of its routes are in labels.
     has_only_labels: bool = False
     #: The port at which it may serve its API. 0 if its options show that it serves none.

@@ -155,7 +155,7 @@ def test_only_the_session_refers_to_a_specific_backend() -> None:
             references_by_file[name] = references
     # These name no backend, but a provider of Traefik and a volume driver of Docker.
     assert references_by_file == {
-        "spec/adoption/traefik/service_labels.py": ["swarm"],
+        "protocol/upstreams.py": ["swarm"],
         "spec/attachments.py": ["local"],
     }
 

@@ -11,13 +11,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
+from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER
 from funker.spec.adoption.images import image_name, image_version
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.traefik.label_tree import BOOLEANS
 from funker.spec.adoption.traefik.schema import Version
 from funker.spec.adoption.traefik.service_labels import (
-    DOCKER_PROVIDER,
-    SWARM_PROVIDER,
     names_gateway,
 )
 from funker.spec.parse.values import is_port

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.traefik.index import LabelIndex
 from funker.spec.adoption.traefik.label_tree import BOOLEANS
 from funker.spec.adoption.traefik.service_labels import (
-    DOCKER_PROVIDER,
     GATEWAY_URL,
-    SWARM_PROVIDER,
     LoadBalancer,
     ServiceLabels,
     names_gateway,

@@ -14,10 +14,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from funker.protocol.upstreams import Original
+from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER, Original
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.traefik.rules import parse_rule
-from funker.spec.adoption.traefik.service_labels import DOCKER_PROVIDER, SWARM_PROVIDER
 
 #: The provider of Funker's own document.
 _HTTP_PROVIDER = "http"

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import cached_property
 
 from funker.protocol.defaults import PROXY_PORT
-from funker.protocol.upstreams import HealthCheck
+from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER, HealthCheck
 from funker.spec.adoption.labels import is_enabled
 from funker.spec.adoption.traefik.decoding import parse_duration, parse_integer
 from funker.spec.adoption.traefik.label_tree import BOOLEANS, LabelNode, parse_labels
@@ -18,9 +18,6 @@ from funker.spec.adoption.traefik.rules import Rule, parse_rule
 from funker.spec.parse.values import is_port
 
 GATEWAY_URL = f"http://funker_gateway:{PROXY_PORT}"
-#: The provider for swarm services in Traefik 2, and in Traefik 3. Each has labels of its own.
-DOCKER_PROVIDER = "docker"
-SWARM_PROVIDER = "swarm"
 
 #: Whether a URL starts with one of the gateway's names, whatever the port.
 names_gateway = re.compile(r"https?://(tasks\.)?funker[-_]gateway\b").match

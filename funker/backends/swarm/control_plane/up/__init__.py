@@ -6,6 +6,7 @@ apply        carries out a plan
 checks       tests ports, notification URLs and the backups' destination before a service changes
 node_agents  checks that each available node runs the anchor and the registry's proxy
 proxy_update adds the options of `--traefik` to that service, and restores it on failure
+proxy_files  reads the files of that service's file provider
 kept_image   keeps `--image` from one `up` to the next
 engine_bugs  warns of nodes whose engine can leave a task without its network. Pure
 """
