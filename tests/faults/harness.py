@@ -195,8 +195,7 @@ class Harness(ABC):
         """Kill all running processes of these modules. Return their number."""
         running = self.processes()
         victims = [process for module in modules for process in processes.running(running, module)]
-        for process in victims:
-            processes.kill(process)
+        processes.kill(*victims)
         return len(victims)
 
     def _pick_process(self, find: Find, pick: float) -> Process:

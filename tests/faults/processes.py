@@ -70,22 +70,27 @@ def running(processes: dict[int, Process], module: str) -> list[Process]:
     return sorted(process for process in processes.values() if module in process.words)
 
 
-def kill(process: Process) -> bool:
-    """Send SIGKILL and wait for the end. Return whether the process was still there."""
+def kill(*victims: Process) -> bool:
+    """Send SIGKILL and wait for the end of all. Return whether all were still there."""
+    with contextlib.ExitStack() as cleanup:
+        # First, because the end of one may begin that of another, whose sockets close only later.
+        handles = [handle for process in victims if (handle := _open(process, cleanup)) is not None]
+        for handle in handles:
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(handle, signal.SIGKILL)
+        ended = [handle for handle in handles if select.select([handle], [], [], EXIT_TIMEOUT_S)[0]]
+        return len(ended) == len(victims)
+
+
+def _open(process: Process, cleanup: contextlib.ExitStack) -> int | None:
+    """Return a handle that always means this process. None if the process is gone."""
     try:
         handle = os.pidfd_open(process.pid)
-    except ProcessLookupError:
-        return False
-    try:
-        # The handle always means the same process, but the ID may already belong to a new process.
-        if _read_process(process.pid) != process:
-            return False
-        signal.pidfd_send_signal(handle, signal.SIGKILL)
-        return bool(select.select([handle], [], [], EXIT_TIMEOUT_S)[0])
-    except (OSError, ProcessLookupError):
-        return False
-    finally:
-        os.close(handle)
+        cleanup.callback(os.close, handle)
+        # The ID may already belong to a new process.
+        return handle if _read_process(process.pid) == process else None
+    except OSError:
+        return None
 
 
 def _read_process(pid: int) -> Process:

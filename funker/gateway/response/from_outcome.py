@@ -177,7 +177,7 @@ def _asleep_response(request: Request) -> Response:
     status = request.function.status
     headers = [(b"cache-control", b"no-store")]
     has_failed = status.failing or (status.problem and not status.warned)
-    if status.cannot_wake or status.sleeps is False or has_failed:
+    if status.cannot_wake or has_failed:
         # The reason is omitted because it may quote the app's output.
         return text_response(503, f"{name} can't start", headers)
     return text_response(200, f"{name} is asleep", headers)
