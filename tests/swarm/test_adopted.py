@@ -843,7 +843,8 @@ def holds(web):
 def test_listed_requests_neither_keep_a_service_awake_nor_wake_it(swarm):
     with web_app(swarm, "blog", SLEEPS | NO_WAKE) as web:
         web.wait_until_proxied()
-        with web.load(0.2):
+        with web.load(0.2) as load:
+            load.wait_for(bool, "a response")
             assert web.request(headers=CRAWLER).status == 200
         until(lambda: web.request(headers=CRAWLER).status == 503, "a refusal")
         with web.staying_asleep():
@@ -861,7 +862,8 @@ def test_a_listed_request_needs_the_login_whether_or_not_the_service_sleeps(swar
     with swarm.stack(stack, web=app(labels)) as (anonymous,):
         web = replace(anonymous, headers=LOGIN)
         web.wait_until_proxied()
-        with web.load(0.2):
+        with web.load(0.2) as load:
+            load.wait_for(bool, "a response")
             assert anonymous_status(web) == anonymous.request(headers=CRAWLER).status == 401
         with web.staying_asleep():
             assert anonymous_status(web) == anonymous.request(headers=CRAWLER).status == 401

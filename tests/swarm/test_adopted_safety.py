@@ -11,12 +11,15 @@ import json
 import os
 import subprocess
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from http.client import HTTPConnection
 
 import pytest
 
+from funker.gateway.http.connection import WRITE_TIMEOUT_S
 from funker.protocol.key_permissions import TRAEFIK as TRAEFIK_PERMISSION
 from tests.conda_forge import conda_program
 from tests.image_names import local_image
@@ -558,6 +561,19 @@ def test_a_ready_task_that_begins_to_fail_traefik_s_health_check_gets_no_request
             assert {web.request().app["task"] for _ in range(20)} == {healthy}
             swarm.container(sick).exec_run(["rm", "/tmp/sick"])
             load.wait_for(lambda report: report["task"] == sick, "its return")
+
+
+@concurrent
+def test_a_download_that_pauses_for_longer_than_the_public_port_allows_completes(swarm):
+    with deployed_site(swarm, "video", {"funker.scale.min": "1"}) as web:
+        web.wait_until_proxied()
+        (container,) = swarm.containers(web.name)
+        container.exec_run(["truncate", "--size=64M", "/tmp/film"])
+        with contextlib.closing(HTTPConnection(*web.proxy, timeout=30)) as connection:
+            connection.request("GET", "/file?/tmp/film", headers={"host": host_of(web.name)})
+            response = connection.getresponse()
+            time.sleep(WRITE_TIMEOUT_S + 20)
+            assert len(response.read()) == 64 * 2**20
 
 
 @concurrent

@@ -11,6 +11,7 @@ from funker.telemetry.function_conditions import check_unused, diagnose_function
 from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency, is_failing
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
+ASLEEP = {"wanted": 0, "running": 0, "scaling": {"min": 0}}
 
 
 def state(**fields) -> FunctionStatus:
@@ -36,6 +37,13 @@ def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
         ({"failing": "no module x\nmore"}, "Can't start: no module x", "bad"),
         ({"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
         ({"problem": "grace"}, "", ""),
+        (ASLEEP | {"cannot_wake": "no node"}, "Can't wake: no node", "bad"),
+        ({"cannot_wake": "its new version hasn't served"}, "", ""),
+        (
+            {"running": 0, "problem": "replicas end", "cannot_wake": "a:1 has served"},
+            "Can't start: replicas end; a:1 has served",
+            "bad",
+        ),
         ({"free": 1, "unhealthy": 1, "health_problem": "/up hangs"}, "Unhealthy: /up hangs", "bad"),
         (
             {"free": 1, "busy": 2, "draining": 1, "unhealthy": 1, "health_problem": "/up hangs"},

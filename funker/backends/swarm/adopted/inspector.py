@@ -40,6 +40,10 @@ MAX_BATCH_SIZE = 10
 JOB_START_TIMEOUT_S = 30.0
 #: Distinguishes the inspector's jobs from the reconciler's other jobs.
 JOB_KIND = "inspection"
+_NO_OUTPUT = (
+    "it didn't start, or didn't finish in time. If that node lacks the controller's image, run "
+    "`funker up --with-registry`"
+)
 
 
 @dataclass(slots=True)
@@ -163,7 +167,7 @@ class Inspector:
                 self._record(item, findings[index])
         if len(findings) < len(batch):
             has_message = bool(lines) and not read_findings(lines[-1:])
-            reason = lines[-1] if has_message else "it didn't start, or didn't finish in time"
+            reason = lines[-1] if has_message else _NO_OUTPUT
             raise BackendError(f"the inspection job has failed on {hostname(node)}: {reason}")
 
     def _run_job(self, node: Node, checks: Sequence[Check]) -> list[str]:

@@ -52,6 +52,7 @@ def test_only_a_browser_at_a_web_app_is_redirected_to_the_trailing_slash(
     [
         ("Uptime-Kuma/1.23", {}, (200, b"shop is asleep\n")),
         ("Gatus/1.0", {"failing": "password=secret"}, (503, b"shop can't start\n")),
+        ("Gatus/1.0", {"cannot_wake": "node2 is down"}, (503, b"shop can't start\n")),
         ("Gatus/1.0", {"problem": "a label", "warned": True}, (200, b"shop is asleep\n")),
         ("price-monitor/1.0", {}, None),
         ("Uptime-Kuma/1.23", {"sleeps": False}, None),

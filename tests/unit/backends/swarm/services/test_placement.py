@@ -12,6 +12,7 @@ from funker.backends.swarm.services.placement import (
     node_local_volumes,
     place,
     volume_warning,
+    why_no_node,
 )
 from funker.spec import FunctionSpec, Mount
 
@@ -33,6 +34,21 @@ def node(number: int, **labels: str) -> dict[str, Any]:
             "Platform": {"OS": "linux", "Architecture": "x86_64"},
         },
     }
+
+
+@pytest.mark.parametrize(
+    ("constraint", "state", "availability", "reason"),
+    [
+        ("node.hostname==node1", "ready", "active", ""),
+        ("node.hostname==node1", "down", "active", "is available (node1: down)"),
+        ("node.hostname==node1", "ready", "drain", "is available (node1: drain)"),
+        ("node.hostname==other", "ready", "active", "satisfies its placement constraints"),
+    ],
+)
+def test_the_reason_why_no_node_takes_a_task_is_named(constraint, state, availability, reason):
+    only = node(1) | {"Status": {"State": state}, "Spec": {"Availability": availability}}
+    actual = why_no_node({"Placement": {"Constraints": [constraint]}}, [only])
+    assert (bool(actual), reason in actual) == (bool(reason), True)
 
 
 def test_a_single_node_swarm_pins_nothing() -> None:

@@ -336,3 +336,23 @@ def test_a_service_is_as_silent_as_the_most_silent_traefik_that_has_loaded_it():
         router.receive(GATEWAY, Provided(proxy=proxy, loaded=True, body=services))
         router.now += 1.04
     assert router.core.providers.provided(router.now) == {"a": 2.1, "b": 2.1, "c": 1, "\ufffd": 1}
+
+
+def test_a_task_with_a_health_check_stays_listed_and_leaves_while_it_fails():
+    router = AdoptingRouter(TASK_1, health_check={"path": "/up"})
+    router.report_probe(TASK_1)
+    ready_at = router.now
+    assert [target.is_ready for target in router.core.probe_targets(router.now)] == [True]
+    router.now += 1
+    router.report_probe(TASK_1, "/up returns status 500")
+    assert grants(router.lease()) == []
+    assert grants(router.report_probe(TASK_1))
+    assert router.core.probe_results(1000) == {"t1": (ready_at + 1000, True, "")}
+
+
+def test_a_monitor_is_told_that_a_service_sleeps_only_while_a_reconciler_could_wake_it():
+    router = AdoptingRouter()
+    ((_, error),) = router.lease(probe=True)
+    router.now += CATALOGUE_OVERDUE_S
+    *_, (_, later_error) = router.lease(OTHER_ID, probe=True)
+    assert (error.code, later_error.code) == ("asleep", "router_unavailable")
