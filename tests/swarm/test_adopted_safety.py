@@ -455,6 +455,8 @@ def asleep_with_data_on_the_fuller_node(swarm):
             set_node_label(swarm, 2, label, is_set=True)
             web.wait_for_ls_message(f"--constraint-add node.hostname==node1 {web.name}")
             assert web.request().status == monitor_status(web) == 503
+            warnings = " ".join(swarm.funker.ok("ls").stderr.split())
+            assert f"--constraint-add node.hostname==node1 {web.name}`" in warnings
         yield web, options
 
 

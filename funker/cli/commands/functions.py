@@ -288,6 +288,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
         _NO_ROUTER_WARNING if state.is_unreachable else "",
         f"the function can't serve calls: {failing[0]}" if failing else "",
         state.problem if state.problem not in warnings else "",
+        state.wake_problem,
         state.startup_hint,
         _crash_loop_warning(state),
         status.rolled_back,
@@ -340,6 +341,7 @@ def _warnings(states: Sequence[LiveStatus]) -> list[str]:
         status = state.status or FunctionStatus()
         live_warnings = (
             state.problem,
+            state.wake_problem,
             status.hint,
             state.startup_hint,
             _crash_loop_warning(state),

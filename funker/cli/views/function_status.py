@@ -55,6 +55,12 @@ class LiveStatus(NamedTuple):
         return problem.strip("; ")
 
     @property
+    def wake_problem(self) -> str:
+        """Why it has no replica and would get none, with the remedy. Empty if it would."""
+        is_failing = any(condition.kind == "start" for condition in self.conditions)
+        return (self.status.cannot_wake or "") if self.status and is_failing else ""
+
+    @property
     def startup_hint(self) -> str:
         """Options that the image may need in order to start. Empty if unknown or not failing."""
         from funker.spec import startup_hints

@@ -35,7 +35,7 @@ RECURRENCE_S = 60.0
 #: A line has a label, perhaps a function, a text, and the problem's times.
 _LINE = re.compile(r"(Problem|Resolved|Began and ended): (?:([\w.-]+): )?(.*?)(?: \([^()]* UTC\))?")
 _KINDS = {
-    "start": "Can't start|No replica is ready",
+    "start": "Can't start|Can't wake|No replica is ready",
     "crash": "In a crash loop",
     "circle": r".*\(deadlock\)$",
     "errors": r"Every call fails|\d+ % fail",
