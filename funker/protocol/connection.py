@@ -29,11 +29,10 @@ from funker.protocol.messages import Message, decode, encode
 #: How far a message may exceed the body limit. Leaves space for the header, and lets slightly
 #: oversized bodies fail with an error instead of a closed connection.
 MESSAGE_OVERHEAD_BYTES = 1024 * 1024
-#: Interval between ZMTP heartbeats.
-HEARTBEAT_INTERVAL_MS = 5000
-#: A connection that is silent for this long is closed. Shorter timeouts close connections while
-#: large bodies are in transit.
-HEARTBEAT_TIMEOUT_MS = 30000
+#: TCP keepalive idle time, and interval between probes.
+KEEPALIVE_INTERVAL_S = 5
+#: A connection is closed if the peer's kernel acknowledges nothing for this long.
+DEAD_PEER_TIMEOUT_S = 30
 #: Initial delay before reconnecting after a failed connection.
 RECONNECT_INTERVAL_MS = 10
 #: Upper bound of the exponential reconnect backoff.
@@ -136,7 +135,7 @@ class Connection:
         self.dial_at = float("inf")
         #: Why the router rejects this client. Empty if no rejection is known.
         self.refusal = ""
-        self._context = zmq.Context()
+        self._context = new_context()
         try:
             self._dial()
         except BaseException:
@@ -241,7 +240,6 @@ class Connection:
                 ABORTED_HANDSHAKE_BACKOFF_MS if backing_off else self._reconnect_max_ms,
             )
             dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
-            enable_heartbeats(dealer)
             enable_curve(dealer, self._keys)
             watched = MONITORED_EVENTS | (zmq.EVENT_CONNECT_RETRIED if self._is_selected else 0)
             self.monitor = dealer.get_monitor_socket(watched)
@@ -279,6 +277,25 @@ class Connection:
 # Helpers for all of the protocol's ZeroMQ sockets
 
 
+def new_context() -> zmq.Context[zmq.Socket[bytes]]:
+    """Return a context whose sockets detect dead peers, and can't abort the process.
+
+    libzmq stops reading a connection if its receive queue is full, if ROUTER_HANDOVER has replaced
+    it, or while its socket is closing. It then fails an assertion if that connection breaks and a
+    ZMTP heartbeat is due in either direction, or if it reconnects with a full queue. So no socket
+    may limit its receive queue or send ZMTP heartbeats. TCP keepalive replaces these.
+    """
+    context = zmq.Context()
+    context.setsockopt(zmq.RCVHWM, 0)
+    context.setsockopt(zmq.TCP_KEEPALIVE, 1)
+    context.setsockopt(zmq.TCP_KEEPALIVE_IDLE, KEEPALIVE_INTERVAL_S)
+    context.setsockopt(zmq.TCP_KEEPALIVE_INTVL, KEEPALIVE_INTERVAL_S)
+    context.setsockopt(zmq.TCP_KEEPALIVE_CNT, DEAD_PEER_TIMEOUT_S // KEEPALIVE_INTERVAL_S - 1)
+    # Keepalive pauses while data is unacknowledged. On Linux, this is TCP_USER_TIMEOUT.
+    context.setsockopt(zmq.TCP_MAXRT, DEAD_PEER_TIMEOUT_S * 1000)
+    return context
+
+
 def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
     """Return the frames of the next message. Raises `zmq.Again` if there is none."""
     frames = []
@@ -305,15 +322,8 @@ def send(
 
 
 def set_socket_limits(sock: zmq.Socket[bytes], max_body: int) -> None:
-    """Limit incoming bodies to `max_body` bytes, and enable heartbeats."""
+    """Limit incoming bodies to `max_body` bytes."""
     sock.setsockopt(zmq.MAXMSGSIZE, max_body + MESSAGE_OVERHEAD_BYTES)
-    enable_heartbeats(sock)
-
-
-def enable_heartbeats(sock: zmq.Socket[bytes]) -> None:
-    """Enable ZMTP heartbeats, to detect peers that vanish without closing the connection."""
-    sock.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_INTERVAL_MS)
-    sock.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
 
 
 def read_monitor_events(monitor: zmq.Socket[bytes]) -> list[int]:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import zmq
 
+from funker.protocol.connection import new_context
 from funker.protocol.errors import FunkerError, ProtocolError
 from funker.protocol.key_files import RouterKeys, client_keys
 from funker.protocol.messages import Query, Reply, decode, encode
@@ -29,7 +30,7 @@ log = logging.getLogger("funker.router.anchor")  # not `__name__`, which is `__m
 
 def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
     """Serve routers forever. `keys` holds the anchor's key pair and the router's public key."""
-    context = zmq.Context()
+    context = new_context()
     listener = Listener(context, endpoint, keys=keys, domain=PUBLIC_DOMAIN, max_body=0)
     poller = zmq.Poller()
     poller.register(listener.socket, zmq.POLLIN)
@@ -47,6 +48,7 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
             with suppress(ProtocolError, zmq.Again):
                 peer, frames = listener.receive()
                 listener.send(peer, encode(_handle_query(decode(frames), directory)))
+        listener.close_leaked_connections(time.monotonic())
 
 
 def _handle_query(message: object, directory: Path) -> Reply:

@@ -26,6 +26,7 @@ from pathlib import Path
 
 import zmq
 
+from funker.protocol.connection import new_context
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_files import RouterKeys
@@ -118,7 +119,7 @@ class RouterServer:
         self._pending_sends: list[Send] = []
         self._decided_at = self._started_at
         self._stopping = False
-        self._context = zmq.Context()
+        self._context = new_context()
         keys = settings.keys
         access = Access(_static_keys(keys) if keys else None)
         self._authenticator = None
@@ -196,6 +197,8 @@ class RouterServer:
             self._reply_to_long_polls(now)
         if now >= self._settle_at or self._stopping:
             self._settle_at = now + SETTLE_INTERVAL_S
+            self._public.close_leaked_connections(now)
+            self._control.close_leaked_connections(now)
             self._log.end_minute(time.time())
             for outbox in self._log.outboxes.values():
                 for peer, query, _ in outbox.pop_ready(now):

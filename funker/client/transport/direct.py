@@ -21,6 +21,7 @@ from funker.protocol import dns
 from funker.protocol.connection import (
     close_sockets,
     incoming,
+    new_context,
     read_monitor_events,
     send,
     set_socket_limits,
@@ -64,7 +65,7 @@ class Direct:
     def __init__(self, *, address: str = "", max_body: int = MAX_BODY) -> None:
         self.address = address
         self.max_body = max_body
-        self.context = zmq.Context()
+        self.context = new_context()
         # For callers in a stack: the full name that each short name resolved to, and its expiry.
         self._name_cache: dict[str, tuple[str, float]] = {}
 

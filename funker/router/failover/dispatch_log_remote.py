@@ -15,6 +15,7 @@ from contextlib import suppress
 
 import zmq
 
+from funker.protocol.connection import new_context
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_files import Keys, RouterKeys, enable_curve
 from funker.protocol.messages import Query, Reply, decode, encode
@@ -61,7 +62,7 @@ class RemoteLogFetcher:
             return None
 
     def _work(self) -> None:
-        context = zmq.Context()
+        context = new_context()
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._pending)

@@ -22,7 +22,7 @@ from typing import NamedTuple, Self
 import zmq
 
 from funker.protocol import dns
-from funker.protocol.connection import incoming
+from funker.protocol.connection import incoming, new_context
 from funker.protocol.key_files import (
     CONTROL_PORT,
     ROUTER_NAME,
@@ -86,7 +86,7 @@ class OtherRouters:
         """`find` returns the addresses of all routers, or None if the DNS lookup fails."""
         self._keys = keys
         self._find = find
-        self._context = zmq.Context()
+        self._context = new_context()
         self._links: dict[str, _ControlLink] = {}
         self._addresses: Collection[str] | None = None
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NoReturn
 import zmq
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.connection import receive, send, set_socket_limits
+from funker.protocol.connection import new_context, receive, send, set_socket_limits
 from funker.protocol.debug_log import step_log
 from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.protocol.errors import ProtocolError
@@ -95,7 +95,7 @@ class MainLoop:
         self._loaded = False
         self._log_step = step_log(identity.replica)
         self._signal_fd = _signal_descriptor()
-        self._context = zmq.Context()
+        self._context = new_context()
         self._socket = _listen(self._context, settings)
         self._router: RouterConnection | None = None
         if settings.router:

@@ -127,6 +127,30 @@ router.wait()
         subprocess.run(command, check=True, timeout=SOCKET_TIMEOUT_MS / 1000)
 
 
+def test_a_client_that_stalls_while_its_router_restarts_gets_all_messages() -> None:
+    """Runs in another process, because a failure would abort the process."""
+    client = """
+import zmq
+from funker.protocol.connection import Connection
+from funker.protocol.heartbeat import Disconnected
+from funker.protocol.messages import Ping, Pong, encode
+
+with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
+    router.sndhwm = 0
+    port = router.bind_to_random_port("tcp://127.0.0.1")
+    connection = Connection(f"127.0.0.1:{port}", name=b"ann", keys=None)
+    connection.send(Ping(number=0))
+    router.recv_multipart()
+    for number in range(2500):
+        router.send_multipart([b"ann", *encode(Pong(number=number))])
+while Disconnected() not in connection.changes():
+    connection.monitor.poll()
+assert [message.number for message in connection.messages()] == list(range(2500))
+connection.close(linger=0)
+"""
+    subprocess.run([sys.executable, "-c", client], check=True, timeout=SOCKET_TIMEOUT_MS / 1000)
+
+
 def test_a_router_with_keys_refuses_a_client_without(tmp_path: Path) -> None:
     router = Router(tmp_path, secret=zmq.curve_keypair()[1])
     connection = dial(router.address)

@@ -95,8 +95,14 @@ class _Upload(io.RawIOBase):
         self._socket.recv()
 
 
+def _new_context() -> "zmq.Context[zmq.Socket[bytes]]":
+    context = zmq.Context()
+    context.setsockopt(zmq.RCVHWM, 0)  # `funker.protocol.connection.new_context` says why
+    return context
+
+
 def send(host: str, component: str) -> None:
-    socket: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.REQ)
+    socket = _new_context().socket(zmq.REQ)
     socket.curve_serverkey = os.environ[KEY_VARIABLE].encode()
     socket.curve_publickey, socket.curve_secretkey = zmq.curve_keypair()
     socket.rcvtimeo = _TIMEOUT_MS
@@ -117,7 +123,7 @@ def send(host: str, component: str) -> None:
 
 
 def receive(output: IO[bytes]) -> None:
-    with zmq.Context() as context, context.socket(zmq.REP) as socket:
+    with _new_context() as context, context.socket(zmq.REP) as socket:
         socket.curve_server = True
         socket.curve_secretkey = os.environ[KEY_VARIABLE].encode()
         socket.linger = 1000
