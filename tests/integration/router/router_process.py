@@ -150,6 +150,7 @@ class RawPeer:
         self.socket.setsockopt(zmq.RECONNECT_IVL, 10)
         enable_curve(self.socket, keys)
         self.monitor = self.socket.get_monitor_socket()
+        self.monitor.rcvhwm = 0  # a full monitor blocks libzmq's thread, and with it `close`
         self.socket.connect(endpoint)
         self._numbers = itertools.count(1)
 
