@@ -140,7 +140,7 @@ class Upstream(NamedTuple):
     #: Whether a task has run for so long that Traefik should have found it.
     is_discovered: bool = False
     #: Whether it stays at zero replicas although it gets requests.
-    is_held: bool = False
+    is_blocked: bool = False
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Upstream:

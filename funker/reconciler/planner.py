@@ -185,7 +185,7 @@ class Planner:
         for name, state in self._active.items():
             function_status = router.functions.get(name, FunctionStatus())
             scaling_problem = self._autoscaler.problem(name) or self.adopted.problem(name)
-            scaling_problem = scaling_problem or self.adopted.hold(name)
+            scaling_problem = scaling_problem or self.adopted.blocker(name)
             commands += state.log_problems(function_status, scaling_problem, now)
             if status and name not in self.adopted:
                 state.track_errors(function_status)

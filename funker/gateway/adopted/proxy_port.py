@@ -109,7 +109,7 @@ class ProxyPort:
         if (route := self.directory.route(incoming.head)) is None:
             return None
         upstream = self.directory.upstreams[route.service]
-        if upstream.is_held or (route.is_untied and not upstream.is_discovered):
+        if upstream.is_blocked or (route.is_untied and not upstream.is_discovered):
             return RequestCycle(
                 incoming,
                 lambda cycle: self._proxy_if_allowed(cycle, route),
@@ -140,7 +140,7 @@ class ProxyPort:
         max_age_s = FRESH_READING_AGE_S if is_waking else MAX_READING_AGE_S
         deadline = time.monotonic() + API_WAIT_S
         while (upstream := self.directory.upstreams.get(route.service)) is not None:
-            if upstream.is_held:
+            if upstream.is_blocked:
                 return _CANNOT_WAKE
             if not (route.is_untied and upstream.routes):
                 return None

@@ -16,7 +16,7 @@ def upstream_field(
     has_routes: bool,
     verdict: str,
     is_discovered: bool,
-    is_held: bool,
+    is_blocked: bool,
     is_stale: bool,
 ) -> dict[str, Any]:
     """Return the field `upstream`, if the service has one. `leaving` has task IDs."""
@@ -37,7 +37,7 @@ def upstream_field(
         health_check=web.health_check._asdict() if web.health_check else {},
         verdict=verdict,
         is_discovered=is_discovered,
-        is_held=is_held,
+        is_blocked=is_blocked,
     )
     tasks = [
         UpstreamTask(

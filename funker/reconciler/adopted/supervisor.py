@@ -232,7 +232,7 @@ class Supervisor:
     def problem(self, name: str) -> str:
         return self._states[name].problem if name in self._states else ""
 
-    def hold(self, name: str) -> str:
+    def blocker(self, name: str) -> str:
         """Return why the service stays at zero replicas for the sake of data, or ""."""
         if (state := self._states.get(name)) is None or self._autoscaler.desired_replicas(name):
             return ""
@@ -243,14 +243,14 @@ class Supervisor:
             obstacle := wake_obstacle(name, state.record, service.nodes)
         ):
             return str(obstacle)
-        held = next(filter(self.hold, state.service.settings.companions), "")
-        return held and f"it needs {held}, which could start without its data"
+        blocked = next(filter(self.blocker, state.service.settings.companions), "")
+        return blocked and f"it needs {blocked}, which could start without its data"
 
     def _cannot_wake(self, state: _State) -> str:
         """Return why a request would find no working task, or ""."""
         if not state.is_woken_by_funker:
             return ""
-        if problem := self.hold(state.name) or state.function.placement_problem:
+        if problem := self.blocker(state.name) or state.function.placement_problem:
             return problem
         if self.is_stale:
             return "the reconciler can't reach the engine"
@@ -274,11 +274,11 @@ class Supervisor:
         service = state.service
         if state.drain is not None:
             state.drain.is_announced = True
-        is_held = bool(self.hold(name))
+        is_blocked = bool(self.blocker(name))
         # A service that is no longer adopted keeps its routes only while it is about to wake.
-        is_withdrawn = service.is_withdrawn or (is_held and not state.is_scaled)
+        is_withdrawn = service.is_withdrawn or (is_blocked and not state.is_scaled)
         draining = state.drain.tasks if state.drain else frozenset()
-        running_since = (task.state_since for task in service.tasks if task.is_running)
+        ages_s = (self._unix - task.state_since for task in service.tasks if task.is_running)
         return {
             "adopted": service.summary(),
             "cannot_wake": self._cannot_wake(state),
@@ -288,9 +288,8 @@ class Supervisor:
                 leaving=draining | self._misplaced_tasks(state),
                 has_routes=state.routes.is_verified and not is_withdrawn,
                 verdict=state.routes.verdict.kind,
-                is_discovered=self._unix
-                >= min(running_since, default=math.inf) + TRAEFIK_DISCOVERY_S,
-                is_held=is_held,
+                is_discovered=any(age_s >= TRAEFIK_DISCOVERY_S for age_s in ages_s),
+                is_blocked=is_blocked,
                 is_stale=self.is_stale,
             ),
         }
@@ -347,7 +346,7 @@ class Supervisor:
     def _is_awake(self, name: str) -> bool:
         service = self._states[name].service
         is_waking = service.must_wake or self._autoscaler.wants_replicas(name)
-        return bool(service.tasks or (is_waking and not self.hold(name)))
+        return bool(service.tasks or (is_waking and not self.blocker(name)))
 
     def _reading(self, query: str, now: float) -> Reading:
         return self.readings.get(query, Reading(problem="Prometheus is slow")).as_of(now)
@@ -383,7 +382,7 @@ class Supervisor:
             return [SetReplicas(name, 0, "it has started on a node without its data")]
         if state.service.must_wake and not current:
             command = SetReplicas(name, 1, "it may no longer sleep")
-        if state.is_locked or self.hold(name):
+        if state.is_locked or self.blocker(name):
             command = None
             state.waking_since = None
         replacement = self._replacement(state, current)
@@ -447,12 +446,14 @@ class Supervisor:
         return SetReplicas(state.name, replicas, "the gateway has never reached its address")
 
     def _has_no_data(self, state: _State, now: float) -> bool:
+        tasks = [task for task in state.service.tasks if task.is_wanted and task.is_up]
+        if not all(task.container_id for task in tasks):
+            return False
         containers = [
             InspectedContainer(
                 task.container_id, task.node_id, state.starts.ended_at(task, self._unix)
             )
-            for task in state.service.tasks
-            if task.is_wanted and task.is_up and task.container_id
+            for task in tasks
         ]
         return state.data.may_remove(state.service, containers, state.used_at, now)
 

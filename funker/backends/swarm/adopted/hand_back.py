@@ -92,7 +92,7 @@ class _HandBack:
         self._adoptions = read_adoptions(descriptions, networks)
         self._traefiks = [service.name for service in descriptions if is_traefik(service)]
         #: Why each service must stay asleep. Read only once: nodes rarely join during a command.
-        self._held = dict(self._find_held(services))
+        self._blocked = dict(self._find_blocked(services))
         self._were_asleep = set(self._asleep(services.values()))
         self._has_routes = any(
             adoption.web and adoption.web.routes for adoption in self._adoptions.values()
@@ -100,7 +100,7 @@ class _HandBack:
         self._are_routes_withdrawn = False
         self._failures: dict[str, str] = {}
 
-    def _find_held(self, services: Mapping[str, Service]) -> Iterator[tuple[str, str]]:
+    def _find_blocked(self, services: Mapping[str, Service]) -> Iterator[tuple[str, str]]:
         records = load_records(self._engine)
         stopped = {
             name: services[name]
@@ -205,7 +205,7 @@ class _HandBack:
             yield f"woke {', '.join(woken)}"
         if any(adoption.scale for adoption in self._adoptions.values()):
             yield "`docker stack deploy` restores the replica counts of adopted services"
-        for name, reason in self._held.items():
+        for name, reason in self._blocked.items():
             yield f"{name} is still asleep, because {reason}. Then scale it up"
         for name, reason in self._failures.items():
             yield f"{name} is still asleep ({reason}): run `docker service scale {name}=1`"
@@ -238,7 +238,7 @@ class _HandBack:
             if (name := service["Spec"]["Name"]) in self._adoptions
             and self._adoptions[name].scale is not None
             and not self._adoptions[name].is_pinned
-            and name not in self._held
+            and name not in self._blocked
             and _has_no_replicas(service)
         }
 

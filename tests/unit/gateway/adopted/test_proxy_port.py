@@ -86,5 +86,5 @@ async def test_a_request_waits_while_the_api_is_unreadable(monkeypatch, later, s
 
 
 async def test_a_service_that_could_start_without_its_data_gives_503():
-    async with gateway(is_held=True) as api:
+    async with gateway(is_blocked=True) as api:
         assert await api.status(is_untied=False) == 503

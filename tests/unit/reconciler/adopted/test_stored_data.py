@@ -58,6 +58,12 @@ def test_a_pending_inspection_holds_sleep_back_unless_everything_is_disposable(p
     assert swarm.run(100).writes == writes
 
 
+def test_a_task_whose_container_is_unknown_is_not_taken_to_be_empty():
+    swarm = Swarm(web=WEB).run(2)
+    swarm.tasks["web"] = [replace(task, container_id="") for task in swarm.tasks["web"]]
+    assert swarm.run(60).writes == []
+
+
 def test_a_request_during_an_inspection_voids_it_even_if_the_idle_time_has_passed_again():
     swarm = Swarm(web=WEB)
     swarm.findings = None
@@ -127,7 +133,7 @@ def test_nothing_wakes_a_service_while_another_node_could_get_it(reason, restart
         swarm.restart_reconciler()
     assert swarm.run(60).writes == []
     assert "--constraint-add node.hostname==node1 web" in swarm.entries["web"]["cannot_wake"]
-    assert swarm.entries["web"]["upstream"]["settings"]["is_held"]
+    assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"]
     assert not swarm.planner.adopted.is_urgent
     swarm.state["web"]["nodes"] = (NODE1, EXCLUDED2)
     assert swarm.run(3).writes == [("web", 1)]
