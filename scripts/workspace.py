@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import itertools
 import json
 import os
 import shlex
@@ -28,7 +29,10 @@ from private_engine.state import Lab
 
 ROOT = Path(__file__).resolve().parent.parent
 SCRIPTS = ROOT / "scripts"
-VENV = ROOT / ".venv"
+#: With the value `lowest`, Funker's dependencies have the lowest versions that it allows.
+VERSIONS_VARIABLE = "FUNKER_VENV_VERSIONS"
+HAS_LOWEST_VERSIONS = os.environ.get(VERSIONS_VARIABLE) == "lowest"
+VENV = ROOT / ("build/venv-lowest" if HAS_LOWEST_VERSIONS else ".venv")
 BIN = VENV / "bin"
 #: The certificates that the machine trusts, which may include a company's own. uv, Poetry, and npm
 #: with the virtualenv's Node.js use them only if these variables say so.
@@ -57,7 +61,7 @@ def prepare() -> None:
         raise LabError(
             f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version"
         )
-    VENV.mkdir(exist_ok=True)
+    VENV.mkdir(parents=True, exist_ok=True)
     lock = os.open(VENV, os.O_RDONLY)  # `venv --clear` removes all files in the directory
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -310,14 +314,37 @@ def _fingerprint() -> str:
     return f"{digest.hexdigest()} {ROOT}\n"
 
 
+def lowest_versions(pyproject: str, constraints: str) -> list[str]:
+    """Return pins of Funker's dependencies to their lower bounds, and of the tools as usual."""
+    import tomllib
+
+    project = tomllib.loads(pyproject)["project"]
+    extras = project["optional-dependencies"]
+    # A pin would lose a requirement's marker, which leaves the tool out where it has no wheel.
+    tools = {tool.partition(">=")[0] for tool in extras.pop("dev") if ";" not in tool}
+    requirements = itertools.chain(project["dependencies"], *extras.values())
+    return [
+        *(requirement.replace(">=", "==") for requirement in requirements),
+        *(pin for pin in constraints.splitlines() if pin.partition("==")[0] in tools),
+    ]
+
+
 def _install() -> None:
     pip = (str(BIN / "python"), "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
-    packages = ("-c", str(ROOT / "constraints.txt"), "-e", f"{ROOT}[dev]")
+    uv = (str(BIN / "uv"), "pip", "install", "--quiet")
+    constraints = ROOT / "constraints.txt"
+    project = ("-e", f"{ROOT}[dev]")
     run(*pip, UV)
-    try:
-        run(str(BIN / "uv"), "pip", "install", "--quiet", *packages, env=environment())
-    except LabError:  # uv ignores pip's settings, such as a company's index of packages
-        run(*pip, *packages)
+    if HAS_LOWEST_VERSIONS:
+        # Overrides, which pip lacks, because some tools ask for later versions than Funker does.
+        pins = lowest_versions((ROOT / "pyproject.toml").read_text(), constraints.read_text())
+        (VENV / "overrides.txt").write_text("\n".join(pins))
+        run(*uv, "--overrides", str(VENV / "overrides.txt"), *project, env=environment())
+    else:
+        try:
+            run(*uv, "-c", str(constraints), *project, env=environment())
+        except LabError:  # uv ignores pip's settings, such as a company's index of packages
+            run(*pip, "-c", str(constraints), *project)
     # Compile now. With PYTHONDONTWRITEBYTECODE set, each test process would compile the code again.
     run(str(BIN / "python"), "-m", "compileall", "-q", str(ROOT / "funker"), str(ROOT / "runtime"))
     _install_node()

@@ -56,19 +56,19 @@ def run_jobs(names: Sequence[str], execute: Callable[[Plan], Outcome]) -> int:
 
 def print_table() -> int:
     """Print each job's last result. Return 1 unless all have passed for the current files."""
-    print(f"{'job':14}  commit     minutes  result")
+    print(f"{'job':15}  commit     minutes  result")
     for name, job in JOBS.items():
         if not (result := _load(job)):
-            print(f"{name:34}  not run")
+            print(f"{name:35}  not run")
             continue
         remarks = ["passed" if result.passed else "FAILED"]
         if result.attempt > 1:
             remarks.append(f"in run {result.attempt} with these files")
         if not _is_current(job, result):
             remarks.append("but its files have changed")
-        print(f"{name:14}  {result.commit:9}  {result.minutes:7.1f}  {', '.join(remarks)}")
+        print(f"{name:15}  {result.commit:9}  {result.minutes:7.1f}  {', '.join(remarks)}")
         for test in result.flaky:
-            print(f"{'':34}  rerun: {test}")
+            print(f"{'':35}  rerun: {test}")
     return int(not all(map(_holds, JOBS.values())))
 
 

@@ -80,6 +80,7 @@ JOBS = {
         *PARTITION,
         # Without the tuning, so that this engine runs as users' engines do.
         Job("next-engine", SWARM.suites, (SWARM,), env=NEXT_ENGINE, filters=ON_THE_NEXT_ENGINE),
+        Job("lowest-versions", script="env FUNKER_VENV_VERSIONS=lowest scripts/test"),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
         Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),
     )

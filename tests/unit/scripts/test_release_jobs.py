@@ -5,6 +5,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+import workspace
 import yaml
 from suite_runner import plan
 from suite_runner.release_jobs import JOBS, PARTITION
@@ -72,6 +73,24 @@ def test_the_readme_of_the_tests_lists_the_jobs():
     section = (ROOT / "tests/README.md").read_text().partition("## The release tier")[2]
     rows = re.findall(r"^\| `([a-z-]+)` \|", section.partition("\n## ")[0], re.MULTILINE)
     assert rows == [*JOBS]
+
+
+def test_the_lowest_versions_are_the_lower_bounds_and_the_tools_keep_their_pins():
+    pyproject = """
+        [project]
+        dependencies = ["rich>=13.9"]
+        [project.optional-dependencies]
+        postgresql = ["psycopg[binary]>=3.2.1"]
+        dev = ["funker-swarm[postgresql]", "pytest>=8", "atheris>=3; python_version < '3.14'"]
+    """
+    constraints = "atheris==3.0.0\npygments==2.19\npytest==9.2.0\nrich==15.0.0\n"
+    pins = workspace.lowest_versions(pyproject, constraints)
+    assert pins == ["rich==13.9", "psycopg[binary]==3.2.1", "pytest==9.2.0"]
+
+
+def test_each_dependency_has_a_lower_bound_to_test():
+    pins = workspace.lowest_versions((ROOT / "pyproject.toml").read_text(), "")
+    assert [pin for pin in pins if not re.fullmatch(r"[\w.\[\]-]+==[\d.]+", pin)] == []
 
 
 def test_each_step_of_a_release_waits_for_the_nightly_jobs():
