@@ -9,6 +9,7 @@ import select
 import signal
 import time
 
+from funker.util import linux_calls
 from tests.waiting import SHORT_TIMEOUT_S
 
 #: The environment variable that marks a test's processes and their descendants.
@@ -18,7 +19,7 @@ TOKEN = "FUNKER_TEST_TOKEN"
 def is_gone(pid: int, within: float = SHORT_TIMEOUT_S) -> bool:
     """Wait up to `within` seconds for the end of any process, and return whether it has ended."""
     try:
-        fd = os.pidfd_open(pid)
+        fd = linux_calls.pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:
@@ -30,10 +31,10 @@ def is_gone(pid: int, within: float = SHORT_TIMEOUT_S) -> bool:
 def keep_terminating(pid: int) -> None:
     """Send SIGTERM again and again until the process has ended, to hit each step of its end."""
     deadline = time.monotonic() + SHORT_TIMEOUT_S
-    with contextlib.suppress(ProcessLookupError), io.FileIO(os.pidfd_open(pid)) as process:
+    with contextlib.suppress(ProcessLookupError), io.FileIO(linux_calls.pidfd_open(pid)) as process:
         while not select.select([process], [], [], 0)[0]:
             assert time.monotonic() < deadline, f"process {pid} doesn't end"
-            signal.pidfd_send_signal(process.fileno(), signal.SIGTERM)
+            linux_calls.pidfd_send_signal(process.fileno(), signal.SIGTERM)
 
 
 def processes_with_token(token: str) -> list[int]:

@@ -44,6 +44,7 @@ from funker.protocol.messages import BYTES
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.policies.scale_policy import ScalePolicy
+from funker.util import linux_calls
 
 #: Seconds for a replica to start or end.
 REPLICA_TIMEOUT_S = 30.0
@@ -177,7 +178,7 @@ class LocalRig:
         (`perf_counter`).
         """
         content_type, body = encode_value({"x": 1, "y": 2})
-        descriptor = os.pidfd_open(replica.pid)
+        descriptor = linux_calls.pidfd_open(replica.pid)
         try:
             invoke(self._transport, name, body, content_type, deadline=REPLICA_TIMEOUT_S)
             if not select.select([descriptor], [], [], REPLICA_TIMEOUT_S)[0]:

@@ -1,6 +1,7 @@
 """Runs the code in a child process, and stops it at the limits that the kernel can't enforce."""
 
 import contextlib
+import ctypes
 import json
 import os
 import select
@@ -21,6 +22,11 @@ import workspace
 #: How often files and threads are counted.
 CHECK_INTERVAL_S = 0.05
 
+# Some builds of Python, such as conda's, lack `os.memfd_create` and `os.pidfd_open`.
+_libc = ctypes.CDLL(None, use_errno=True)
+_MFD_CLOEXEC = 1
+_SYS_PIDFD_OPEN = 434
+
 
 class Run(NamedTuple):
     output: str
@@ -38,7 +44,7 @@ class _LimitExceeded(Exception):
 def run(code: str, directory: Path) -> Run:
     output_reader, output_writer = os.pipe()
     attributes, childs_attributes = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    with open(os.memfd_create("report"), "w+") as report, attributes:
+    with open(_checked(_libc.memfd_create(b"report", _MFD_CLOEXEC)), "w+") as report, attributes:
         if (child := os.fork()) == 0:
             _run_child(code, directory, output_writer, report, childs_attributes)
         os.close(output_writer)
@@ -92,7 +98,7 @@ def _watch(
     """Collect the output until the child ends. Raises `_LimitExceeded` or `QuotaExceeded`."""
     deadline = time.monotonic() + limits.RUN_SECONDS
     next_check = time.monotonic() + CHECK_INTERVAL_S
-    process = os.pidfd_open(child)
+    process = _checked(_libc.syscall(_SYS_PIDFD_OPEN, child, 0))
     sources = {process, output_reader, attributes.fileno()}
     while sources & {process, output_reader}:
         for ready in select.select(sources, [], [], CHECK_INTERVAL_S)[0]:
@@ -156,3 +162,9 @@ def _read_report(report: TextIO) -> dict[str, str]:
     with contextlib.suppress(ValueError, AttributeError, RecursionError):
         return {name: str(text) for name, text in json.loads(report.read(limits.MIB)).items()}
     return {}
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result

@@ -10,8 +10,11 @@ from binascii import b2a_base64
 
 try:
     from _sha2 import sha256  # type: ignore[import-not-found]
-except ImportError:  # before Python 3.12
-    from _sha256 import sha256  # type: ignore[import-not-found]
+except ImportError:
+    try:  # before Python 3.12
+        from _sha256 import sha256  # type: ignore[import-not-found]
+    except ImportError:  # a build that leaves SHA-2 to OpenSSL
+        from hashlib import sha256
 
 
 #: Lets the gateway distinguish Funker's tokens from those of web apps.

@@ -20,6 +20,7 @@ from funker.protocol.grants.limits import MAX_GRANTED_MESSAGE_BYTES
 from funker.protocol.grants.message_stream import MessageReader
 from funker.protocol.grants.pinned_tls import Endpoint, fingerprint_of, own_address
 from funker.protocol.messages import Message
+from funker.util import linux_calls
 
 #: Seconds in which a new connection must complete its handshake and show a grant.
 ADMISSION_TIMEOUT_S = 5.0
@@ -145,7 +146,7 @@ def _self_signed_context() -> tuple[ssl.SSLContext, str]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.num_tickets = 0  # clients don't resume sessions
-    with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
+    with os.fdopen(linux_calls.memfd_create("certificate"), "wb", buffering=0) as file:
         file.write(key_pem + certificate.public_bytes(pem))
         context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")  # `ssl` loads only from paths
     return context, fingerprint_of(certificate.public_bytes(serialization.Encoding.DER))

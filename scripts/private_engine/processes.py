@@ -99,6 +99,9 @@ def kill(processes: Iterable[Process]) -> None:
     for process in processes:
         if not alive(process):
             continue
+        if not hasattr(os, "pidfd_open"):  # conda's builds of Python
+            _kill_by_pid(process)
+            continue
         try:
             handle = os.pidfd_open(process.pid)
         except ProcessLookupError:
@@ -112,6 +115,14 @@ def kill(processes: Iterable[Process]) -> None:
             pass  # ended between the check and the signal
         finally:
             os.close(handle)
+
+
+def _kill_by_pid(process: Process) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(process.pid, signal.SIGKILL)
+    deadline = time.monotonic() + EXIT_TIMEOUT_S
+    while alive(process) and time.monotonic() < deadline:
+        time.sleep(0.01)
 
 
 def _remove_cgroups(node: Node) -> None:

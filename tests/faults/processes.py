@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from funker.util import linux_calls
+
 #: Seconds to wait for the end of a killed process.
 EXIT_TIMEOUT_S = 10
 
@@ -77,7 +79,7 @@ def kill(*victims: Process) -> bool:
         handles = [handle for process in victims if (handle := _open(process, cleanup)) is not None]
         for handle in handles:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(handle, signal.SIGKILL)
+                linux_calls.pidfd_send_signal(handle, signal.SIGKILL)
         ended = [handle for handle in handles if select.select([handle], [], [], EXIT_TIMEOUT_S)[0]]
         return len(ended) == len(victims)
 
@@ -85,7 +87,7 @@ def kill(*victims: Process) -> bool:
 def _open(process: Process, cleanup: contextlib.ExitStack) -> int | None:
     """Return a handle that always means this process. None if the process is gone."""
     try:
-        handle = os.pidfd_open(process.pid)
+        handle = linux_calls.pidfd_open(process.pid)
         cleanup.callback(os.close, handle)
         # The ID may already belong to a new process.
         return handle if _read_process(process.pid) == process else None

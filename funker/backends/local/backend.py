@@ -28,6 +28,7 @@ from funker.backends.local.control_plane import (
     lifecycle,
     saved_settings,
 )
+from funker.backends.local.control_plane.requirements import check_requirements
 from funker.backends.local.fleet import (
     deployed_function,
     deployed_functions,
@@ -89,6 +90,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     # Snapshots, in place of images
 
     def require_ready(self) -> None:
+        check_requirements()
         agent_api.send_request(self._state, "status")
 
     def prepare(

@@ -13,7 +13,6 @@ Python.
 from __future__ import annotations
 
 import importlib.util
-import os
 import re
 import shutil
 import subprocess
@@ -36,6 +35,9 @@ def main(target: Path) -> None:
     stdlib = Path(sysconfig.get_path("stdlib"))
     modules = target / "lib" / stdlib.name
     shutil.copytree(stdlib, modules, ignore=shutil.ignore_patterns(*EXCLUDED))
+    # Binaries may find their libraries relative to themselves, as conda's do, so `ldd` needs the
+    # originals.
+    binaries = [stdlib / copy.relative_to(modules) for copy in modules.rglob("*.so*")]
     for package in PACKAGES:
         spec = importlib.util.find_spec(package)
         assert spec is not None
@@ -44,10 +46,12 @@ def main(target: Path) -> None:
         for directory in (source, source.with_name(f"py{package}.libs")):  # a wheel's bundled libs
             if directory.exists():
                 shutil.copytree(directory, modules / directory.name)
+                binaries += directory.rglob("*.so*")
     python = target / "bin" / "python3"
     python.parent.mkdir()
-    shutil.copy(os.path.realpath(sys.executable), python)
-    for library in {*libraries(python)}.union(*map(libraries, modules.rglob("*.so*"))):
+    interpreter = Path(sys.executable).resolve()
+    shutil.copy(interpreter, python)
+    for library in {*libraries(interpreter)}.union(*map(libraries, binaries)):
         is_loader = library.name.startswith("ld-")
         shutil.copy(library, target / "ld.so" if is_loader else target / "lib" / library.name)
 

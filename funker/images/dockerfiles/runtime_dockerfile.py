@@ -54,7 +54,8 @@ _CHECK_PYTHON = (
     f"python3 -c 'import sys; sys.exit(sys.version_info < {OLDEST_PYTHON} and "
     f""""the base image has Python %d.%d, and {".".join(map(str, OLDEST_PYTHON))} """
     """is the oldest that works" """
-    "% sys.version_info[:2])'"
+    "% sys.version_info[:2])' && { python3 -c 'import ctypes' "
+    "|| { echo 'the base image has a Python without ctypes, which replicas need' >&2; false; }; }"
 )
 
 # `unchecked-hash` .pyc files don't depend on modification times, so layers and registries needn't

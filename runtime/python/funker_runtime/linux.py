@@ -14,7 +14,8 @@ import struct
 import sys
 import time
 from collections.abc import Callable
-from typing import Any
+
+from funker.util import linux_calls
 
 _INT_SIZE = struct.calcsize("i")
 
@@ -31,7 +32,7 @@ def anonymous_file(data: bytes) -> int:
     takes more than twice as long, because both sides must wake up for every 64 KiB.
     """
     if LINUX:
-        fd = os.memfd_create("funker-body")
+        fd = linux_calls.memfd_create("funker-body")
     else:
         import tempfile  # adds 4 ms to a replica's startup
 
@@ -128,14 +129,7 @@ def prepare_c_call(name: str, *arguments: int) -> Callable[[], int]:
     """
     import ctypes  # most replicas never need it
 
-    return functools.partial(getattr(_c_library(), name), *map(ctypes.c_long, arguments))
-
-
-@functools.cache
-def _c_library() -> Any:
-    import ctypes
-
-    return ctypes.CDLL(None, use_errno=True)
+    return functools.partial(getattr(linux_calls.c_library(), name), *map(ctypes.c_long, arguments))
 
 
 def _init_exits_with_child() -> bool:
@@ -184,7 +178,7 @@ def open_exit_fd(pid: int) -> int:
     Waiting for EOF on a pipe wouldn't work, because the worker's children keep the pipe open.
     """
     if LINUX:
-        return os.pidfd_open(pid)
+        return linux_calls.pidfd_open(pid)
     import threading  # the import makes forks slower
 
     reader, writer = os.pipe()

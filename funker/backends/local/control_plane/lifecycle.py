@@ -22,6 +22,7 @@ from typing import IO
 from funker.backends.errors import BackendError, ControllerFailed, NoController
 from funker.backends.local import agent_api, orphans
 from funker.backends.local.control_plane import saved_settings
+from funker.backends.local.control_plane.requirements import check_requirements
 from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
 from funker.backends.local.paths import GATEWAY
 from funker.backends.local.state import AgentRunning, StateDirectory
@@ -66,6 +67,7 @@ def up(
 
     Raises `StateUnusable`, or `ControllerFailed` with the agent's output.
     """
+    check_requirements()
     state.create()
     new_options = options or UpOptions.temporary(OFF, environ)
     status = agent_status(state)

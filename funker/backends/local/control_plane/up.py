@@ -13,6 +13,7 @@ from funker.backends.errors import BackendError, Unsupported
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.job_store import LocalJobStores
 from funker.backends.local.control_plane.plan import Plan, plan_up
+from funker.backends.local.control_plane.requirements import check_requirements
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
@@ -31,6 +32,7 @@ def prepare(
     backup_key: Callable[[], str],
 ) -> Plan:
     """Return the plan, and change nothing. Raises `FunkerError` for options that can't work."""
+    check_requirements()
     refuse_swarm_settings(overrides)
     saved = saved_settings.read(state, lifecycle.agent_status(state))
     config = parse_config(

@@ -9,6 +9,7 @@ half-close.
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import shutil
 import socket
@@ -81,8 +82,10 @@ class Tunnel:
         if self._closed:
             return
         self._closed = True
-        # Closing alone wouldn't wake the thread in accept().
-        self._listener.shutdown(socket.SHUT_RDWR)
+        # On Linux, closing alone wouldn't wake the thread in accept(). On macOS it does, and
+        # shutting down a listening socket fails with ENOTCONN.
+        with contextlib.suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         for process in list(self._processes):
             process.terminate()

@@ -44,6 +44,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from funker.protocol.messages import BYTES, JSON
+from funker.util import linux_calls
 from funker_runtime import linux
 from funker_runtime.codec import cgi
 from funker_runtime.codec.errors import permanent
@@ -183,7 +184,7 @@ class Program(RawHandler):
                 raise
         import threading
 
-        arguments = [call, body, running.stdin, os.pidfd_open(running.pid)]
+        arguments = [call, body, running.stdin, linux_calls.pidfd_open(running.pid)]
         threading.Thread(target=_write_body, args=arguments, daemon=True).start()
         return running[:2]
 
@@ -234,7 +235,7 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, pidfd: int) -> 
         pass  # the program has closed its stdin
     except request_stream.BrokenOff:  # kill the program before it sees EOF
         with contextlib.suppress(ProcessLookupError):  # it exited without reading the whole body
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            linux_calls.pidfd_send_signal(pidfd, signal.SIGKILL)
             print("funker: the body broke off", file=sys.stderr)
     finally:
         os.close(pipe)

@@ -35,6 +35,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple, NoReturn
 
 from funker.protocol.messages import JSON
+from funker.util import linux_calls
 from funker_runtime import linux
 from funker_runtime.invocation import handler
 from funker_runtime.isolation import worker
@@ -198,7 +199,7 @@ class SlotSupervisor:
             if (pid := os.fork()) == 0:
                 self._run_worker(link, worker_end)
             os.close(worker_end.detach())
-            return Worker(pid, directory, link, os.pidfd_open(pid))
+            return Worker(pid, directory, link, linux_calls.pidfd_open(pid))
         except BaseException:
             self._setup.release(directory, time.monotonic() + CLEANUP_TIMEOUT_S)
             raise

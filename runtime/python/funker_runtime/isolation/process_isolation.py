@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
+from funker.util import linux_calls
 from funker_runtime import linux
 from funker_runtime.events import Died, Event, Loaded, PoolDied, ResultStreamStarted
 from funker_runtime.invocation import worker_link
@@ -169,7 +170,7 @@ class ProcessIsolation:
         slot_worker = self._slot_workers[slot]
         if slot_worker.pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(slot_worker.pidfd, signal.SIGKILL)
+                linux_calls.pidfd_send_signal(slot_worker.pidfd, signal.SIGKILL)
         elif not self._sandbox_status:
             self._kill_zygote()
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import select
-import signal
 import socket
 import time
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
+from funker.util import linux_calls
 from funker_runtime.invocation import worker_link
 from funker_runtime.worker_output import CallOutput, Output
 
@@ -114,7 +114,7 @@ class SharedProcess:
 
     def signal(self, signum: int) -> None:
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, signum)
+            linux_calls.pidfd_send_signal(self.pidfd, signum)
 
     @property
     def accepts_calls(self) -> bool:

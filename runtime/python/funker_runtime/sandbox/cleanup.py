@@ -14,6 +14,7 @@ import time
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from funker.util import linux_calls
 from funker_runtime import linux
 
 if TYPE_CHECKING:
@@ -87,10 +88,10 @@ def _kill_group(leader: int) -> None:
 def _kill(pid: int, parent: int) -> None:
     """Kill a process if it is still a child of `parent`. Otherwise its pid has been reused."""
     with contextlib.suppress(OSError):
-        fd = os.pidfd_open(pid)
+        fd = linux_calls.pidfd_open(pid)
         try:
             if linux.parent(pid) == parent:
-                signal.pidfd_send_signal(fd, signal.SIGKILL)
+                linux_calls.pidfd_send_signal(fd, signal.SIGKILL)
         finally:
             os.close(fd)
 

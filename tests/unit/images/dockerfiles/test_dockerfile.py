@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from funker.images.dockerfiles.custom_dockerfile import (
     finish_dockerfile,
 )
 from funker.images.dockerfiles.function_dockerfile import plan_function
-from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, plan_runtime
+from funker.images.dockerfiles.runtime_dockerfile import _CHECK_PYTHON, ENTRYPOINT, plan_runtime
 from funker.images.files.selection import SourceFile
 from funker.images.languages.language_versions import PYZMQ, has_newer_python
 from funker.images.plan import Plan, repository
@@ -262,3 +263,21 @@ def test_an_image_that_cannot_serve_calls_is_detected(
     detected = custom_image_problem(config, plan, source_of([]))
 
     assert detected is None if problem is None else detected is not None and problem in detected[0]
+
+
+@pytest.mark.parametrize(
+    ("startup", "message"),
+    [
+        ("", ""),
+        ("sys.version_info = (3, 10)", "the base image has Python 3.10, and 3.11 is the oldest"),
+        ("sys.modules['_ctypes'] = None", "the base image has a Python without ctypes"),
+    ],
+)
+def test_the_build_says_why_a_base_image_s_python_can_t_work(startup, message, tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(f"import sys\n{startup}")
+    env = {"PATH": str(Path(sys.executable).parent), "PYTHONPATH": str(tmp_path)}
+    done = subprocess.run(
+        ["/bin/sh", "-c", _CHECK_PYTHON], env=env, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == bool(message)
+    assert message in done.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gc
 import hashlib
 import json
@@ -156,6 +157,22 @@ def test_a_tunnel_carries_bytes_both_ways_and_the_end_of_one_way(fake_ssh: Path)
         client.shutdown(socket.SHUT_WR)
         assert client.makefile("rb").read() == b"end\n"
     tunnel.close()
+    tunnel.close()
+    assert not Path(tunnel.address.removeprefix("unix://")).parent.exists()
+
+
+def test_a_tunnel_closes_where_a_listening_socket_can_t_be_shut_down(
+    fake_ssh: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shutdown = socket.socket.shutdown
+
+    def as_on_macos(sock: socket.socket, how: int) -> None:
+        shutdown(sock, how)  # there, closing ends the thread in accept()
+        raise OSError(errno.ENOTCONN, "Socket is not connected")
+
+    _write(fake_ssh, "cat")
+    tunnel = Tunnel("ssh://prod")
+    monkeypatch.setattr(socket.socket, "shutdown", as_on_macos)
     tunnel.close()
     assert not Path(tunnel.address.removeprefix("unix://")).parent.exists()
 
