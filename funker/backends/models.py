@@ -84,8 +84,14 @@ class Inspection:
     volumes: tuple[str, ...] = ()
     #: The files outside of volumes that were written after `InspectedContainer.ready_at`.
     files: tuple[str, ...] = ()
+    #: A program like `redis-server`, if it has no volume to which it could save its memory.
+    memory_store: str = ""
     #: Why a container couldn't be inspected. Empty if all were.
     error: str = ""
+
+    @property
+    def has_data(self) -> bool:
+        return bool(self.volumes or self.files or self.memory_store)
 
 
 class Crash(NamedTuple):
@@ -139,6 +145,8 @@ class AdoptedService:
     inspection: Inspection | None = None
     #: What to tell its owner if the options of its Traefik lack the gateway. Otherwise empty.
     traefik_setup: str = ""
+    #: Whether its Traefik may select services by labels that Funker doesn't know.
+    has_hidden_selection: bool = False
     #: Whether an unfinished update forbids changing its replica count.
     is_locked: bool = False
     #: Whether it has no replicas, or had none before its last change.

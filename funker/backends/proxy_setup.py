@@ -78,7 +78,7 @@ class TraefikSetup(NamedTuple):
         """Return the text for a Traefik that Funker doesn't change."""
         return [
             f"Funker doesn't change {self.traefik.name}, because {self.refusal}.",
-            f"Add these lines to {self.place} yourself, unless they are there:",
+            f"Add these lines to {self.place} yourself, unless they are there, and restart it:",
             *self.indented_lines,
         ]
 

@@ -67,7 +67,7 @@ def swarm(cluster, tmp_path_factory):
         swarm.program = conda_program("traefik", TRAEFIK, tmp_path_factory.mktemp("bin"))
         swarm.files = tmp_path_factory.mktemp("routes")
         write_routes(swarm, "shared", middlewares={"login": {"basicAuth": {"users": [USERS]}}})
-        swarm.prepare(PROXY_NETWORK, "apps", "blind", "forgetful")
+        swarm.prepare(PROXY_NETWORK, "apps", "blind", "forgetful", "picky")
         proxy = traefik_with_files(
             swarm,
             80,
@@ -81,9 +81,11 @@ def swarm(cluster, tmp_path_factory):
         proxy["ports"] += [*published(84, FILE_LOGIN_PORT), *published(85, LABEL_LOGIN_PORT)]
         proxy["networks"].append("apps")
         swarm.deploy("edge", {"traefik": proxy})
+        until(lambda: swarm.containers("edge_traefik"), "Traefik, whose files `up` reads")
         swarm.funker.ok(
             *("up", "--registry", cluster.registry, "--traefik", "edge_traefik", "--yes"),
             *("--proxy-network", "blind", "--proxy-network", "forgetful"),
+            *("--proxy-network", "picky"),
         )
         swarm.traefik_token = swarm.create_key("traefik", TRAEFIK_PERMISSION)
         until(lambda: request(swarm.traefik, "example.com").status == 404, "Traefik")
@@ -357,8 +359,9 @@ def test_another_container_gets_neither_the_routes_without_a_token_nor_traefik_s
 
 @contextlib.contextmanager
 def other_traefik(swarm, network, port, *options):
-    """Deploy a Traefik without the API, and a service behind it."""
-    options = (f"--providers.swarm.constraints=Label(`edge`,`{network}`)", *options)
+    """Deploy another Traefik, by default without the API, and a service behind it."""
+    if not any("constraints" in option for option in options):
+        options = (f"--providers.swarm.constraints=Label(`edge`,`{network}`)", *options)
     proxy = traefik_with_files(swarm, port, *options, network=network)
     with (
         swarm.stack(network, traefik=proxy),
@@ -391,6 +394,22 @@ def test_a_traefik_that_is_deployed_without_the_provider_wakes_its_services(swar
         until(lambda: web.replicas == 1, "the wake-up", within=30)
         web.wait_until_served()
         web.wait_for_ls_message("--providers.http.endpoint=http://funker_gateway:8082/traefik")
+
+
+@concurrent
+def test_a_sleeping_service_is_unpublished_with_the_label_that_a_hidden_rule_requires(swarm):
+    options = (
+        "--providers.swarm.constraints=LabelRegex(`edge`,`^picky$$`)",
+        *("--api=true", "--entrypoints.traefik.address=:8080"),
+        *provider_options(swarm.traefik_token),
+    )
+    with other_traefik(swarm, "picky", 88, *options) as web:
+        web.wait_until_asleep()
+        assert_stays_true(lambda: monitor_status(web) == 200, "it has routes", seconds=NOTICED_S)
+        web.update("--label-rm=edge")
+        until(lambda: monitor_status(web) == 404, "the end of its routes", within=15)
+        assert_stays_true(lambda: web.request().status == 404, "it is unpublished", seconds=30)
+        web.wait_for_ls_message("picky_traefik doesn't route to it by its own labels")
 
 
 # Data
@@ -613,6 +632,18 @@ def test_a_node_that_takes_no_task_keeps_its_services_awake_and_alarms_for_sleep
         finally:
             swarm.docker("node", "update", "--availability=active", "node2")
         until(lambda: monitor_status(asleep) == 200, "the end of the alarm")
+
+
+def test_a_file_from_the_waking_request_is_kept_by_a_new_router_and_reconciler(swarm):
+    with deployed_site(swarm, "kept") as web:
+        web.wait_until_asleep()
+        web.update("--label-add=funker.scale.idle=1h")
+        write_file(web, "/srv/db.sqlite")
+        assert_stays_true(lambda: web.replicas == 1, "it is awake", seconds=NOTICED_S)
+        with swarm.without("funker_reconciler"), swarm.without("funker_router"):
+            web.update(f"--label-add=funker.scale.idle={IDLE_S}s")
+        web.wait_for_ls_message("sleep would delete /srv/db.sqlite")
+        check_file(web, "/srv/db.sqlite")
 
 
 def test_a_service_waits_for_its_constraint_through_a_new_reconciler_and_funker_down(swarm):

@@ -21,6 +21,7 @@ from typing import NamedTuple
 from funker.protocol.upstreams import (
     CLEARED,
     OBJECTED,
+    TRAEFIK_DISCOVERY_S,
     UNOBSERVED,
     Original,
     ReportedTraefik,
@@ -32,8 +33,8 @@ from funker.spec.adoption.traefik.running_config import RunningConfig
 
 #: How long Traefik's API may be unreadable before it counts as missing. Traefik polls every 5 s.
 API_TIMEOUT_S = 20.0
-#: How long a Traefik may lack the original of a running service. Its swarm provider polls every
-#: 15 s, unless its owner has chosen more.
+#: How long a Traefik may lack the original of a service that has woken. Its swarm provider polls
+#: every 15 s, unless its owner has chosen more.
 DISCOVERY_TIMEOUT_S = 90.0
 
 
@@ -104,8 +105,9 @@ def judge(upstream: Upstream, traefik: ReportedTraefik, config: RunningConfig | 
         f"{traefik.name} doesn't route to it by its own labels. See Traefik's log, or add "
         "label=KEY=VALUE to the endpoint of a Traefik that is meant to ignore it"
     )
-    verdict = Verdict(OBJECTED, problem, DISCOVERY_TIMEOUT_S)
-    return Clearance(Copy.UNTIED if was_cleared else Copy.TIED, verdict)
+    if was_cleared:
+        return Clearance(Copy.UNTIED, Verdict(OBJECTED, problem, DISCOVERY_TIMEOUT_S))
+    return Clearance(Copy.TIED, Verdict(OBJECTED, problem, TRAEFIK_DISCOVERY_S))
 
 
 def _judge_without_api(

@@ -4,7 +4,8 @@
 - Traefik names the service in a header that the gateway's own routes add. It is signed, because
   other routes to the gateway would pass on a client's header, without that service's middlewares.
 - The signature covers the routes. A Traefik that can't update its copy of them would otherwise keep
-  serving a service without a login that was added since.
+  serving a service without a login that was added since. An outdated copy that lacks a login is
+  refused at once.
 - `Host` selects only services whose user has pointed a proxy at the gateway.
 """
 
@@ -22,6 +23,7 @@ from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import SERVICE_HEADER_NAME
 from funker.gateway.request.routes import host_of
 from funker.protocol.upstreams import ReportedTraefik, Upstream
+from funker.spec.adoption.traefik.protections import protections
 
 #: How long a copy of routes works after they have changed. Traefik polls the gateway every 5 s, and
 #: would need up to 15 s to see the same change in a service's labels.
@@ -61,6 +63,8 @@ class Route(NamedTuple):
 
 class _Header(NamedTuple):
     route: Route
+    #: Those of the copy that has this header.
+    protections: frozenset[str]
     #: When it is no longer accepted, on the monotonic clock.
     expires_at: float = math.inf
 
@@ -78,9 +82,10 @@ class Directory:
         self.traefiks = traefiks
         self._signer = signer
         self._traefik_at = {address: each for each in traefiks for address in each.addresses}
+        self._protections = {name: protections(each.routes) for name, each in upstreams.items()}
         self._headers = {
             signer.header_value(name, upstream, is_tied=is_tied).encode(): _Header(
-                Route(name, is_untied=not is_tied)
+                Route(name, is_untied=not is_tied), self._protections[name]
             )
             for name, upstream in upstreams.items()
             if upstream.routes
@@ -105,9 +110,10 @@ class Directory:
     ) -> Directory:
         """Return the next version, which accepts this one's headers while Traefik catches up."""
         directory = Directory(upstreams, self._signer, traefiks)
-        for value, (route, expires_at) in self._headers.items():
-            retired = _Header(route, min(expires_at, now + OUTDATED_ROUTES_TIMEOUT_S))
-            directory._headers.setdefault(value, retired)
+        for value, header in self._headers.items():
+            if header.protections.issuperset(directory._protections.get(header.route.service, ())):
+                expires_at = min(header.expires_at, now + OUTDATED_ROUTES_TIMEOUT_S)
+                directory._headers.setdefault(value, header._replace(expires_at=expires_at))
         return directory
 
     def expire_headers(self, now: float) -> None:

@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import hashlib
+import json
+import math
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from funker.backends.models import AdoptedService
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import CLEARED, PROVIDER_TIMEOUT_S, Verdict
+from funker.protocol.upstreams import CLEARED, PROVIDER_TIMEOUT_S, TRAEFIK_DISCOVERY_S, Verdict
 from funker.reconciler.autoscaling.recommender import Floor
 
 #: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
 FAILOVER_AFTER_S = 4.0
 
 _DEFAULT_SETUP = (
-    "Run `funker up --traefik SERVICE`, or give Traefik a valid token, and see Traefik's log"
+    "Check that Traefik has the lines that `funker up --traefik SERVICE` prints, and has restarted "
+    "since it got them. Its log shows an invalid token"
 )
+
+
+def selectors_hash(selectors: Mapping[str, str]) -> str:
+    """Return a hash of the labels by which a Traefik may select a service."""
+    # Each deploy of another image changes this one.
+    chosen = {name: text for name, text in selectors.items() if name != "com.docker.stack.image"}
+    return hashlib.sha256(json.dumps(chosen, sort_keys=True).encode()).hexdigest()[:16]
 
 
 @dataclass(slots=True)
@@ -30,21 +41,31 @@ class Routes:
     silence_s: float | None = None
     #: Whether the router is too new to know what Traefik has loaded.
     is_router_new: bool = True
+    #: Until then, Traefik may not have seen the service's current labels. On a monotonic clock.
+    void_until: float = -math.inf
 
     @classmethod
     def of(cls, service: AdoptedService) -> Routes:
         """Return the state of a service that this reconciler sees for the first time."""
         return cls(service.has_slept, Verdict(CLEARED if service.has_slept else ""))
 
-    def on_status(self, name: str, router: RouterStatus) -> None:
+    def void_verdict(self, now: float) -> None:
+        """Let the copy stay only if Traefik still routes to the service by its own labels."""
+        if self.verdict.kind == CLEARED:
+            self.verdict = Verdict()
+        self.void_until = now + TRAEFIK_DISCOVERY_S
+
+    def on_status(self, name: str, router: RouterStatus, now: float) -> None:
         status = router.functions.get(name, FunctionStatus())
         self.is_verified = self.is_verified or bool(status.free or status.busy)
         self.is_router_new = router.uptime_s < PROVIDER_TIMEOUT_S
         self.silence_s = router.provided.get(name)
-        verdict = (router.verdicts or {}).get(name)
+        fields = (router.verdicts or {}).get(name)
+        verdict = None if fields is None else Verdict(*fields)
+        if verdict is not None and verdict.kind == CLEARED and now < self.void_until:
+            verdict = None
         self.is_verdict_current = verdict is not None
-        if verdict is not None:
-            self.verdict = Verdict(*verdict)
+        self.verdict = verdict or self.verdict
 
     def lead_to_gateway(self, service: AdoptedService) -> bool:
         if (web := service.settings.web) is None:

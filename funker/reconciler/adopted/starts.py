@@ -15,12 +15,9 @@ from funker.protocol.upstreams import UNREACHABLE, ProbeResult
 START_TIMEOUT_S = 120.0
 #: A running task whose address hasn't responded for this long has no network.
 UNREACHABLE_TIMEOUT_S = 30.0
-#: The start of a task without a probe is taken to last this long after it runs.
-MIN_START_S = 2.0
-#: The same for a task that was already running, at most. Within these limits, it is a share of its
-#: age: data that was written only at the very beginning of a long life is unlikely.
-MAX_UNSEEN_START_S = 60.0
-_UNSEEN_START_SHARE = 0.05
+#: A start whose end no probe has seen is taken to last this long after the task runs. It is short,
+#: because files that are written until then never count as data.
+UNSEEN_START_S = 2.0
 #: Linux stamps files with the time of its last clock tick, which is at most this old.
 _FILE_CLOCK_TICK_S = 0.01
 _NO_RESULT = ProbeResult()
@@ -30,10 +27,10 @@ _NO_RESULT = ProbeResult()
 class _Start:
     #: Whether this reconciler has seen the task before it ran.
     was_seen: bool
-    #: How long its start is assumed to have lasted at most.
-    max_duration_s: float
-    #: When its probe first passed, which a new router doesn't know. 0 if it hasn't.
-    ready_at: float = 0.0
+    #: When its start has ended. 0 while that is unknown.
+    ended_at: float = 0.0
+    #: Whether its probe has ever passed.
+    was_ready: bool = False
     probe: ProbeResult = _NO_RESULT
 
 
@@ -44,22 +41,37 @@ class Starts:
     _is_first_status: bool = True
 
     def on_status(
-        self, service: AdoptedService, probes: Mapping[str, ProbeResult], unix: float
+        self,
+        service: AdoptedService,
+        probes: Mapping[str, ProbeResult],
+        *,
+        is_probing: bool,
     ) -> None:
+        """`is_probing` is whether a gateway is there to probe the tasks."""
         self._starts = {
-            task.id: self._starts.get(task.id) or self._first_seen(service, task, unix)
+            task.id: self._starts.get(task.id)
+            or _Start(
+                was_seen=not (self._is_first_status and task.state == "running"),
+                ended_at=service.record.started.get(task.id, 0.0),
+            )
             for task in service.tasks
         }
         self._is_first_status = False
-        for id, start in self._starts.items():
-            start.probe = probes.get(id, _NO_RESULT)
-            start.ready_at = start.ready_at or start.probe.ready_at
+        for task in service.tasks:
+            start = self._starts[task.id]
+            start.probe = probes.get(task.id, _NO_RESULT)
+            start.was_ready = start.was_ready or bool(start.probe.ready_at)
+            # Unless a probe comes first, requests may reach the task at any time.
+            is_watched = start.was_seen and is_probing and service.settings.web is not None
+            ends = [start.probe.ready_at] if start.probe.ready_at else []
+            if task.state == "running" and not is_watched:
+                ends.append(task.state_since + UNSEEN_START_S)
+            start.ended_at = start.ended_at or min(ends, default=0.0)
 
-    def _first_seen(self, service: AdoptedService, task: AdoptedTask, unix: float) -> _Start:
-        if self._is_first_status and task.state == "running":
-            share_s = (unix - task.state_since) * _UNSEEN_START_SHARE
-            return _Start(False, min(max(MIN_START_S, share_s), MAX_UNSEEN_START_S))
-        return _Start(True, START_TIMEOUT_S if service.settings.web else MIN_START_S)
+    def to_store(self, stored: Mapping[str, float]) -> Mapping[str, float]:
+        """Return the ends of the starts. Those of ended tasks alone aren't worth a write."""
+        known = {id: start.ended_at for id, start in self._starts.items() if start.ended_at}
+        return stored if known.items() <= stored.items() else known
 
     def is_ready(self, service: AdoptedService, task: AdoptedTask) -> bool:
         """Whether the task runs, and has passed its probe if it has one."""
@@ -69,10 +81,10 @@ class Starts:
 
     def ended_at(self, task: AdoptedTask, unix: float) -> float:
         """Return when the task's start has ended, so that any later write may be a user's."""
-        start = self._starts.get(task.id) or _Start(False, MIN_START_S)
-        ended_at = start.ready_at or unix
-        if task.state == "running":
-            ended_at = min(ended_at, task.state_since + start.max_duration_s)
+        start = self._starts.get(task.id)
+        ended_at = start.ended_at if start is not None else 0.0
+        if not ended_at:  # it has never been ready, so no request has come through the gateway
+            ended_at = min(unix, task.state_since + START_TIMEOUT_S)
         return ended_at - _FILE_CLOCK_TICK_S
 
     def failure(self, service: AdoptedService, unix: float) -> str:
@@ -81,7 +93,7 @@ class Starts:
             start = self._starts.get(task.id)
             if start is None or not (task.is_running and start.probe.problem):
                 continue
-            if start.ready_at or unix >= task.state_since + START_TIMEOUT_S:
+            if start.was_ready or unix >= task.state_since + START_TIMEOUT_S:
                 return f"its task isn't ready: {start.probe.problem}"
         return ""
 
@@ -92,7 +104,7 @@ class Starts:
             for task in service.tasks
             if (start := self._starts.get(task.id)) is not None
             and start.was_seen
-            and not start.ready_at
+            and not start.was_ready
             and start.probe.problem.startswith(UNREACHABLE)
             and task.is_running
             and unix >= task.state_since + UNREACHABLE_TIMEOUT_S

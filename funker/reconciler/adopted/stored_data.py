@@ -37,11 +37,10 @@ class ContainerData:
     def observe(self, service: AdoptedService, now: float) -> None:
         result = service.inspection
         if result is not None and result.request == self._request:
-            self._refusal = result if result.volumes or result.files or result.error else None
+            self._refusal = result if result.has_data or result.error else None
             if self._refusal is not None:
                 self._request = None
-                has_data = result.volumes or result.files
-                self._retry_at = math.inf if has_data else now + RETRY_DELAY_S
+                self._retry_at = math.inf if result.has_data else now + RETRY_DELAY_S
         if self._refusal is not None:
             refused = self._refusal.request
             running = {task.container_id for task in service.tasks if task.is_wanted}
@@ -93,17 +92,23 @@ class ContainerData:
     def problem(self) -> str:
         if (refusal := self._refusal) is None:
             return ""
+        keep = "Copy the data to a named volume, and mount that with a placement constraint"
         if refusal.volumes:
             return (
-                f"it stays awake: sleep would delete its anonymous volume at "
-                f"{', '.join(refusal.volumes)}. Copy the data to a named volume and mount that "
-                f"there, or add the label {DISPOSABLE}={','.join(refusal.volumes)}"
+                "it stays awake: sleep would delete its anonymous volume at "
+                f"{', '.join(refusal.volumes)}. {keep}. Or add the label "
+                f"{DISPOSABLE}={','.join(refusal.volumes)}"
             )
         if refusal.files:
             return (
                 f"it stays awake: sleep would delete {', '.join(refusal.files)}, which it has "
-                "written outside of a volume. Copy the data to a named volume and mount that, or "
-                f"list paths without data in the label {DISPOSABLE}"
+                f"written outside of a volume. {keep}. Or list paths without data in the label "
+                f"{DISPOSABLE}"
+            )
+        if refusal.memory_store:
+            return (
+                f"it stays awake: {refusal.memory_store} has no volume, so sleep would delete the "
+                f"data in its memory. Mount one, or add the label {DISPOSABLE}=/data to a cache"
             )
         return (
             f"it stays awake: Funker can't check its container for data ({refusal.error}). If it "
@@ -127,8 +132,8 @@ def with_data_node(
     own = data_node(record, service.nodes)
     placed = [task for task in service.tasks if task.is_wanted and task.node_id]
     # Its owner has started it, and has either excluded that node or taken over the count.
-    is_owners_choice = own is None or not own.is_match or service.settings.is_pinned
-    if has_replicas and placed and is_owners_choice:
+    is_moved = not (own and own.is_match) and any(node.is_match for node in service.nodes)
+    if has_replicas and (is_moved or (service.settings.is_pinned and placed)):
         return without_node
     is_back = own is not None and any(task.is_running and task.node_id == own.id for task in placed)
     return without_node if is_awake and is_back else record

@@ -43,7 +43,7 @@ from funker.reconciler.adopted.drain import (
 )
 from funker.reconciler.adopted.prometheus import Reading
 from funker.reconciler.adopted.report import upstream_field
-from funker.reconciler.adopted.routes import Routes
+from funker.reconciler.adopted.routes import Routes, selectors_hash
 from funker.reconciler.adopted.starts import Starts
 from funker.reconciler.adopted.stored_data import ContainerData, misplaced_tasks, with_data_node
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
@@ -56,6 +56,8 @@ from funker.spec.adoption.record import AdoptionRecord
 COMPANION_TIMEOUT_S = 300.0
 #: Seconds for which a problem must last to be reported. Until then, it is part of a normal start.
 REPORT_AFTER_S = 15.0
+#: Seconds of silence after which the gateways count as gone. They query the router every 5 s.
+GATEWAY_TIMEOUT_S = 12.0
 #: Seconds before a failed action is repeated.
 ACTION_RETRY_DELAY_S = 2.0
 #: Unreachable tasks are replaced this often in a row. After that, the cause isn't in the task.
@@ -170,12 +172,15 @@ class Supervisor:
         """Record the reply to a snapshot. Return the services that the router needs news of."""
         self._unix = unix
         probes = {task: ProbeResult(*fields) for task, fields in (router.probes or {}).items()}
+        gateway_age_s = router.uptime_s if router.gateway_age_s is None else router.gateway_age_s
+        is_probing = gateway_age_s < GATEWAY_TIMEOUT_S
         for name, state in self._states.items():
             state.status = router.functions.get(name, FunctionStatus())
             if state.status.last_call_s is not None:
                 state.used_at = now - state.status.last_call_s
-            state.routes.on_status(name, router)
-            state.starts.on_status(state.service, probes, unix)
+            self._record_selectors(state, now)
+            state.routes.on_status(name, router, now)
+            state.starts.on_status(state.service, probes, is_probing=is_probing)
             state.data.observe(state.service, now)
             self._record_version(state)
             self._record_start(state)
@@ -199,6 +204,15 @@ class Supervisor:
             state.rollback_reason = ""
             state.retry_at = now + ACTION_RETRY_DELAY_S
 
+    def _record_selectors(self, state: _State, now: float) -> None:
+        web = state.service.settings.web
+        if web is None or web.routes is None:
+            return
+        selectors = selectors_hash(web.selectors)
+        if state.record.selectors not in ("", selectors) and state.service.has_hidden_selection:
+            state.routes.void_verdict(now)
+        state.record = state.record._replace(selectors=selectors)
+
     def _record_version(self, state: _State) -> None:
         function = state.function
         record = state.record
@@ -214,6 +228,10 @@ class Supervisor:
     def _record_start(self, state: _State) -> None:
         function = state.function
         service = state.service
+        if service.settings.may_sleep and service.settings.web is not None:
+            state.record = state.record._replace(
+                started=state.starts.to_store(state.record.started)
+            )
         # Without a probe, a task that crashes looks ready for a moment.
         min_age_s = 0.0 if service.settings.web else service.version.monitor_s
         ages_s = (self._unix - task.state_since for task in state.ready_tasks)
@@ -233,17 +251,20 @@ class Supervisor:
         return self._states[name].problem if name in self._states else ""
 
     def blocker(self, name: str) -> str:
-        """Return why the service stays at zero replicas for the sake of data, or ""."""
-        if (state := self._states.get(name)) is None or self._autoscaler.desired_replicas(name):
-            return ""
-        if not state.is_woken_by_funker:
+        """Return why the service may not start or get requests, for the sake of data, or ""."""
+        state = self._states.get(name)
+        if state is None or not state.is_woken_by_funker:
             return ""
         service = state.service
-        if service.settings.has_local_data and (
-            obstacle := wake_obstacle(name, state.record, service.nodes)
+        # With a recorded node, it is asleep, or somebody else has started it and it isn't back yet.
+        is_away = state.record.node_id or not self._autoscaler.desired_replicas(name)
+        if (
+            service.settings.has_local_data
+            and is_away
+            and (obstacle := wake_obstacle(name, state.record, service.nodes))
         ):
             return str(obstacle)
-        blocked = next(filter(self.blocker, state.service.settings.companions), "")
+        blocked = next(filter(self.blocker, service.settings.companions), "")
         return blocked and f"it needs {blocked}, which could start without its data"
 
     def _cannot_wake(self, state: _State) -> str:
@@ -382,7 +403,7 @@ class Supervisor:
             return [SetReplicas(name, 0, "it has started on a node without its data")]
         if state.service.must_wake and not current:
             command = SetReplicas(name, 1, "it may no longer sleep")
-        if state.is_locked or self.blocker(name):
+        if state.is_locked or (not current and self.blocker(name)):
             command = None
             state.waking_since = None
         replacement = self._replacement(state, current)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from funker.spec.adoption.service import ServiceDescription
 
@@ -19,7 +20,14 @@ _GENERIC_IMAGES = ("server", "core", "app")
 _is_auxiliary_path = re.compile(
     r"^/(?:etc|run|var/run|var/log|tmp|dev|usr/local/etc)(?:/|$)|initdb|backup|dump|\.(?:conf|cnf)$"
 ).search
+_find_memory_store = re.compile(r"(?:^|[\s/])((?:redis|valkey|keydb)-server)(?:\s|$)").search
 _version_tag = re.compile(r":v?(\d{1,3}(?:\.\d{1,3}){0,2})(?:-[\w.-]*)?$").search
+
+
+def memory_store(command: Iterable[str]) -> str:
+    """Return the program in a command that keeps its data in memory, whatever its image, or ""."""
+    match = _find_memory_store(" ".join(command))
+    return match[1] if match else ""
 
 
 def image_path(reference: str) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+from collections.abc import Mapping
 from typing import NamedTuple
 
 FORMAT = 1
@@ -24,6 +25,10 @@ class AdoptionRecord(NamedTuple):
     start_failure: str = ""
     #: Why Funker has rolled back a newer version. Empty if it hasn't since that one served.
     rolled_back: str = ""
+    #: The Unix time at which the start of each recent task has ended, by task ID.
+    started: Mapping[str, float] = {}
+    #: A hash of the labels by which a Traefik may select it, as they were last seen.
+    selectors: str = ""
 
     def to_bytes(self) -> bytes:
         return json.dumps({"format": FORMAT, **self._asdict()}).encode()
@@ -31,8 +36,10 @@ class AdoptionRecord(NamedTuple):
     @classmethod
     def from_bytes(cls, content: bytes) -> AdoptionRecord:
         """Return the known fields. Of a damaged or a later format, nothing counts as known."""
-        with contextlib.suppress(ValueError, TypeError, KeyError):
+        with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
             fields = json.loads(content)
             if fields["format"] <= FORMAT:
-                return cls(**{name: str(fields[name]) for name in cls._fields if name in fields})
+                started = {task: float(at) for task, at in fields.pop("started", {}).items()}
+                texts = {name: str(fields[name]) for name in cls._fields if name in fields}
+                return cls(**texts, started=started)
         return cls()

@@ -9,7 +9,7 @@ import re
 from enum import Enum, auto
 
 from funker.names.lookup import short
-from funker.spec.adoption.images import DATABASES, image_name, image_path
+from funker.spec.adoption.images import DATABASES, image_name, image_path, memory_store
 from funker.spec.adoption.inventory import InventoryItem
 from funker.spec.adoption.traefik.instances import is_traefik
 
@@ -113,6 +113,8 @@ def role_of(item: InventoryItem, *, is_web: bool) -> Role:
     name = short(service.name, service.stack)
     command = " ".join(service.arguments)
     role = _ROLE_BY_IMAGE.get(image, Role.APP)
+    if memory_store(service.arguments) and not is_web:
+        role = Role.KEY_VALUE_STORE
     if (
         role is Role.PROXY
         or is_traefik(service)

@@ -353,7 +353,7 @@ class _Reader:
             data = mount.source if mount.is_bind else f"the volume {mount.source}"
             yield Finding(
                 f"it could wake on another node, where {data} is empty",
-                "Add a placement constraint for the node with the data, or the label "
+                "Add a placement constraint for the node in `docker service ps`, or the label "
                 f"{label.SHARED_VOLUMES}=true if all nodes have it",
             )
 

@@ -44,6 +44,7 @@ class Check(NamedTuple):
 class Findings(NamedTuple):
     volumes: Sequence[str] = ()
     files: Sequence[str] = ()
+    memory_store: str = ""
     #: Why the check is incomplete.
     error: str = ""
 
@@ -64,7 +65,8 @@ def run(api: Any, check: Check, *, timeout_s: float = TIMEOUT_S) -> Findings:
     except (_Incomplete, docker.errors.DockerException, OSError, ValueError) as error:
         reason = getattr(error, "explanation", None) or str(error) or type(error).__name__
         return Findings(_abbreviated(volumes), error=reason[:MAX_ERROR_CHARS])
-    return Findings(_abbreviated(volumes), _abbreviated(files))
+    memory_store = container_data.unsaved_memory_store(details, check.disposable_paths)
+    return Findings(_abbreviated(volumes), _abbreviated(files), memory_store)
 
 
 def _written_files(container: _Container, details: ContainerDetails, check: Check) -> list[str]:

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from funker.spec.adoption.images import may_hold_data, memory_store
+
 #: Nothing in or below these paths is data.
 TRANSIENT_PATHS = (
     *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
@@ -77,6 +79,14 @@ def anonymous_volumes(container: ContainerDetails, disposable_paths: Iterable[st
         if mount["Type"] == "volume" and mount["RW"] and mount["Name"] not in requested_names
     )
     return sorted(path for path in paths if path not in ignored)
+
+
+def unsaved_memory_store(container: ContainerDetails, disposable_paths: Iterable[str]) -> str:
+    """Return the container's program if it keeps data in memory, and has nowhere to save it."""
+    mounts = (mount for mount in container["Mounts"] or [] if mount["Type"] != "tmpfs")
+    places = (*disposable_paths, *(mount["Destination"] for mount in mounts if mount["RW"]))
+    command = (container.get("Path", ""), *(container.get("Args") or ()))
+    return "" if any(map(may_hold_data, places)) else memory_store(command)
 
 
 def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) -> IgnoredPaths:

@@ -25,7 +25,11 @@ from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list
 from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
 from funker.backends.swarm.adopted.records import load_records, remove_records, save_record
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, Releases
-from funker.backends.swarm.adopted.traefiks import missing_setup, reported_traefik
+from funker.backends.swarm.adopted.traefiks import (
+    has_hidden_selection,
+    missing_setup,
+    reported_traefik,
+)
 from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
@@ -61,8 +65,9 @@ class _Observed:
     #: Derived from the fields above. None after they have changed.
     function: DeployedFunction | None = None
     changed_at: float = -math.inf
-    #: See `AdoptedService.traefik_setup`.
+    #: As in `AdoptedService`.
     traefik_setup: str = ""
+    has_hidden_selection: bool = False
     poll_at: float = 0.0
 
 
@@ -165,6 +170,7 @@ class AdoptedFleet:
         for observed in self._observed.values():
             networks = layout.network_names(observed.service)
             observed.traefik_setup = missing_setup(self._traefiks, networks)
+            observed.has_hidden_selection = has_hidden_selection(self._traefiks, networks)
         self._records = records
         # A service that sleeps without its labels may get them back, and has to find its data then.
         needed = {
@@ -236,6 +242,7 @@ class AdoptedFleet:
             record=self._records.get(observed.service["ID"], AdoptionRecord()),
             inspection=self._inspector.result(function.name),
             traefik_setup=observed.traefik_setup,
+            has_hidden_selection=observed.has_hidden_selection,
         )
         return self._releases.apply(replace(function, adopted=adopted), now)
 

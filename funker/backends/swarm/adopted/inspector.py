@@ -111,6 +111,7 @@ class Inspector:
             request=latest.request,
             volumes=_first_paths(found.volumes for found in findings),
             files=_first_paths(found.files for found in findings),
+            memory_store=max((found.memory_store for found in findings), default=""),
             error=next((found.error for found in findings if found.error), ""),
         )
 

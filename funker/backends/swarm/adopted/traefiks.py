@@ -39,7 +39,7 @@ def reported_traefik(
 
 def missing_setup(traefiks: Sequence[Traefik], networks: Collection[str]) -> str:
     """Return what to do if no Traefik on these networks has the gateway in its options."""
-    nearby = [traefik for traefik in traefiks if not {*traefik.networks}.isdisjoint(networks)]
+    nearby = _on_networks(traefiks, networks)
     if not nearby or any(traefik.polls_gateway or not traefik.options for traefik in nearby):
         return ""
     traefik = nearby[0]
@@ -47,3 +47,13 @@ def missing_setup(traefiks: Sequence[Traefik], networks: Collection[str]) -> str
         f"Run `funker up --traefik {traefik.name}`, and keep these lines in its stack file: "
         f"{' '.join(missing_options(traefik))}"
     )
+
+
+def has_hidden_selection(traefiks: Sequence[Traefik], networks: Collection[str]) -> bool:
+    """Whether a Traefik on these networks may ignore services by rules that Funker can't apply."""
+    nearby = _on_networks(traefiks, networks)
+    return not nearby or any(traefik.other_constraints or not traefik.options for traefik in nearby)
+
+
+def _on_networks(traefiks: Sequence[Traefik], networks: Collection[str]) -> list[Traefik]:
+    return [traefik for traefik in traefiks if not {*traefik.networks}.isdisjoint(networks)]

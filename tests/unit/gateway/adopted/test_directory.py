@@ -73,6 +73,36 @@ def test_a_copy_of_routes_that_have_changed_works_only_while_traefik_catches_up(
     assert service_of(directory, head(funker_service=signed("notes"))) == "notes"
 
 
+def with_middlewares(*references, **router):
+    middlewares = {
+        "zip": {"compress": {}},
+        "ada": {"basicAuth": {"users": ["ada:x"]}},
+        "bob": {"basicAuth": {"users": ["bob:y"]}},
+        "all": {"chain": {"middlewares": ["zip", "ada"]}},
+    }
+    routers = {"web": {"rule": "Path(`/`)", "middlewares": [*references], **router}}
+    return UPSTREAMS["wiki"]._replace(routes={"routers": routers, "middlewares": middlewares})
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_accepted"),
+    [
+        (with_middlewares(), with_middlewares("zip"), True),
+        (with_middlewares("ada"), with_middlewares(), True),
+        (with_middlewares("ada"), with_middlewares("all"), True),
+        (with_middlewares(), with_middlewares("ada"), False),
+        (with_middlewares(), with_middlewares("all"), False),
+        (with_middlewares(), with_middlewares("sso@file"), False),
+        (with_middlewares(), with_middlewares(tls={"options": "mtls@file"}), False),
+        (with_middlewares("ada"), with_middlewares("bob"), False),
+        (with_middlewares("ada"), with_middlewares("ada", rule="PathPrefix(`/`)"), False),
+    ],
+)
+def test_an_outdated_copy_that_lacks_a_protection_is_refused_at_once(before, after, is_accepted):
+    directory = Directory({"wiki": before}, SIGNER).followed_by({"wiki": after}, 0)
+    assert directory.accepts(SIGNER.header_value("wiki", before)) == is_accepted
+
+
 def test_the_service_sees_the_proxy_s_headers_unchanged():
     passed = {
         "host": "wiki.example.com",

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from funker.protocol.upstreams import UNREACHABLE, ProbeResult
+from funker.reconciler.adopted.starts import UNSEEN_START_S
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
 from funker.spec.adoption.data_node import Candidate, wake_obstacle
@@ -22,6 +23,7 @@ ON_NODE1 = AdoptionRecord(node_id="node1", node_name="node1")
     [
         ({"volumes": ("/data",)}, "anonymous volume at /data"),
         ({"files": ("/app/db.sqlite",)}, "would delete /app/db.sqlite"),
+        ({"memory_store": "redis-server"}, "redis-server has no volume"),
         ({"error": "no image"}, "can't check its container for data (no image)"),
     ],
 )
@@ -73,22 +75,30 @@ def test_a_request_during_an_inspection_voids_it_even_if_the_idle_time_has_passe
     assert len(swarm.inspections) == 2
 
 
-def test_files_count_from_the_time_that_the_probe_first_passed_even_after_a_new_router():
-    swarm = Swarm(web=WEB).run(3)
+@pytest.mark.parametrize("restarts", [False, True])
+def test_files_count_from_the_time_that_the_probe_first_passed_even_after_restarts(restarts):
+    swarm = Swarm(web=WEB).run(4)
     (task,) = swarm.tasks["web"]
     swarm.probes[task.id] = ProbeResult(swarm.now + 1, is_ready=True)
+    if restarts:
+        swarm.restart_reconciler()
     (container,) = swarm.run(30).inspections[0].containers
     assert task.state_since < container.ready_at < task.state_since + 0.5
 
 
-@pytest.mark.parametrize(("age_s", "start_s"), [(10, 2), (86_400, 60)])
-def test_the_start_of_a_task_that_was_already_running_is_taken_to_be_short(age_s, start_s):
-    swarm = Swarm(web=WEB).run(2)
-    task = replace(swarm.tasks["web"][0], state_since=swarm.now - age_s)
-    swarm.tasks["web"] = [task]
+@pytest.mark.parametrize("cause", ["it was running before", "no gateway"])
+def test_a_start_that_no_probe_has_watched_is_taken_to_be_short(cause):
+    swarm = Swarm(web=WEB)
+    swarm.is_probe_passing = False
+    swarm.router["gateway_age_s"] = 60 if cause == "no gateway" else 1
+    (task,) = swarm.run(50).tasks["web"]
+    if cause != "no gateway":
+        swarm.restart_reconciler()
+    swarm.router["gateway_age_s"] = 1
+    swarm.is_probe_passing = True
     swarm.probes[task.id] = ProbeResult(swarm.now, is_ready=True)
-    (container,) = swarm.restart_reconciler().run(30).inspections[0].containers
-    assert container.ready_at == pytest.approx(task.state_since + start_s, abs=0.1)
+    (container,) = swarm.run(30).inspections[0].containers
+    assert container.ready_at == pytest.approx(task.state_since + UNSEEN_START_S, abs=0.1)
 
 
 def asleep_on_node1(**others):
@@ -167,8 +177,18 @@ def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_mean
     swarm.counts["web"] = 1
     swarm.node = lands_on
     assert swarm.run(1).draining_tasks("web") == ([] if count else ["t1"])
+    assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"] != is_pinned
     assert swarm.run(30).counts == {"web": count}
     assert swarm.state["web"]["record"].node_id == ("" if count else "node1")
+
+
+def test_scaling_up_after_a_move_counts_even_if_the_task_is_never_placed():
+    swarm = asleep_on_node1()
+    swarm.state["web"]["nodes"] = (EXCLUDED1, NODE2)
+    swarm.run(5).counts["web"] = 1
+    swarm.node = ""
+    assert swarm.run(30).state["web"]["record"].node_id == "node2"
+    assert swarm.entries["web"]["cannot_wake"] == ""
 
 
 @pytest.mark.parametrize(
@@ -204,7 +224,7 @@ def test_a_record_names_its_format_and_survives_unknown_fields_and_damage():
     assert ON_NODE1.to_bytes().startswith(b'{"format": 1, ')
     assert AdoptionRecord.from_bytes(ON_NODE1.to_bytes()[:-1] + b', "later": 1}') == ON_NODE1
     unreadable = (b"", b"1", b"[]", b'{"format": 2, "node_id": "node1"}')
-    assert {AdoptionRecord.from_bytes(each) for each in unreadable} == {AdoptionRecord()}
+    assert [*map(AdoptionRecord.from_bytes, unreadable)] == [AdoptionRecord()] * 4
 
 
 @pytest.mark.parametrize(

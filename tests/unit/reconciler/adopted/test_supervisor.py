@@ -50,6 +50,7 @@ class Swarm:
         self.load = {name: {} for name in adoptions}
         self.template = "first"
         self.router = {"epoch": "one", "uptime_s": 600, "provided": dict.fromkeys(adoptions, 1)}
+        self.router["gateway_age_s"] = 1
         self.router["verdicts"] = dict.fromkeys(adoptions, Verdict(CLEARED))
         #: Other fields of each service's `DeployedFunction`.
         self.fields = {name: {} for name in adoptions}
@@ -173,6 +174,30 @@ def test_an_idle_service_drains_sleeps_and_wakes_for_a_request():
     assert (swarm.writes, swarm.draining_tasks("web")) == ([("web", 0)], ["t0"])
     swarm.run(30).load["web"] = {"queued": 1}
     assert swarm.run(1).counts == {"web": 1}
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("is_hidden", "selectors", "is_voided"),
+    [
+        (True, {"zone": "lan"}, True),
+        (False, {"zone": "lan"}, False),
+        (True, {"com.docker.stack.image": "a"}, False),
+    ],
+)
+def test_new_labels_void_a_verdict_if_traefik_may_select_by_them(
+    is_hidden, selectors, is_voided, restarts
+):
+    swarm = Swarm(web=WEB).run(60)
+    swarm.state["web"] |= {"has_hidden_selection": is_hidden, "has_slept": True}
+    swarm.adoptions["web"] = dataclasses.replace(
+        WEB, web=dataclasses.replace(WEB.web, selectors=selectors)
+    )
+    if restarts:
+        swarm.restart_reconciler()
+    verdict = swarm.run(15).entries["web"]["upstream"]["settings"]["verdict"]
+    assert (verdict, swarm.counts["web"]) == (("", 1) if is_voided else (CLEARED, 0))
+    assert swarm.run(30).counts == {"web": 0}
 
 
 def test_a_service_whose_routes_traefik_lacks_stays_awake_and_says_why():

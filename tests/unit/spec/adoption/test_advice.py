@@ -170,6 +170,7 @@ USES_IT = {"environment": {"DB_HOST": "it"}}
         ({"image": "app"}, {"edge": {"image": "caddy", "ports": ["80:80"]}}, "behind STACK_edge"),
         ({"deploy": {"labels": ["caddy=it.example.com"]}}, {}, "behind Caddy"),
         ({"image": "redis:7"}, {"web": web()}, "queued jobs"),
+        ({"image": "own", "command": "redis-server --dir /data"}, {"web": web()}, "queued jobs"),
         (web("it", ports=["8080:80"]), {}, "published port 80"),
         (web("it", volumes=["/data"]), {}, "anonymous volume"),
         (web("it", deploy={"mode": "global"}), {}, "isn't `replicated`"),

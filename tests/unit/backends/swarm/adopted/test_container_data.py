@@ -17,6 +17,7 @@ from funker.backends.swarm.adopted.container_data import (
     ignored_files,
     is_data,
     possible_data,
+    unsaved_memory_store,
 )
 
 HEX = "0123456789abcdef" * 4
@@ -134,3 +135,19 @@ def test_a_read_only_container_has_no_files_to_check():
 )
 def test_files_and_added_directories_count_unless_they_predate_readiness(kind, status, counts):
     assert is_data(Change("/path", kind), status, ready_at=100) == counts
+
+
+@pytest.mark.parametrize(
+    ("command", "mounts", "disposable", "store"),
+    [
+        ("/usr/bin/redis-server --dir /data", [], [], "redis-server"),
+        ("entrypoint.sh valkey-server", [volume("conf", "/etc/valkey")], [], "valkey-server"),
+        ("redis-server", [volume("data", "/data")], [], ""),
+        ("redis-server", [], ["/data"], ""),
+        ("worker --url redis://redis-server:6379", [], [], ""),
+    ],
+)
+def test_a_store_in_memory_needs_a_place_to_save_it(command, mounts, disposable, store):
+    path, *arguments = command.split()
+    details = {"Path": path, "Args": arguments, "Mounts": mounts}
+    assert unsaved_memory_store(details, disposable) == store
