@@ -49,7 +49,8 @@ class Platform:
             with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
                 return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
-            return error.code, error.read().decode()
+            with error:
+                return error.code, error.read().decode()
 
 
 class LocalPlatform(Platform, Machine):

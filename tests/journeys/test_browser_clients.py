@@ -79,7 +79,8 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     short_timeout = urllib.request.Request(monitor.full_url, None, {"X-Timeout": "1s"})
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(short_timeout)
-    assert "the app is starting" in refused.value.read().decode()
+    with refused.value as response:
+        assert "the app is starting" in response.read().decode()
     go.with_name("new").write_text("no database")
     go.with_name("new").rename(go)
     expect(page.get_by_role("alert")).to_contain_text("This app can't start.")
