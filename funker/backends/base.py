@@ -157,7 +157,7 @@ class FunctionManager(Protocol):
         """Return the adopted services, sorted by name. Only a swarm has any."""
 
     def describe_services(self) -> list[ServiceDescription]:
-        """Describe all services of a swarm, whether or not they are adopted."""
+        """Describe all services of a swarm, adopted or not. Others raise `Unsupported`."""
 
     def find(self, name: str) -> DeployedFunction:
         """Return the function with this full name, or with this unambiguous short name.

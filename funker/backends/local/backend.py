@@ -230,7 +230,8 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         return []
 
     def describe_services(self) -> list[ServiceDescription]:
-        return []
+        hint = "Remove it: it applies only to a controller on a swarm."
+        raise Unsupported("local", "traefik", hint=hint)
 
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._record(name), self._status())

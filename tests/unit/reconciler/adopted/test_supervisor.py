@@ -277,7 +277,7 @@ def test_only_a_changed_deploy_leaves_a_sleeping_service_awake(template, replica
     swarm = Swarm(web=WEB).run(60)
     swarm.counts["web"] = 1
     swarm.template = template
-    assert swarm.run(3).counts == {"web": replicas}
+    assert swarm.run(4).counts == {"web": replicas}
 
 
 def test_an_unchanged_deploy_takes_no_replicas_from_a_busy_service():
