@@ -444,7 +444,7 @@ class Deployed:
         """Wait until `funker ls` shows this text about the service."""
 
         def is_listed() -> bool:
-            time.sleep(1)  # each command takes a core for a moment
+            time.sleep(3)  # each command takes a core for a moment
             listed = self.swarm.funker.ok("ls", "--json").json
             return any(text in str(row) for row in listed if row["name"] == self.name)
 

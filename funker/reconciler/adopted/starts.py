@@ -41,13 +41,9 @@ class Starts:
     _is_first_status: bool = True
 
     def on_status(
-        self,
-        service: AdoptedService,
-        probes: Mapping[str, ProbeResult],
-        *,
-        is_probing: bool,
+        self, service: AdoptedService, probes: Mapping[str, ProbeResult], *, probing_since: float
     ) -> None:
-        """`is_probing` is whether a gateway is there to probe the tasks."""
+        """`probing_since` is when this router has started. Infinite while it has no gateway."""
         self._starts = {
             task.id: self._starts.get(task.id)
             or _Start(
@@ -62,7 +58,8 @@ class Starts:
             start.probe = probes.get(task.id, _NO_RESULT)
             start.was_ready = start.was_ready or bool(start.probe.ready_at)
             # Unless a probe comes first, requests may reach the task at any time.
-            is_watched = start.was_seen and is_probing and service.settings.web is not None
+            has_probe = service.settings.web is not None
+            is_watched = has_probe and start.was_seen and probing_since <= task.state_since
             ends = [start.probe.ready_at] if start.probe.ready_at else []
             if task.state == "running" and not is_watched:
                 ends.append(task.state_since + UNSEEN_START_S)
@@ -79,12 +76,12 @@ class Starts:
         has_passed = service.settings.web is None or (start is not None and start.probe.is_ready)
         return task.is_running and has_passed
 
-    def ended_at(self, task: AdoptedTask, unix: float) -> float:
+    def ended_at(self, task: AdoptedTask) -> float:
         """Return when the task's start has ended, so that any later write may be a user's."""
         start = self._starts.get(task.id)
         ended_at = start.ended_at if start is not None else 0.0
-        if not ended_at:  # it has never been ready, so no request has come through the gateway
-            ended_at = min(unix, task.state_since + START_TIMEOUT_S)
+        if not ended_at:  # it is still starting, and has had no request through the gateway
+            ended_at = task.state_since + START_TIMEOUT_S
         return ended_at - _FILE_CLOCK_TICK_S
 
     def failure(self, service: AdoptedService, unix: float) -> str:

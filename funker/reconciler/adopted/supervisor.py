@@ -173,14 +173,14 @@ class Supervisor:
         self._unix = unix
         probes = {task: ProbeResult(*fields) for task, fields in (router.probes or {}).items()}
         gateway_age_s = router.uptime_s if router.gateway_age_s is None else router.gateway_age_s
-        is_probing = gateway_age_s < GATEWAY_TIMEOUT_S
+        probing_since = unix - router.uptime_s if gateway_age_s < GATEWAY_TIMEOUT_S else math.inf
         for name, state in self._states.items():
             state.status = router.functions.get(name, FunctionStatus())
             if state.status.last_call_s is not None:
                 state.used_at = now - state.status.last_call_s
             self._record_selectors(state, now)
             state.routes.on_status(name, router, now)
-            state.starts.on_status(state.service, probes, is_probing=is_probing)
+            state.starts.on_status(state.service, probes, probing_since=probing_since)
             state.data.observe(state.service, now)
             self._record_version(state)
             self._record_start(state)
@@ -471,9 +471,7 @@ class Supervisor:
         if not all(task.container_id for task in tasks):
             return False
         containers = [
-            InspectedContainer(
-                task.container_id, task.node_id, state.starts.ended_at(task, self._unix)
-            )
+            InspectedContainer(task.container_id, task.node_id, state.starts.ended_at(task))
             for task in tasks
         ]
         return state.data.may_remove(state.service, containers, state.used_at, now)

@@ -86,19 +86,28 @@ def test_files_count_from_the_time_that_the_probe_first_passed_even_after_restar
     assert task.state_since < container.ready_at < task.state_since + 0.5
 
 
-@pytest.mark.parametrize("cause", ["it was running before", "no gateway"])
+@pytest.mark.parametrize("cause", ["a new reconciler", "a new router", "no gateway"])
 def test_a_start_that_no_probe_has_watched_is_taken_to_be_short(cause):
     swarm = Swarm(web=WEB)
     swarm.is_probe_passing = False
     swarm.router["gateway_age_s"] = 60 if cause == "no gateway" else 1
     (task,) = swarm.run(50).tasks["web"]
-    if cause != "no gateway":
+    if cause == "a new reconciler":
         swarm.restart_reconciler()
+    elif cause == "a new router":
+        swarm.router["uptime_s"] = 5
     swarm.router["gateway_age_s"] = 1
     swarm.is_probe_passing = True
     swarm.probes[task.id] = ProbeResult(swarm.now, is_ready=True)
     (container,) = swarm.run(30).inspections[0].containers
     assert container.ready_at == pytest.approx(task.state_since + UNSEEN_START_S, abs=0.1)
+
+
+def test_what_a_task_writes_while_it_is_inspected_during_its_start_is_no_data():
+    swarm = Swarm(web=WEB).run(60)
+    swarm.counts["web"] = 1
+    (container,) = swarm.run(1).inspections[-1].containers
+    assert container.ready_at > swarm.now + 60
 
 
 def asleep_on_node1(**others):

@@ -141,7 +141,7 @@ class Swarm:
         for slot in range(sum(task.is_wanted for task in tasks), self.counts[name]):
             id = f"t{next(self._ids)}"
             fields = {"node": self.node, "node_id": self.node, "container_id": f"of {id}"}
-            fields |= {"address": "10.0.1.9", "state": "starting"}
+            fields |= {"address": "10.0.1.9", "state": "starting", "state_since": self.now}
             tasks.append(AdoptedTask(id=id, name=id, slot=slot + 1, **fields))
         self.tasks[name] = tasks
 
