@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import PurePosixPath
 from typing import Any, Literal
 
 from funker.protocol.upstreams import HealthCheck, Original
@@ -370,9 +369,6 @@ class _Reader:
             # Swarm starts no task on a node that lacks a bind mount's path, but it creates volumes.
             and not (
                 mount.is_bind and (mount.is_read_only or mount.source.startswith(_SYSTEM_PATHS))
-            )
-            and not any(
-                map(PurePosixPath(mount.target).is_relative_to, self.labels.disposable_paths)
             )
         ]
 

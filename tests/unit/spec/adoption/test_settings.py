@@ -121,6 +121,7 @@ def test_a_cluster_scales_above_the_minimum_that_its_labels_state():
     ("services", "reason"),
     [
         ([web(mounts=(DataMount("/data", "v{{.Task.ID}}"),))], "each task has a new volume"),
+        ([web({"funker.disposable": "/"}, mounts=(VOLUME,), node_count=2)], "another node"),
         ([web(mounts=(BIND,), node_count=2)], "another node, where /srv is empty"),
         ([web(mounts=(VOLUME._replace(is_read_only=True),), node_count=2)], "another node"),
         (
@@ -169,7 +170,6 @@ def test_a_replica_stays_if_sleep_could_lose_data_or_callers(services, reason):
     [
         web({"funker.shared-volumes": "true"}, mounts=(VOLUME,), node_count=2),
         web(mounts=(VOLUME._replace(is_shared=True),), node_count=2),
-        web({"funker.disposable": "/data/"}, mounts=(VOLUME,), node_count=2),
         web(mounts=(BIND._replace(is_read_only=True),), node_count=2),
         web({"funker.shared-volumes": "true"}, mounts=(BIND,), node_count=2),
         web(mounts=(BIND,)),
