@@ -40,6 +40,7 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
     """
     match environ.get("FUNKER_BACKEND") or "swarm":
         case "swarm":
+            from funker.backends.controller_settings import split_names
             from funker.backends.swarm.backend import Swarm
             from funker.backends.swarm.engine.client import Engine
             from funker.backends.swarm.engine.docker_context import endpoint
@@ -47,7 +48,7 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
 
             # Fleet and backend need separate connections to the engine.
             engine_endpoint = endpoint(None, environ)
-            traefiks = environ.get("FUNKER_TRAEFIK", "").replace(",", " ").split()
+            traefiks = split_names(environ.get("FUNKER_TRAEFIK", ""))
             return SwarmFleet(Engine(engine_endpoint), traefiks), Swarm(Engine(engine_endpoint))
         case "local":
             from funker.backends.local.backend import Local

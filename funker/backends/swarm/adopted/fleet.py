@@ -141,9 +141,12 @@ class AdoptedFleet:
     def close(self) -> None:
         self._inspector.close()
 
+    @property
+    def _is_in_use(self) -> bool:
+        return bool(self._observed or self._trusted_traefiks)
+
     def _list_services(self, now: float) -> None:
-        is_in_use = self._observed or self._trusted_traefiks
-        if self._listing is not None and not (is_in_use or self._has_labelled_service()):
+        if self._listing is not None and not (self._is_in_use or self._has_labelled_service()):
             return
         records = load_records(self._engine)
         previous_layout = self._listing.layout if self._listing else None
@@ -185,8 +188,7 @@ class AdoptedFleet:
     def _poll_traefiks(self, now: float) -> None:
         assert self._listing is not None
         services, layout = self._listing
-        is_in_use = self._observed or self._trusted_traefiks
-        traefiks = self._traefiks if is_in_use else []
+        traefiks = self._traefiks if self._is_in_use else []
         tasks = list_tasks(self._engine, [services[each.name] for each in traefiks], layout)
         self._reported_traefiks = [
             reported_traefik(
