@@ -17,7 +17,7 @@ def handle(number, nap=0, size=0, fails=False):
     return bytes(size) if size else number
 """
 PYTHON = """
-import asyncio, funker
+import asyncio, random, funker
 
 def parts(count, **fields):
     return [{"number": number, **fields} for number in range(count)]
@@ -29,6 +29,12 @@ async def handle(do, count=0, **fields):
             await funker.aio.step(f"pair {number}", tuple, [1, 2])
         await funker.aio.step(funker.Step("slow", timeout="9d"), int)
         return await funker.aio.sleep(-3)
+    if do == "fits":
+        call = random.random()
+        async def call_of(name, timeout=None):
+            return await funker.aio.step(funker.Step(name, timeout=timeout), lambda: call)
+        await funker.aio.step("nap", asyncio.sleep, 1.2)
+        return [await call_of("first"), await call_of("fits", "2s"), await call_of("long", "1h")]
     if do == "tree":
         target = "python" if count else funker.function("part").later(delay="1d")
         value = {"do": "tree", "count": count - 1} if count else {"number": 0}
@@ -53,6 +59,12 @@ export default async ({do: action, count, ...fields}, {step, sleep, startChild, 
     for (const number of [0, 1, 2]) await step(`${number}`, () => [Buffer.from('a'), new Date()])
     await step('slow', () => {}, {timeout: '9d'})
     return sleep(-3)
+  }
+  if (action === 'fits') {
+    const call = Math.random()
+    const callOf = (name, timeout) => step(name, () => call, {timeout})
+    await step('nap', () => delay(1200))
+    return [await callOf('first'), await callOf('fits', '2s'), await callOf('long', '1h')]
   }
   if (action === 'abandons') {
     const charge = step('charge', () => delay(1500, 'pay_1'))
@@ -133,6 +145,12 @@ def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
     until(lambda: "the step 'slow' has a timeout of 777600s" in log(), "the warning")
     changes = ["tuple"] if language == "python" else ["Buffer", "Date"]
     assert [log().count(f"each {name} becomes") for name in changes] == [1] * len(changes)
+
+
+@languages
+def test_a_step_whose_timeout_exceeds_the_rest_of_the_call_begins_in_a_new_call(platform, language):
+    first, fitting, long = funker.submit(language, do="fits").result(RESULT_TIMEOUT_S)
+    assert first == fitting != long
 
 
 def test_a_step_that_outlives_its_job_still_records_its_result(platform) -> None:

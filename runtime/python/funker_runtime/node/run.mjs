@@ -9,6 +9,7 @@ import {pauseBody} from './child_waits.mjs'
 import {permanentError} from './errors.mjs'
 import {Patches} from './patches.mjs'
 import {Replay} from './replay.mjs'
+import {needNewCall} from './step_timeouts.mjs'
 
 /** workflow/run.py explains these. */
 const RETRY_DELAY_MS = 500
@@ -48,6 +49,7 @@ export class Run {
   #deadline
   #running = new Set()
   #hasRunStep = false
+  #firstStepAt = Infinity
   #polledAt = 0
   #isDraining = false
   #isClosed = false
@@ -191,7 +193,7 @@ export class Run {
     if (this.#isDraining) return this.#running.size && now < this.#deadline ? this.#waitForChange(POLL_INTERVAL_MS) : this.#end()
     if (this.#deliver()) return undefined
     const ready = replay.readyToBegin(now)
-    if (ready.length && this.#hasRunStep && now >= this.#handoffAt) {
+    if (ready.length && this.#needsNewCall(ready, now)) {
       return this.#running.size ? this.#waitForChange(POLL_INTERVAL_MS) : this.#suspend(RESUME_NOW)
     }
     if (ready.length) return this.#exchange(ready.map((operation) => replay.begin(operation)))
@@ -206,6 +208,12 @@ export class Run {
       return this.#suspend(now >= this.#deadline ? [...replay.open.keys()].join('\n') : pauseBody([...replay.open.values()]))
     }
     return this.#waitForChange(Math.min(pollAt - now, isWaiting ? IDLE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS))
+  }
+
+  #needsNewCall(ready, now) {
+    const {startedAt, timeoutMs} = this.#call
+    const times = {callTimeoutMs: timeoutMs, leftMs: startedAt + timeoutMs - now, gainMs: now - this.#firstStepAt}
+    return (this.#hasRunStep && now >= this.#handoffAt) || needNewCall(ready.map(({fields}) => fields?.options?.timeout), times)
   }
 
   #deliver() {
@@ -240,6 +248,7 @@ export class Run {
   }
 
   async #runStep(operation) {
+    this.#firstStepAt = Math.min(this.#firstStepAt, Date.now())
     this.#running.add(operation)
     const {name} = operation
     const fail = (failure) => this.#send({do: 'fail', name, run: this.#token, failure})

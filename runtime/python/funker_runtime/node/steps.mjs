@@ -9,6 +9,7 @@ import {submitFields} from './child_options.mjs'
 import {trackCombinators, trackWaits} from './child_waits.mjs'
 import {describe, permanentError} from './errors.mjs'
 import {Run, sendRequest} from './run.mjs'
+import {MARGIN_MS} from './step_timeouts.mjs'
 
 /** Minimum interval between progress updates. */
 const PROGRESS_INTERVAL_MS = 200
@@ -169,8 +170,9 @@ export function workflowOf(call) {
     }
     // Bound, so that the function runs in the context of the branch that has reached the step.
     const execute = AsyncResource.bind((timeoutS) => {
-      if (1000 * timeoutS > call.timeoutMs) {
-        warnOnce('timeout', `the step '${name}' has a timeout of ${timeoutS}s, but its call ends after ${call.timeoutMs / 1000}s. Raise the function's \`--timeout\``)
+      const leftMs = call.startedAt + call.timeoutMs - Date.now()
+      if (timeoutS && 1000 * timeoutS > leftMs + MARGIN_MS) {
+        warnOnce('timeout', `the step '${name}' has a timeout of ${timeoutS}s, but its call ends in ${Math.round(leftMs / 1000)}s. Raise the function's \`--timeout\``)
       }
       return unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry, warnOnce}))
     })

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import time
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
@@ -27,7 +28,7 @@ from funker_runtime.codec.caller_errors import as_caller_error
 from funker_runtime.codec.errors import permanent
 from funker_runtime.sdk import json_changes, step_values
 from funker_runtime.sdk.throttle import Throttle
-from funker_runtime.workflow import flows
+from funker_runtime.workflow import flows, step_timeouts
 from funker_runtime.workflow import run as workflow_run
 from funker_runtime.workflow.flows import Call, Flow, Wait, current_run, drive, drive_async
 from funker_runtime.workflow.replay import Operation
@@ -71,7 +72,8 @@ class Step(NamedTuple):
     - `backoff`: the delay before the first retry is at most this. That bound doubles with each
       retry, up to a minute, or up to `backoff` if that is longer.
     - `timeout`: how long each attempt may run. A coroutine is cancelled. An ordinary function runs
-      in a thread, which is abandoned. The call's timeout applies, too.
+      in a thread, which is abandoned. If the rest of the call is shorter, the step begins in a
+      new call. The function's timeout applies, too.
     - `idempotent`: the step may run again after a crash or a timeout. Defaults to the job's option.
     - `no_retry`: the exception classes that fail the step at once.
     """
@@ -203,11 +205,12 @@ def step_flow(name: str | Step, call: Call) -> Flow:
                 break
             assert operation.entry is not None
             timed_call = call._replace(run=run, timeout_s=operation.entry["timeout"])
-            if (timed_call.timeout_s or 0.0) > run.timeout_s:
+            left_s = run.times_out_at - time.monotonic()
+            if timed_call.timeout_s and timed_call.timeout_s > left_s + step_timeouts.MARGIN_S:
                 run.warn_once(
                     "timeout",
                     f"the step {policy.name!r} has a timeout of {timed_call.timeout_s:g}s, but its "
-                    f"call ends after {run.timeout_s:g}s. Raise the function's `--timeout`",
+                    f"call ends in {left_s:.0f}s. Raise the function's `--timeout`",
                 )
             try:
                 outcome = yield from _outcome(policy, timed_call)

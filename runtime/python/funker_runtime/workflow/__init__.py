@@ -2,6 +2,7 @@
 
 replay          decides which outcome the handler sees next, and which steps may begin
 patches         decides the answers of `funker.patched`
+step_timeouts   decides whether the timeouts of steps fit into the rest of a call
 run             one execution of a handler: talks to the job service, and suspends the job
 child_waits     tells the job service which children a suspended handler waits for
 flows           runs the logic of an operation in a thread or in a task

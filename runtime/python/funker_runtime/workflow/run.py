@@ -30,6 +30,7 @@ from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
 from funker_runtime.settings import call_timeout_ms
+from funker_runtime.workflow import step_timeouts
 from funker_runtime.workflow.branches import Branches, call_in_loop
 from funker_runtime.workflow.child_waits import ChildWait, pause_body
 from funker_runtime.workflow.patches import Patches
@@ -66,7 +67,8 @@ class Run:
         self.branches = Branches(job)
         #: The branches' current waits for children, by `id`.
         self.child_waits: dict[int, ChildWait] = {}
-        self.timeout_s = timeout_s = call_timeout_ms(job.call) / 1000
+        self._timeout_s = timeout_s = call_timeout_ms(job.call) / 1000
+        self.times_out_at = job.started_at + timeout_s
         self._handoff_at = job.started_at + job.call.get("handoff_s", timeout_s * HANDOFF_FRACTION)
         self._deadline = job.started_at + timeout_s * FORCED_SUSPENSION_FRACTION
         self._replay = Replay(self.job_id)
@@ -85,6 +87,7 @@ class Run:
         #: Steps that have begun, and whose outcomes the job service doesn't have yet.
         self._running: set[Operation] = set()
         self._has_run_step = False
+        self._first_step_at = math.inf
         self._polled_at = 0.0
         #: Once the handler has failed or must stop, only the running steps may still finish.
         self._is_draining = False
@@ -363,8 +366,7 @@ class Run:
                 self._wake(delivered)
                 return
             ready = [] if is_draining else replay.ready_to_begin(now)
-            needs_new_call = self._has_run_step and now >= self._handoff_at
-            is_handoff = needs_new_call and bool(ready)
+            is_handoff = bool(ready) and self._needs_new_call(ready, now)
             begin = [] if is_handoff else [replay.begin(operation) for operation in ready]
             if not is_draining and not begin and (delivered := replay.deliver()):
                 self._wake(delivered)  # a sleep has just found its entry
@@ -385,6 +387,14 @@ class Run:
             timeout_s = min(poll_at - now, IDLE_CHECK_INTERVAL_S if is_waiting else 3600.0)
             with self._changed:
                 self._changed.wait_for(lambda: self._version != version, timeout_s)
+
+    def _needs_new_call(self, ready: Sequence[Operation], now: float) -> bool:
+        return (self._has_run_step and now >= self._handoff_at) or step_timeouts.need_new_call(
+            (operation.fields.get("options", {}).get("timeout") for operation in ready),
+            call_timeout_s=self._timeout_s,
+            left_s=self.times_out_at - now,
+            gain_s=now - self._first_step_at,
+        )
 
     def _next_poll(self) -> float:
         is_waiting = any(each not in self._running for each in self._replay.open.values())
@@ -412,6 +422,7 @@ class Run:
             for entry in entries:
                 operation = self._replay.update(entry, self._polled_at)
                 if operation and entry["state"] == "running" and not self.is_closed:
+                    self._first_step_at = min(self._first_step_at, self._polled_at)
                     self._granted.add(operation)
                     self._running.add(operation)
                     self._wake(operation)
