@@ -69,6 +69,8 @@ jobs = sa.Table(
     sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
     sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("debounce", sa.Text, nullable=False, server_default=""),
+    # Whether a later job with the same debounce key was submitted. This one is then not retried.
+    sa.Column("is_superseded", sa.Boolean, nullable=False, server_default=sa.false()),
     # The answers of `funker.patched`, as JSON. See `funker.jobs.queue.patches`.
     sa.Column("patches", sa.Text, nullable=False, server_default=""),
 )
@@ -104,6 +106,7 @@ def _index(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElemen
 
 _index("jobs_turn", _c.function, _c.priority.desc(), _c.due_at, where=IS_DUE)
 _index("jobs_later", _c.due_at, where=IS_SCHEDULED)
+_index("jobs_scheduled", _c.function, _c.is_paused, _c.due_at, where=IS_SCHEDULED)
 _index("jobs_expiring", _c.expires_at, where=MAY_EXPIRE)
 _index("jobs_running", _c.owner, where=IS_RUNNING)
 _index("jobs_done", _c.ended_at, _c.size, where=IS_DONE)
@@ -129,6 +132,7 @@ _STATISTICS = {
     "sqlite_autoindex_jobs_1": "1000000 1",
     "jobs_turn": "50000 5000 1000 1",
     "jobs_later": "50000 1",
+    "jobs_scheduled": "50000 5000 2500 1 noskipscan",  # leaves ranges of `due_at` to `jobs_later`
     "jobs_expiring": "1000 1",
     "jobs_running": "500 50",  # SQLite 3.46 avoids an index whose rows all have one value
     "jobs_done": "900000 1 1",
