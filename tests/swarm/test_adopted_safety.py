@@ -451,6 +451,24 @@ def test_a_file_that_the_waking_request_writes_keeps_a_service_awake_unlike_thos
         check_file(web, "/srv/db.sqlite")
 
 
+@concurrent
+def test_a_scale_down_keeps_the_replicas_that_have_written_files_until_those_are_disposable(swarm):
+    with deployed_site(swarm, "uploads", {"funker.scale.min": "2", "funker.scale.max": "2"}) as web:
+        web.wait_for_tasks(2)
+        web.wait_until_proxied()
+        tasks = web.tasks.keys()
+        # A task counts as ready 2 s after its start at the latest.
+        assert_stays_true(lambda: web.tasks.keys() == tasks, "it has both tasks", seconds=3)
+        for container in swarm.containers(web.name):
+            assert container.exec_run(["sh", "-c", "echo a photo > /srv/photo"]).exit_code == 0
+        with web.load(0.1):
+            web.update("--label-add=funker.scale.min=1", "--label-add=funker.scale.max=1")
+            web.wait_for_ls_message("it keeps 2 replicas: a scale-down would delete /srv/photo")
+            assert_stays_true(lambda: web.tasks.keys() == tasks, "it has both", seconds=AWAKE_S)
+            web.update("--label-add=funker.disposable=/srv/photo")
+            web.wait_for_tasks(1)
+
+
 def set_node_label(swarm, node, name, *, is_set):
     option = f"--label-add={name}=1" if is_set else f"--label-rm={name}"
     swarm.docker("node", "update", option, f"node{node}")

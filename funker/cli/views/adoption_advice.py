@@ -64,7 +64,7 @@ class AdviceView:
             setup.append(f"Replace {UNKNOWN_STACK} with the stack's name.")
         sections = (
             self._table(width).splitlines(),
-            _wrap([self._summary(), *self._several_nodes(), *self._missing_apis()], width),
+            _wrap([*self._summary(), *self._several_nodes(), *self._missing_apis()], width),
             *self._lines_to_paste(),
             setup,
         )
@@ -117,14 +117,16 @@ class AdviceView:
             rows += [[*row, first], *([*[""] * len(row), line] for line in others)]
         return output.as_table(header, rows)
 
-    def _summary(self) -> str:
+    def _summary(self) -> Iterator[str]:
         advice = self._advice
         total = len(advice.services)
         count = sum(service.can_sleep for service in advice.services)
         summary = f"{count} of {total} {'service' if total == 1 else 'services'} can sleep"
         sums = {"limits": advice.memory_limits, "reservations": advice.memory_reservations}
         freed = [f"{output.size(size)} of memory {name}" for name, size in sums.items() if size]
-        return f"{summary}, which frees {' and '.join(freed)}." if freed else f"{summary}."
+        yield f"{summary}, which frees {' and '.join(freed)}." if freed else f"{summary}."
+        if count:
+            yield "Sleep stops a service's processes, so it loses what it has only in memory."
 
     def _several_nodes(self) -> Iterator[str]:
         items = [service.item for service in self._advice.services if service.on_several_nodes]

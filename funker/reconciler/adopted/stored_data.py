@@ -1,9 +1,9 @@
-"""Keeps a service from losing its data by sleeping, or by waking on another node. Pure.
+"""Keeps a service from losing its data by scaling down, or by waking on another node. Pure.
 
 Invariants:
 
 - Running containers are removed only after an inspection that has found no data, and that began
-  after the service's last request.
+  after their last request.
 - A service with local data falls asleep only once its record names the node.
 - From then until it runs there again, Funker starts it only if no other node could get it. If
   somebody else starts it, and it lands on another node, it gets no requests and is stopped again.
@@ -11,16 +11,18 @@ Invariants:
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from funker.backends.models import AdoptedService, InspectedContainer, Inspection, InspectionRequest
+from funker.reconciler.adopted.drain import tasks_to_stop
 from funker.spec.adoption.data_node import data_node
 from funker.spec.adoption.labels import DISPOSABLE
 from funker.spec.adoption.record import AdoptionRecord
 
-#: After a failed inspection, the service stays awake for this many seconds before the next.
+#: After a failed inspection, the containers keep running for this many seconds before the next.
 RETRY_DELAY_S = 60.0
 
 
@@ -33,23 +35,29 @@ class ContainerData:
     #: The last inspection, if it has found data or has failed, and its containers still run.
     _refusal: Inspection | None = None
     _retry_at: float = math.inf
+    #: The lowest replica count at which the swarm keeps the containers of the refusal.
+    _kept_replicas: int = 0
 
     def observe(self, service: AdoptedService, now: float) -> None:
         result = service.inspection
         if result is not None and result.request == self._request:
-            self._refusal = result if result.has_data or result.error else None
-            if self._refusal is not None:
+            if result.has_data or result.error:
+                self._refusal = result
                 self._request = None
                 self._retry_at = math.inf if result.has_data else now + RETRY_DELAY_S
+            elif now >= self._retry_at:
+                self._refusal = None
         if self._refusal is not None:
             refused = self._refusal.request
-            running = {task.container_id for task in service.tasks if task.is_wanted}
-            is_gone = running.isdisjoint(container.id for container in refused.containers)
-            if is_gone or refused.disposable_paths != service.settings.disposable_paths:
+            self._kept_replicas = _replicas_to_keep(service, refused.containers)
+            settings = service.settings
+            has_effect = settings.scale is not None and self._kept_replicas > settings.scale.min
+            if not has_effect or refused.disposable_paths != settings.disposable_paths:
                 self._refusal = None
 
-    def keeps_awake(self, now: float) -> bool:
-        return self._refusal is not None and now < self._retry_at
+    def min_replicas(self, now: float) -> int:
+        """Return the lowest count that keeps the containers that have, or may have, data."""
+        return self._kept_replicas if self._refusal is not None and now < self._retry_at else 0
 
     def may_remove(
         self,
@@ -62,8 +70,6 @@ class ContainerData:
         disposable_paths = service.settings.disposable_paths
         if not containers or "/" in disposable_paths:
             return True
-        if self.keeps_awake(now):
-            return False
         request = self._request
         if (
             request is not None
@@ -85,35 +91,50 @@ class ContainerData:
         return None if was_sent else self._request
 
     def cancel(self) -> None:
-        """Record that the service is in use, so that it needs a new inspection before it sleeps."""
+        """Record that the containers are in use, so that their removal needs a new inspection."""
         self._request = None
 
     @property
     def problem(self) -> str:
         if (refusal := self._refusal) is None:
             return ""
+        if self._kept_replicas > 1:
+            effect, removal = f"it keeps {self._kept_replicas} replicas", "a scale-down"
+        else:
+            effect, removal = "it stays awake", "sleep"
         keep = "Copy the data to a named volume, and mount that with a placement constraint"
         if refusal.volumes:
             return (
-                "it stays awake: sleep would delete its anonymous volume at "
+                f"{effect}: {removal} would delete its anonymous volume at "
                 f"{', '.join(refusal.volumes)}. {keep}. Or add the label "
                 f"{DISPOSABLE}={','.join(refusal.volumes)}"
             )
         if refusal.files:
             return (
-                f"it stays awake: sleep would delete {', '.join(refusal.files)}, which it has "
+                f"{effect}: {removal} would delete {', '.join(refusal.files)}, which it has "
                 f"written outside of a volume. {keep}. Or list paths without data in the label "
                 f"{DISPOSABLE}"
             )
         if refusal.memory_store:
             return (
-                f"it stays awake: {refusal.memory_store} has no volume, so sleep would delete the "
+                f"{effect}: {refusal.memory_store} has no volume, so {removal} would delete the "
                 f"data in its memory. Mount one, or add the label {DISPOSABLE}=/data to a cache"
             )
         return (
-            f"it stays awake: Funker can't check its container for data ({refusal.error}). If it "
+            f"{effect}: Funker can't check its container for data ({refusal.error}). If it "
             f"has none outside of named volumes, add the label {DISPOSABLE}=/"
         )
+
+
+def _replicas_to_keep(service: AdoptedService, containers: Sequence[InspectedContainer]) -> int:
+    """Return the lowest replica count at which the swarm stops none of the containers."""
+    ids = {container.id for container in containers}
+    tasks = {task.id for task in service.tasks if task.container_id in ids}
+    return next(
+        replicas
+        for replicas in itertools.count()
+        if tasks.isdisjoint(tasks_to_stop(service.tasks, replicas))
+    )
 
 
 def with_data_node(

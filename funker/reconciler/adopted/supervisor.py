@@ -12,8 +12,8 @@ A new replica count is held back while
 - an update or a trial is unfinished, because a write would break its rollback,
 - a service could wake on a node without its data. This outranks every reason to wake,
 - a waking service's companions aren't running, or its last task still has its data,
-- a service that falls asleep hasn't been inspected, or its record isn't stored,
-- the tasks that a scale-down will stop have requests.
+- a service that falls asleep has a record that isn't stored,
+- the tasks that a scale-down will stop have requests, or haven't been inspected for data.
 """
 
 from __future__ import annotations
@@ -348,8 +348,8 @@ class Supervisor:
             yield Floor(1, "it is waking")
         if state.is_on_trial:
             yield Floor(1, "its version hasn't served yet")
-        if state.data.keeps_awake(now):
-            yield Floor(1, "its container may have data")
+        if replicas := state.data.min_replicas(now):
+            yield Floor(replicas, "a container may have data")
         if dependent := next(filter(self._is_awake, self._dependents[state.name]), ""):
             assert settings.scale is not None
             replicas = settings.scale.max if settings.kind == "companion" else 1
@@ -407,14 +407,13 @@ class Supervisor:
             command = None
             state.waking_since = None
         replacement = self._replacement(state, current)
-        command = replacement or (command and _next_step(command, state.service, current))
+        command = replacement or (command and _next_step(command, state, current, now))
         replicas = current if command is None else command.replicas
         state.record = with_data_node(
             state.record, state.service, has_replicas=bool(current), keeps_replicas=bool(replicas)
         )
         if replicas >= current:
             self._end_drain(state, current, now)
-        if replicas or not current:
             state.data.cancel()
         if current or state.function.pinned:
             state.waking_since = None
@@ -425,9 +424,27 @@ class Supervisor:
         if replacement is not None and state.is_recorded:
             state.replacements += 1
             return [LogMessage(f"{name}: replacing a task: {command.reason}", name), command]
-        may_stop = replicas or (self._has_no_data(state, now) and state.is_recorded)
-        is_drained = may_stop and self._is_drained(state, replicas, now, is_fresh=is_fresh)
-        return [command] if is_drained else []
+        if not self._may_scale_down(state, replicas, now, is_fresh=is_fresh):
+            return []
+        if state.drain is not None:
+            state.drain.written_at = now
+        return [command]
+
+    def _may_scale_down(self, state: _State, replicas: int, now: float, *, is_fresh: bool) -> bool:
+        """Drain and inspect the tasks that would stop. Return whether both are complete."""
+        tasks = tasks_to_stop(state.service.tasks, replicas)
+        if not replicas:
+            # They stay in service during the inspection, because no other task takes requests.
+            return (
+                self._has_no_data(state, tasks, state.used_at, now)
+                and state.is_recorded
+                and self._is_drained(state, tasks, now, is_fresh=is_fresh)
+            )
+        if state.service.settings.web and (state.drain is None or state.drain.tasks != tasks):
+            state.data.cancel()
+        # Drained tasks get no more requests, so those of the other tasks void no inspection.
+        is_drained = self._is_drained(state, tasks, now, is_fresh=is_fresh)
+        return is_drained and self._has_no_data(state, tasks, -math.inf, now)
 
     def _actions(self, state: _State, now: float) -> Iterator[Command]:
         """Yield the commands to inspect it, store its record, and roll it back."""
@@ -466,15 +483,17 @@ class Supervisor:
             return None
         return SetReplicas(state.name, replicas, "the gateway has never reached its address")
 
-    def _has_no_data(self, state: _State, now: float) -> bool:
-        tasks = [task for task in state.service.tasks if task.is_wanted and task.is_up]
+    def _has_no_data(
+        self, state: _State, task_ids: frozenset[str], used_at: float, now: float
+    ) -> bool:
+        tasks = [task for task in state.service.tasks if task.id in task_ids and task.is_up]
         if not all(task.container_id for task in tasks):
             return False
         containers = [
             InspectedContainer(task.container_id, task.node_id, state.starts.ended_at(task))
             for task in tasks
         ]
-        return state.data.may_remove(state.service, containers, state.used_at, now)
+        return state.data.may_remove(state.service, containers, used_at, now)
 
     def _may_wake(self, state: _State, now: float) -> bool:
         if state.waking_since is None:
@@ -493,21 +512,19 @@ class Supervisor:
                 return name
         return ""
 
-    def _is_drained(self, state: _State, replicas: int, now: float, *, is_fresh: bool) -> bool:
-        """Begin or continue to drain for a scale-down. Return whether it is complete."""
+    def _is_drained(
+        self, state: _State, tasks: frozenset[str], now: float, *, is_fresh: bool
+    ) -> bool:
+        """Begin or continue to drain the tasks. Return whether that is complete."""
         if (web := state.service.settings.web) is None:
             return True
-        tasks = tasks_to_stop(state.service.tasks, replicas)
         drain = state.drain
         if drain is None or drain.tasks != tasks:
             timeout_s = web.timeout_s or DEFAULT_DRAIN_TIMEOUT_S
             drain = state.drain = Drain(tasks, drain.deadline if drain else now + timeout_s)
         may_serve = any(task.id in tasks and task.is_up for task in state.service.tasks)
         is_empty = drain.is_announced and is_fresh and not state.status.draining
-        if may_serve and not is_empty and now < drain.deadline:
-            return False
-        drain.written_at = now
-        return True
+        return is_empty or not may_serve or now >= drain.deadline
 
     def _end_drain(self, state: _State, replicas: int, now: float) -> None:
         """Put drained tasks back into service, unless the swarm has yet to mark those it stops."""
@@ -519,10 +536,12 @@ class Supervisor:
             state.drain = None
 
 
-def _next_step(command: SetReplicas, service: AdoptedService, current: int) -> SetReplicas:
-    """Return the first step of a scale-down. In one step from many replicas, all might drain."""
-    slots = {task.slot for task in service.tasks if task.is_wanted}
-    step = min(current, MAX_STABLY_SORTED_SLOTS)
-    if len(slots) > MAX_STABLY_SORTED_SLOTS and 0 < command.replicas < step:
-        return replace(command, replicas=step)
-    return command
+def _next_step(command: SetReplicas, state: _State, current: int, now: float) -> SetReplicas:
+    """Return the part of a scale-down that may come first."""
+    # The autoscaler's floors end at the service's maximum.
+    replicas = max(command.replicas, min(current, state.data.min_replicas(now)))
+    slots = {task.slot for task in state.service.tasks if task.is_wanted}
+    # In one step from many replicas, all might drain.
+    if replicas and len(slots) > MAX_STABLY_SORTED_SLOTS:
+        replicas = max(replicas, min(current, MAX_STABLY_SORTED_SLOTS))
+    return replace(command, replicas=replicas)

@@ -9,22 +9,16 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.images import has_data_mount, may_hold_data
+from funker.spec.adoption.images import TRANSIENT_PATHS, has_data_mount, may_hold_data
 from funker.spec.adoption.inventory import InventoryItem
 from funker.spec.adoption.labels import DISPOSABLE, read_labels
 from funker.spec.adoption.roles import STORES, Role, background_work, is_backend, stores_uploads
-
-#: Images declare these as volumes, but keep nothing there that a single server needs again.
-TRANSIENT_VOLUMES = (
-    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
-    "/data/configdb",
-)
 
 
 def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
     """Yield the data that a new container wouldn't get, unless the owner calls it disposable."""
     service = item.description
-    disposable = (*TRANSIENT_VOLUMES, *read_labels(service.labels).disposable_paths)
+    disposable = (*TRANSIENT_PATHS, *read_labels(service.labels).disposable_paths)
 
     def is_data(path: str) -> bool:
         return not any(map(PurePosixPath(path).is_relative_to, disposable))

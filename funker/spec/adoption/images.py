@@ -14,6 +14,16 @@ DATABASES = (
     "percona", "percona-server", "pgautoupgrade", "pgvecto-rs", "pgvector", "postgis", "postgres",
     "postgresql", "qdrant", "rabbitmq", "solr", "timescaledb", "timescaledb-ha", "typesense",
 )  # fmt: skip
+#: Nothing in or below these paths is data.
+TRANSIENT_PATHS = (
+    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
+    # MongoDB's image declares this volume, but only the config servers of shards use it.
+    "/data/configdb",
+    # nginx buffers large bodies there, if it comes from Debian's or Alpine's package.
+    *(f"/var/lib/nginx/{name}" for name in ("body", "proxy", "fastcgi", "uwsgi", "scgi", "tmp")),
+    # The engine provides these, and doesn't list them as mounts.
+    *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
+)
 #: With these names, the image's owner says what it is.
 _GENERIC_IMAGES = ("server", "core", "app")
 #: Matches the mounts of a database that hold something other than its data.

@@ -8,20 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from funker.spec.adoption.images import may_hold_data, memory_store
+from funker.spec.adoption.images import TRANSIENT_PATHS, may_hold_data, memory_store
 
-#: Nothing in or below these paths is data.
-TRANSIENT_PATHS = (
-    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
-    # MongoDB's image declares this volume, but only the config servers of shards use it.
-    "/data/configdb",
-    # nginx buffers large bodies there, if it comes from Debian's or Alpine's package.
-    *(f"/var/lib/nginx/{name}" for name in ("body", "proxy", "fastcgi", "uwsgi", "scgi", "tmp")),
-    # The engine provides these, and doesn't list them as mounts.
-    *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
-)
 #: Nothing in or below a directory with such a name is data.
 TRANSIENT_NAMES = frozenset({"__pycache__"})
+#: Images of Redis and its relatives expose this port, also if a script starts the server.
+REDIS_PORT = "6379/tcp"
 
 #: The values of `Kind` in the engine's list of changes.
 MODIFIED, ADDED, DELETED = 0, 1, 2
@@ -86,7 +78,10 @@ def unsaved_memory_store(container: ContainerDetails, disposable_paths: Iterable
     mounts = (mount for mount in container["Mounts"] or [] if mount["Type"] != "tmpfs")
     places = (*disposable_paths, *(mount["Destination"] for mount in mounts if mount["RW"]))
     command = (container.get("Path", ""), *(container.get("Args") or ()))
-    return "" if any(map(may_hold_data, places)) else memory_store(command)
+    if any(map(may_hold_data, places)):
+        return ""
+    has_redis_port = REDIS_PORT in (container["Config"].get("ExposedPorts") or {})
+    return memory_store(command) or ("its Redis server" if has_redis_port else "")
 
 
 def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) -> IgnoredPaths:

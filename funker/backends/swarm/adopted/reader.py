@@ -33,6 +33,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
+    addresses_of,
     crash_loop_reason,
     is_wanted,
     missing_replicas_reason,
@@ -225,12 +226,6 @@ def adopted_function(
 
 
 def _adopted_task(task: Task, spec: ServiceSpec, network: str, layout: SwarmLayout) -> AdoptedTask:
-    addresses = (
-        str(address).partition("/")[0]
-        for attachment in task.get("NetworksAttachments") or []
-        if attachment["Network"]["Spec"]["Name"] == network
-        for address in attachment.get("Addresses") or []
-    )
     status = task["Status"]
     slot = int(task.get("Slot") or 0)
     node_id = str(task.get("NodeID") or "")
@@ -241,7 +236,7 @@ def _adopted_task(task: Task, spec: ServiceSpec, network: str, layout: SwarmLayo
         node=layout.hostname(node_id),
         node_id=node_id,
         container_id=(status.get("ContainerStatus") or {}).get("ContainerID", ""),
-        address=next(addresses, ""),
+        address=next(iter(addresses_of(task, [network])), ""),
         image=str((task["Spec"].get("ContainerSpec") or {}).get("Image") or ""),
         state=state_of(task),
         is_wanted=is_wanted(task),

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from funker.backends.proxy_setup import missing_options
 from funker.backends.swarm.adopted.reader import SwarmLayout
 from funker.backends.swarm.engine.objects import Task
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, addresses_of, state_of
 from funker.protocol.upstreams import ReportedTraefik
 from funker.spec.adoption.traefik.instances import Traefik
 
@@ -16,12 +16,10 @@ def reported_traefik(
     traefik: Traefik, tasks: Sequence[Task], layout: SwarmLayout, *, is_trusted: bool
 ) -> ReportedTraefik:
     addresses = (
-        str(address).partition("/")[0]
+        address
         for task in tasks
         if state_of(task) not in TERMINAL_STATES  # the swarm reuses the address of an ended task
-        for attachment in task.get("NetworksAttachments") or []
-        if attachment["Network"]["Spec"]["Name"] in traefik.networks
-        for address in attachment.get("Addresses") or []
+        for address in addresses_of(task, traefik.networks)
     )
     may_have_api = not traefik.options or (traefik.has_api and traefik.has_api_entry_point)
     return ReportedTraefik(

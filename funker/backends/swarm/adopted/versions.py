@@ -10,10 +10,7 @@ from funker.backends.models import AdoptedVersion, Crash
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
 from funker.backends.swarm.services.service_spec import normalized_spec, specs_equal
-from funker.backends.swarm.services.tasks import error_of, state_of, version_fields
-
-#: The states of tasks that have ended by themselves, which an update counts as failures.
-_ENDED_STATES = ("failed", "rejected", "complete")
+from funker.backends.swarm.services.tasks import EXITED_STATES, error_of, state_of, version_fields
 
 
 def template_hash(spec: ServiceSpec) -> str:
@@ -31,7 +28,7 @@ def read_version(service: Service, tasks: Sequence[Task]) -> AdoptedVersion:
     update = spec.get("UpdateConfig") or {}
     previous = service.get("PreviousSpec")
     all_ended = [
-        task for task in tasks if state_of(task) in _ENDED_STATES and is_current(task, spec)
+        task for task in tasks if state_of(task) in EXITED_STATES and is_current(task, spec)
     ]
     # Earlier tasks may be from a previous attempt with the same template.
     written_at = unix_time(service["UpdatedAt"])

@@ -10,6 +10,7 @@ from funker.backends.swarm.services.placement import eligible_nodes, node_state
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import (
+    EXITED_STATES,
     TERMINAL_STATES,
     error_of,
     is_port_in_use,
@@ -110,9 +111,5 @@ def progress(spec: ServiceSpec, tasks: Sequence[Task], nodes: Sequence[Node]) ->
         new=[task for task in live if is_new(task)],
         old=[task for task in live if not is_new(task)],
         stopping=stopping_tasks(tasks),
-        ended=[
-            task
-            for task in tasks
-            if is_new(task) and state_of(task) in ("complete", "failed", "rejected")
-        ],
+        ended=[task for task in tasks if is_new(task) and state_of(task) in EXITED_STATES],
     )

@@ -48,6 +48,8 @@ TERMINAL_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orph
 _UP_STATES = ("running", "complete")
 #: States of tasks that have failed.
 _FAILED_STATES = ("failed", "rejected")
+#: States of tasks that have ended without being stopped. An update counts them as failures.
+EXITED_STATES = (*_FAILED_STATES, "complete")
 #: States of tasks that are running or may yet run.
 ACTIVE_STATES = (
     "new",
@@ -181,6 +183,16 @@ def state_of(task: Task) -> str:
 
 def error_of(task: Task) -> str:
     return str((task.get("Status") or {}).get("Err") or "")
+
+
+def addresses_of(task: Task, networks: Container[str]) -> list[str]:
+    """Return the task's IP addresses on the networks with these names."""
+    return [
+        str(address).partition("/")[0]
+        for attachment in task.get("NetworksAttachments") or []
+        if attachment["Network"]["Spec"]["Name"] in networks
+        for address in attachment.get("Addresses") or []
+    ]
 
 
 def is_port_in_use(task: Task) -> bool:

@@ -10,7 +10,7 @@ from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
 from funker.spec.adoption.data_node import Candidate, wake_obstacle
 from funker.spec.adoption.record import AdoptionRecord
-from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, Swarm
+from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm, scaled_out
 
 NOTES = replace(WEB, has_data=True, has_local_data=True)
 NODE1, NODE2 = (Candidate(name, name, is_match=True) for name in ("node1", "node2"))
@@ -108,6 +108,69 @@ def test_what_a_task_writes_while_it_is_inspected_during_its_start_is_no_data():
     swarm.counts["web"] = 1
     (container,) = swarm.run(1).inspections[-1].containers
     assert container.ready_at > swarm.now + 60
+
+
+def inspected_tasks(swarm):
+    return [[container.id[3:] for container in each.containers] for each in swarm.inspections]
+
+
+def with_three_replicas(adoption):
+    """Return a service that has just lost the load for all but one of its three replicas."""
+    swarm = Swarm(web=adoption)
+    swarm.load["web"], swarm.query_value = {"inflight": 250 * bool(adoption.web)}, 30
+    assert swarm.run(20).counts == {"web": 3}
+    swarm.load["web"], swarm.query_value = {"inflight": int(bool(adoption.web))}, 1
+    return swarm
+
+
+@pytest.mark.parametrize("adoption", [WEB, WORKER])
+@pytest.mark.parametrize(
+    ("findings", "replicas", "problem"),
+    [
+        ({}, 1, ""),
+        (None, 3, ""),
+        ({"volumes": ("/data",)}, 3, "it keeps 3 replicas: a scale-down would delete its anon"),
+        ({"files": ("/app/db",)}, 3, "it keeps 3 replicas: a scale-down would delete /app/db"),
+        ({"error": "no image"}, 3, "it keeps 3 replicas: Funker can't check"),
+    ],
+)
+def test_a_scale_down_stops_only_containers_without_data(adoption, findings, replicas, problem):
+    swarm = with_three_replicas(adoption)
+    swarm.findings = findings
+    assert swarm.run(110).counts == {"web": replicas}
+    assert inspected_tasks(swarm) == [["t1", "t2"]]
+    assert problem in swarm.entries["web"]["problem"]
+
+
+def test_the_tasks_of_a_scale_down_are_inspected_once_they_are_drained_while_others_serve():
+    swarm = scaled_out()
+    swarm.load["web"] = {"inflight": 1, "draining": 1, "last_call_s": 0}
+    assert swarm.run(120).inspections == []
+    swarm.load["web"]["draining"] = 0
+    assert (swarm.run(2).counts, inspected_tasks(swarm)) == ({"web": 1}, [["t1", "t2"]])
+
+
+@pytest.mark.parametrize("cause", ["less load", "no load", "a lower maximum"])
+def test_containers_with_data_stay_in_service_whatever_asks_for_fewer_replicas(cause):
+    swarm = with_three_replicas(WEB)
+    swarm.findings = {"files": ("/app/db",)}
+    if cause == "no load":
+        swarm.load["web"] = {}
+    elif cause == "a lower maximum":
+        swarm.adoptions["web"] = replace(WEB, scale=ScalePolicy(min=1, max=1))
+    assert (swarm.run(400).counts, swarm.draining_tasks("web")) == ({"web": 3}, [])
+    assert len(swarm.inspections) == 1
+
+
+def test_a_container_with_data_keeps_no_replica_that_has_started_after_it():
+    swarm = Swarm(web=WEB)
+    swarm.findings = {"files": ("/app/db",)}
+    swarm.run(30).load["web"] = {"inflight": 250}
+    swarm.findings = {}
+    assert swarm.run(20).counts == {"web": 3}
+    swarm.load["web"] = {}
+    assert (swarm.run(200).counts, inspected_tasks(swarm)) == ({"web": 1}, [["t0"], ["t1", "t2"]])
+    assert "it stays awake: sleep would delete /app/db" in swarm.entries["web"]["problem"]
 
 
 def asleep_on_node1(**others):

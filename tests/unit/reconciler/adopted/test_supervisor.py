@@ -247,7 +247,7 @@ def test_a_scale_down_waits_for_the_requests_of_the_tasks_that_it_stops():
     swarm.load["web"] = {"inflight": 1, "draining": 1}
     assert (swarm.run(120).counts, swarm.draining_tasks("web")) == ({"web": 3}, ["t1", "t2"])
     swarm.load["web"] = {"inflight": 1}
-    assert swarm.run(1).counts == {"web": 1}
+    assert swarm.run(2).counts == {"web": 1}, "one pass requests the inspection, and one reads it"
 
 
 def test_a_drain_ends_at_its_timeout():

@@ -83,8 +83,9 @@ class Reconciler:
 
 
 def with_tasks(settings=WEB, tasks=TASKS):
-    tasks = tuple(replace(task, address="10.0.1.9") for task in tasks)
-    return service(settings, tasks=tasks)
+    """Return a service whose containers need no inspection."""
+    tasks = tuple(replace(task, address="10.0.1.9", container_id=task.id) for task in tasks)
+    return service(replace(settings, disposable_paths=("/",)), tasks=tasks)
 
 
 # Floors

@@ -6,10 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from funker.backends.swarm.adopted.container_data import TRANSIENT_PATHS
 from funker.project.stack_files import read_stack_files
 from funker.spec.adoption.advice import advise
-from funker.spec.adoption.cautions import TRANSIENT_VOLUMES, find_unsaved_data
+from funker.spec.adoption.cautions import find_unsaved_data
 from funker.spec.adoption.inventory import Inventory, InventoryItem
 from funker.spec.adoption.roles import role_of
 from funker.spec.adoption.service import ServiceDescription
@@ -269,10 +268,6 @@ def test_data_without_a_named_volume_is_found_unless_disposable(inventory_of, se
     (item,) = inventory_of({"it": service}).items
     findings = find_unsaved_data(item, role_of(item, is_web=False))
     assert [problem in finding.problem for finding in findings] == [True] * bool(problem)
-
-
-def test_the_reconciler_ignores_each_volume_that_the_advice_ignores():
-    assert {*TRANSIENT_VOLUMES} <= {*TRANSIENT_PATHS}
 
 
 def test_a_guess_does_not_overrule_the_labels_of_the_user(advice_for):

@@ -15,6 +15,7 @@ from funker.backends.swarm.engine.objects import ContainerSpec, Service, Task
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import container_of, desired_replicas
 from funker.backends.swarm.services.tasks import (
+    EXITED_STATES,
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     error_of,
@@ -47,7 +48,7 @@ class RestartWatch:
     def is_over(self, tasks: Sequence[Task], now: float) -> bool:
         current = [task for task in tasks if self._is_current(task)]
         for task in current:
-            has_ended = state_of(task) in ("failed", "rejected", "complete")
+            has_ended = state_of(task) in EXITED_STATES
             if has_ended and task["ID"] not in self.earlier_tasks:
                 self.problem = error_of(task) or "its task has exited"
                 return True

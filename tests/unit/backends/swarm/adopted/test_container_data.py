@@ -149,5 +149,11 @@ def test_files_and_added_directories_count_unless_they_predate_readiness(kind, s
 )
 def test_a_store_in_memory_needs_a_place_to_save_it(command, mounts, disposable, store):
     path, *arguments = command.split()
-    details = {"Path": path, "Args": arguments, "Mounts": mounts}
+    details = {"Path": path, "Args": arguments, "Mounts": mounts, "Config": {}}
     assert unsaved_memory_store(details, disposable) == store
+
+
+@pytest.mark.parametrize(("port", "store"), [("6379/tcp", "its Redis server"), ("80/tcp", "")])
+def test_a_redis_server_that_a_script_starts_is_recognized_by_its_port(port, store):
+    details = {"Path": "/entrypoint.sh", "Mounts": [], "Config": {"ExposedPorts": {port: {}}}}
+    assert unsaved_memory_store(details, []) == store

@@ -70,7 +70,7 @@ class Handler(BaseHTTPRequestHandler):
                 self.send({"message": f"No such container: {id}"}, 404)
             case ["containers", id, "json"]:
                 state = {"Running": id not in engine.stopped}
-                self.send({"State": state, "Mounts": engine.mounts, "HostConfig": {}})
+                self.send({"State": state, "Mounts": engine.mounts, "HostConfig": {}, "Config": {}})
             case ["containers", id, "changes"]:
                 self.send([{"Path": path, "Kind": 1} for path in engine.files[id]] or None)
             case ["containers", id, "archive"]:
