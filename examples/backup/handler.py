@@ -1,0 +1,60 @@
+"""Backs up an app's volume and its PostgreSQL database with restic, and restores both."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+VOLUME = Path("/data")
+#: In the container's own file system, which is removed after each call.
+DUMP = Path("/var/tmp/database.dump")
+RETENTION = ("--keep-daily=7", "--keep-weekly=4", "--keep-monthly=6")
+#: restic also stores a snapshot if it couldn't read some files. Only the others get this tag.
+COMPLETE = "complete"
+COUNT_TABLES = "SELECT count(*) FROM pg_stat_user_tables"
+
+
+class BackupError(Exception):
+    pass
+
+
+def backup(init: bool = False) -> str:
+    """Store one snapshot of both. With `init`, create the repository first."""
+    # Docker creates an empty volume for a misspelled name, or on another node than the app's.
+    if not any(VOLUME.iterdir()):
+        raise BackupError("the volume is empty: check its name and the constraint in funker.yaml")
+    if init:
+        run("restic", "init")
+    run("restic", "unlock")  # removes only the stale locks, as of a run that was killed
+    # The database comes first, so that the snapshot has each file that a row refers to.
+    # restic compresses the dump, and stores only what has changed.
+    run("pg_dump", "--format=custom", "--compress=0", f"--file={DUMP}")
+    # restic groups snapshots by host name, and each container has another one.
+    run("restic", "backup", "--host=funker", VOLUME, DUMP)
+    run("restic", "tag", f"--add={COMPLETE}", "latest")
+    run("restic", "forget", f"--tag={COMPLETE}", *RETENTION, "--prune")
+    run("restic", "check")
+    return run("restic", "snapshots", f"--tag={COMPLETE}", "--compact")
+
+
+def restore(snapshot: str = "latest") -> str:
+    """Fill an empty volume and an empty database from a snapshot."""
+    if any(VOLUME.iterdir()):
+        raise BackupError("the volume isn't empty: restore into a new one")
+    if int(run("psql", "--tuples-only", f"--command={COUNT_TABLES}")):
+        raise BackupError("the database has tables: restore into a new one")
+    run("restic", "restore", snapshot, f"--tag={COMPLETE}", "--target=/", "--verify")
+    database = os.environ["PGDATABASE"]
+    run("pg_restore", "--single-transaction", "--no-owner", f"--dbname={database}", DUMP)
+    return "restored the volume and the database"
+
+
+def run(*command: str | Path) -> str:
+    """Return a program's output. Its failure fails the job, which Funker then reports."""
+    password = Path("/run/secrets/db_password").read_text().rstrip("\r\n")
+    environment = {**os.environ, "PGPASSWORD": password}
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    if result.returncode:
+        raise BackupError(f"{command[0]} has failed: {result.stderr.strip()}")
+    return result.stdout
