@@ -12,6 +12,7 @@ buildx_log        parses the output of buildx (pure)
 custom_image      builds or finds the image of a source with its own Dockerfile
 base_images       identifies and pulls the images that a build starts from
 references        the parts of an image's name (pure)
+origin            decides whether an image of the engine is also in a registry
 errors            `SourceError` and `BuildError`
 registry          pushes and pulls images
 runtime           the runtime files that every replica needs, and their version

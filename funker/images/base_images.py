@@ -14,7 +14,8 @@ from docker.errors import APIError
 
 from funker.images.builder import inspect_image
 from funker.images.dockerfiles.stages import BaseImage
-from funker.images.references import familiar_name, repository_of
+from funker.images.origin import digest_reference, is_local
+from funker.images.references import is_local_name
 from funker.images.registry import PullError, pull, remote_digest
 from funker.progress_log import report_progress, report_warning
 
@@ -28,30 +29,39 @@ def identity_of(image: BaseImage, *, docker: DockerClient) -> str:
     if pinned:
         return pinned
     try:
-        attrs = None if image.platform else inspect_image(docker, name)
+        attrs = inspect_image(docker, name)
     except APIError:  # an invalid name, which the build reports with its line
         return ""
-    if attrs is None:
-        return remote_digest(docker, name)
-    prefix = f"{repository_of(familiar_name(name))}@"
-    pulled = [entry for entry in attrs.get("RepoDigests") or [] if entry.startswith(prefix)]
-    return min(pulled).removeprefix(prefix) if pulled else str(attrs["Id"])
+    if attrs is None or (image.platform and not is_local(name, attrs, docker=docker)):
+        return "" if is_local_name(name) else remote_digest(docker, name)
+    return digest_reference(name, attrs).partition("@")[2] or str(attrs["Id"])
 
 
 def pull_newer(images: Iterable[BaseImage], *, docker: DockerClient) -> None:
-    """Update those of the images that the engine has pulled before. A failure is a warning."""
+    """Update those of the engine's images that are from a registry. A failure is a warning."""
     for image in images:
         if image.platform or "@" in image.reference:
             continue
         with contextlib.suppress(APIError):  # an invalid name
             attrs = inspect_image(docker, image.reference)
-            prefix = f"{repository_of(familiar_name(image.reference))}@"
-            # An image that was built here must not be replaced with a stranger's of the same name.
-            if attrs and any(name.startswith(prefix) for name in attrs.get("RepoDigests") or []):
+            if attrs and not is_local(image.reference, attrs, docker=docker):
                 try:
+                    _require_in_registry(image, digest_reference(image.reference, attrs), docker)
                     _pull(image, docker)
                 except PullError as error:
                     report_warning(f"{error.message}. The build uses the engine's copy")
+
+
+def _require_in_registry(image: BaseImage, by_digest: str, docker: DockerClient) -> None:
+    """Raise `PullError` unless the registry has the engine's copy.
+
+    Otherwise a stranger's image of the same name could replace one that was built here.
+    """
+    if not remote_digest(docker, by_digest):
+        raise PullError(
+            f"can't pull {image.reference}: its registry doesn't respond, or lacks the engine's "
+            f"copy, which only `docker pull {image.reference}` replaces"
+        )
 
 
 def pull_missing(images: Iterable[BaseImage], *, docker: DockerClient) -> None:

@@ -35,6 +35,7 @@ from funker.images.files.dockerignore import DOCKERIGNORE
 from funker.images.files.selection import SourceFile
 from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_python
 from funker.images.plan import Plan, repository
+from funker.images.references import is_local_name
 from funker.images.runtime import runtime_files
 from funker.images.source.reader import Source, check_syntax, read_source
 from funker.progress_log import report_progress, report_warning
@@ -174,6 +175,11 @@ def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
     attrs = inspect_image(docker, base)
     if attrs is not None:
         return attrs
+    if is_local_name(base):
+        raise BaseImageError(
+            f"the base image {base} is not in the engine",
+            hint="Build it there, or choose another with --base or FUNKER_BASE.",
+        )
     report_progress(f"pulling {base}")
     try:
         docker.images.pull(base)

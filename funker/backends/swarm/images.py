@@ -25,7 +25,8 @@ from funker.images.buildx import find_buildx
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.images.dockerfiles.stages import BaseImage
 from funker.images.languages.language_versions import DEFAULT_BASE
-from funker.images.references import familiar_name, repository_of
+from funker.images.origin import pullable_reference
+from funker.images.references import familiar_name, is_local_name, repository_of
 from funker.images.registry import find_pushed, push
 from funker.images.runtime import version_in_image
 from funker.images.source.reader import Source
@@ -34,8 +35,6 @@ from funker.spec.labels import IMAGE_LABEL, read_port
 
 #: Length of Docker's short image IDs. A shorter reference is treated as a name.
 _SHORT_ID_LENGTH = 12
-#: The name prefix of locally built images. Images are pushed under other names.
-_LOCAL_BUILD_PREFIX = "funker/"
 
 
 def runtime_versions(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
@@ -167,7 +166,7 @@ def _inspect(engine: Engine, reference: str, local: Image) -> tuple[ImageDetails
     """Inspect an image. Returns its details and its `pullable_reference`."""
     with engine.errors():
         details: ImageDetails = engine.api.inspect_image(local.id)
-    return details, pullable_reference(engine, reference, details)
+    return details, pullable_reference(reference, details, docker=engine.client)
 
 
 def _has_newer(engine: Engine, tag: str, image: ImageDetails) -> bool:
@@ -177,28 +176,6 @@ def _has_newer(engine: Engine, tag: str, image: ImageDetails) -> bool:
     except BackendError:  # the registry is unreachable
         return False
     return f"{repository_of(tag)}@{newest}" not in image["RepoDigests"]
-
-
-def pullable_reference(engine: Engine, reference: str, image: ImageDetails) -> str:
-    """Return the image's `name@digest` if nodes can pull it, or else an empty string.
-
-    `image` is the result of inspecting the image. The containerd image store gives every image such
-    a reference, pushed or not, with the image ID as the digest. In that case the registry is
-    queried.
-    """
-    repository = repository_of(familiar_name(reference))
-    names: Sequence[str] = image.get("RepoDigests") or []
-    name = next((name for name in names if name.startswith(f"{repository}@")), "")
-    if not name.endswith(f"@{image['Id']}"):
-        return name
-    if repository.startswith(_LOCAL_BUILD_PREFIX):
-        return ""
-    try:
-        with engine.errors():
-            engine.api.inspect_distribution(name)
-    except BackendError:  # the registry lacks the image, or is unreachable
-        return ""
-    return name
 
 
 def reference_for_nodes(
@@ -221,7 +198,7 @@ def reference_for_nodes(
     in_use = next((name for name in running if name in names), "")
     if prefer_pullable and "@" not in in_use:
         in_use = ""
-    return in_use or pullable_reference(engine, image, details) or names[0]
+    return in_use or pullable_reference(image, details, docker=engine.client) or names[0]
 
 
 def push_existing(engine: Engine, reference: str, registry: str) -> str:
@@ -314,6 +291,11 @@ def run_python(
 
 
 def _pull(engine: Engine, reference: str) -> Image:
+    if is_local_name(reference):
+        raise ImageMissing(
+            f"no image {reference} in the engine",
+            hint="Build it on this engine, or give the name that it has in a registry.",
+        )
     report_progress(f"pulling {reference}")
     try:
         with engine.errors():

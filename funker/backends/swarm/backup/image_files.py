@@ -26,8 +26,9 @@ def find(engine: Engine, references: Iterable[str]) -> LocalImages:
     for reference in sorted(references):
         if image := inspect_image(engine.client, reference):
             # An image ID differs between Docker's image stores, so prefer a tag.
-            tags = image.get("RepoTags") if reference.startswith("sha256:") else None
-            names[reference] = min(tags) if tags else reference
+            # containerd's store also lists the digests that were pulled as tags.
+            tags = [tag for tag in image.get("RepoTags") or [] if "@" not in tag]
+            names[reference] = min(tags) if tags and reference.startswith("sha256:") else reference
             sizes.append(int(image.get("Size") or 0))
     # Functions share most layers, which are saved once.
     shared = min(sizes, default=0)

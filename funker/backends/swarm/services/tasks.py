@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import math
+import re
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -42,6 +43,20 @@ _MAX_RESTART_GAP_S = 3.0
 _MAX_FAILED_TASKS = 3
 #: A restarted engine rejects tasks with this error for a moment. The function isn't at fault.
 _ENGINE_STARTING_ERROR = "swarm is not active"
+#: Matches the errors of a task whose node has no image. Up to Docker 29.5, it is always the first.
+#: Later engines report why the pull has failed, in the words of their image store.
+_NO_IMAGE_ERROR = re.compile(
+    r"No such image|pull access denied|no basic auth credentials|no matching manifest"
+    # containerd's store
+    r"|failed to resolve reference|error from registry|failed to copy:|httpReadSeeker|short read"
+    r"|failed to (extract layer|unpack image)|failed commit on ref|no longer supported"
+    # the classic store
+    r"|https?://\S+/v2/|(manifest for|repository) \S+ not found|manifest unknown|unknown blob"
+    r"|^(unauthorized|denied|toomanyrequests|unexpected EOF|read tcp)|unexpected HTTP status"
+    r"|error parsing HTTP|error pulling image|failed to register layer|verification failed for"
+    r"|unsupported (media type|manifest)"
+)
+_PULL_HINT = f"Check that the registry has the image, and nodes reach and trust it. {LOGIN_HINT}"
 #: Terminal task states. As a desired state, each means that the task is being shut down.
 TERMINAL_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 #: States of tasks whose container is running or has exited successfully.
@@ -205,7 +220,8 @@ def has_started(task: Task) -> bool:
 
 
 def has_no_image(task: Task) -> bool:
-    return state_of(task) == "rejected" and "No such image" in error_of(task)
+    """Whether the node has rejected the task because it lacks the image and can't pull it."""
+    return state_of(task) == "rejected" and _NO_IMAGE_ERROR.search(error_of(task)) is not None
 
 
 def _consecutive_failures(slot: Sequence[Task]) -> list[Task]:
@@ -304,8 +320,7 @@ class TaskWatch:
                 self.failures[task["ID"]] = error_of(task)
         if self._pull_error and not self.desired and not self.up_slots:
             # The autoscaler scales a failing function to zero before the pull timeout expires.
-            problem = self._pull_error
-            raise _no_image_error(self.name, problem, is_from_registry="@" in problem)
+            raise self._no_image_error()
         if len(self.up_slots) >= self.desired:
             return True
         if len(self.up_slots) > previously_up:  # each batch of replicas gets the full timeout
@@ -339,10 +354,16 @@ class TaskWatch:
         may_find_node = attempts <= _PULL_ATTEMPTS + self.desired and any(
             state_of(task) in ACTIVE_STATES and state_of(task) != "running" for task in new
         )
-        is_of_registry = "@" in self._pull_error
         is_overdue = now - self._pull_failing_since >= _PULL_FAILURE_TIMEOUT_S
-        if not is_of_registry or (is_overdue and not may_find_node):
-            raise _no_image_error(self.name, self._pull_error, is_from_registry=is_of_registry)
+        if not self._is_from_registry() or (is_overdue and not may_find_node):
+            raise self._no_image_error()
+
+    def _is_from_registry(self) -> bool:
+        return "@" in self.template["ContainerSpec"]["Image"]
+
+    def _no_image_error(self) -> ImageMissing:
+        hint = _PULL_HINT if self._is_from_registry() else REGISTRY_HINT
+        return ImageMissing(f"a node has no image for {self.name}: {self._pull_error}", hint=hint)
 
     def _raise_if_failed(
         self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool
@@ -371,13 +392,6 @@ class TaskWatch:
                 f"in {PROGRESS_TIMEOUT_S:g}s{': ' + last_error if last_error else ''}",
                 hint=f"See `docker service ps --no-trunc {self.name}`.",
             )
-
-
-def _no_image_error(name: str, problem: str, *, is_from_registry: bool) -> ImageMissing:
-    hint = REGISTRY_HINT
-    if is_from_registry:
-        hint = f"Check that the registry has the image, and nodes reach and trust it. {LOGIN_HINT}"
-    return ImageMissing(f"a node has no image for {name}: {problem}", hint=hint)
 
 
 def _no_node_error(name: str, problem: str) -> NoNodeFits:

@@ -10,12 +10,17 @@ from typing import Any
 
 import pytest
 
+from funker.backends.errors import ImageMissing
 from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.services import logs
-from funker.images.builder import Image
+from funker.images.base_images import identity_of, pull_newer
+from funker.images.builder import Image, base_image
+from funker.images.dockerfiles.stages import BaseImage
+from funker.images.errors import BaseImageError
 from funker.images.registry import push
+from funker.progress_log import progress_handler
 
 DIGEST = "sha256:d1990f569f6ebbc4c0872035a0ea22e1b9cf6345e7e7781f547eb3d6806e408b"
 REGISTRY = "10.77.1.254:5000"
@@ -35,6 +40,7 @@ PUSH = [
     {"status": f"d1990f569f6e: digest: {DIGEST} size: 744"},
 ]
 UNKNOWN = {"message": "manifest unknown: manifest unknown"}
+NO_IMAGE = {"message": "No such image"}
 NODE = "58hav3hrsdci9afu1shgrmivq"
 TASK = "u7mzgqgyyrlam5t81g3ybezrx"
 LINE = (
@@ -51,7 +57,13 @@ Recorded = Callable[[dict[str, Any]], Engine]
 
 
 @pytest.fixture
-def recorded() -> Iterator[Recorded]:
+def requested() -> list[str]:
+    """The paths of the requests to the engine."""
+    return []
+
+
+@pytest.fixture
+def recorded(requested: list[str]) -> Iterator[Recorded]:
     """An engine that gives these responses by path, and 404 to all else."""
     responses: dict[str, Any] = {"/version": {"ApiVersion": "1.51"}}
 
@@ -61,9 +73,11 @@ def recorded() -> Iterator[Recorded]:
         def do_GET(self) -> None:
             self.rfile.read(int(self.headers.get("content-length") or 0))
             path = self.path.partition("?")[0].removeprefix("/v1.51").replace("%40", "@")
-            response = responses.get(path, UNKNOWN)
+            requested.append(path)
+            missing = NO_IMAGE if path.startswith("/images/") else UNKNOWN
+            response = responses.get(path, missing)
             body = response if isinstance(response, bytes) else json.dumps(response).encode()
-            self.send_response(404 if response is UNKNOWN else 200)
+            self.send_response(404 if response is missing else 200)
             self.send_header("transfer-encoding", "chunked")  # as streams are
             self.end_headers()
             if body:
@@ -77,7 +91,7 @@ def recorded() -> Iterator[Recorded]:
             """Suppress the access log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        Thread(target=server.serve_forever).start()
+        Thread(target=server.serve_forever, args=[0.01]).start()
         engine = Engine(Endpoint(f"tcp://127.0.0.1:{server.server_port}"))
 
         def with_responses(more: dict[str, Any]) -> Engine:
@@ -114,6 +128,65 @@ def test_only_a_pushed_image_is_deployed_for_all_nodes(
         recorded({f"/distribution/{PUSHED}/json": {"Descriptor": {"digest": DIGEST}}})
     adopted = images.adopt(engine, reference, "x", port=None, base=None, registry=None)
     assert adopted.image == deployed
+
+
+def registry_requests(requested):
+    return [path for path in requested if path.startswith(("/distribution/", "/images/create"))]
+
+
+@pytest.mark.parametrize(
+    ("fields", "in_registry", "is_pulled"),
+    [
+        ({}, False, False),
+        ({}, True, True),
+        ({"Id": "sha256:classic"}, False, False),
+        ({"Id": "sha256:classic"}, True, True),
+    ],
+)
+def test_pull_replaces_only_an_image_whose_digest_the_registry_has(
+    recorded, requested, fields, in_registry, is_pulled
+):
+    found = {"Descriptor": {"digest": DIGEST}}
+    engine = recorded({"/images/theirs/x:1/json": IMAGE | fields, "/images/create": b""})
+    recorded({"/distribution/theirs/x:1/json": found})
+    if in_registry:
+        recorded({f"/distribution/theirs/x@{DIGEST}/json": found})
+    warnings = []
+    with progress_handler(lambda _: None, warn=warnings.append):
+        pull_newer([BaseImage("theirs/x:1")], docker=engine.client)
+    assert ("/images/create" in requested) is is_pulled
+    assert bool(warnings) is not is_pulled
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"Identity": {"Build": [{"Ref": "k3v0"}]}},
+        {"RepoTags": ["theirs/x:1", "funker/x:0123456789ab"]},
+        {"RepoDigests": []},
+    ],
+)
+def test_no_registry_is_asked_about_an_image_that_was_built_here(recorded, requested, fields):
+    image = IMAGE | fields
+    engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": image})
+    recorded({"/images/theirs/x:1/json": image})
+
+    adopted = images.adopt(engine, "theirs/x:1", "x", port=None, base=None, registry=None)
+    assert adopted.image == images.reference_for_nodes(engine, "theirs/x:1", []) == DIGEST
+    assert identity_of(BaseImage("theirs/x:1", "linux/arm64"), docker=engine.client) == DIGEST
+    pull_newer([BaseImage("theirs/x:1")], docker=engine.client)
+    assert registry_requests(requested) == []
+
+
+@pytest.mark.parametrize("name", [DIGEST, "funker/add", "funker-controller:1", "funker-python"])
+def test_a_missing_image_with_a_local_name_is_not_pulled(recorded, requested, name):
+    engine = recorded({"/images/json": []})
+    with pytest.raises(ImageMissing, match=f"no image {name} in the engine"):
+        images.adopt(engine, name, "x", port=None, base=None, registry=None)
+    with pytest.raises(BaseImageError, match="is not in the engine"):
+        base_image(engine.client, name)
+    assert identity_of(BaseImage(name), docker=engine.client) == ""
+    assert registry_requests(requested) == []
 
 
 def test_the_engine_s_warnings_follow_the_log_lines(recorded: Recorded) -> None:

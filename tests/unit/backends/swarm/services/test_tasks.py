@@ -13,6 +13,7 @@ from funker.backends.swarm.services.tasks import (
     TaskWatch,
     crash_loop_reason,
     dead_slots,
+    has_no_image,
     missing_replicas_reason,
     serving_node,
     stopping_tasks,
@@ -252,36 +253,74 @@ def test_a_missing_local_image_is_an_error_at_once() -> None:
     assert "--registry" in caught.value.hint
 
 
-def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds() -> None:
-    rejected = [
-        new_task(name, "rejected", error="No such image: r/add@sha256:aa") for name in "abcd"
-    ]
-    watch = task_watch(1)
+PUSHED = {**TEMPLATE, "ContainerSpec": {"Image": "r/add@sha256:aa"}}
+NO_IMAGE = "No such image: r/add@sha256:aa"
+
+
+def pushed_task(identity, state, error=""):
+    return {**new_task(identity, state, error=error), "Spec": PUSHED, "NodeID": "third"}
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        NO_IMAGE,
+        # Docker 29.7, with containerd's store
+        'failed to resolve reference "r/add@sha256:aa": failed to do request: connection refused',
+        "pull access denied for r/add, repository does not exist or may require 'docker login'",
+        "error from registry: authentication required",
+        "no matching manifest for linux/arm64 in the manifest list entries: not found",
+        "failed to copy: httpReadSeeker: failed open: could not fetch content descriptor",
+        "failed to extract layer sha256:bb: no space left on device",
+        # Docker 29.7, with the classic store
+        'Get "https://r/v2/": dial tcp 10.0.0.1:443: connect: no route to host',
+        'Head "https://r/v2/add/manifests/sha256:aa": no basic auth credentials',
+        "manifest for r/add@sha256:aa not found: manifest unknown",
+        "toomanyrequests: You have reached your pull rate limit",
+        "received unexpected HTTP status: 503 Service Unavailable",
+        "failed to register layer: no space left on device",
+    ],
+)
+def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds(error) -> None:
+    rejected = [pushed_task(name, "rejected", error) for name in "abcd"]
+    watch = TaskWatch("add", PUSHED, desired=1)
     watch.observe([], now=0)
     assert not watch.observe(rejected, now=1)
-    assert watch.observe([*rejected, new_task("e", "running")], now=3)
-    watch = task_watch(1)
+    assert watch.observe([*rejected, pushed_task("e", "running")], now=3)
+    watch = TaskWatch("add", PUSHED, desired=1)
     watch.observe([], now=0)
     assert not watch.observe(rejected, now=1)
-    with pytest.raises(ImageMissing, match="No such image") as caught:
+    with pytest.raises(ImageMissing) as caught:
         watch.observe(rejected, now=12)
+    assert caught.value.message == f"a node has no image for add: {error}"
     assert "docker login" in caught.value.hint
 
 
-def test_slow_failures_to_pull_are_tolerated_until_the_swarm_has_no_better_node() -> None:
-    def rejected(name):
-        return new_task(name, "rejected", error="No such image: r/add@sha256:aa") | {
-            "NodeID": "third"
-        }
+@pytest.mark.parametrize(
+    ("state", "error"),
+    [
+        ("rejected", 'invalid mount config for type "bind": bind source path does not exist: /v2/'),
+        ("rejected", "node is missing network attachments, ip addresses may be exhausted"),
+        ("rejected", "cannot create a swarm scoped network when swarm is not active"),
+        ("rejected", "create data: mkdir /mnt/data: permission denied: read-only"),
+        ("rejected", "failed to copy file info for /var/lib/docker/volumes/data/_data"),
+        ("failed", "starting container failed: unexpected HTTP status"),
+    ],
+)
+def test_other_failures_are_no_missing_image(state, error):
+    assert not has_no_image(pushed_task("a", state, error))
 
-    watch = task_watch(1)
+
+def test_slow_failures_to_pull_are_tolerated_until_the_swarm_has_no_better_node() -> None:
+    def attempt(number):
+        return [pushed_task(str(number), "rejected", NO_IMAGE), pushed_task("next", "preparing")]
+
+    watch = TaskWatch("add", PUSHED, desired=1)
     watch.observe([], now=0)
-    for attempt in range(1, 7):
-        assert not watch.observe(
-            [rejected(str(attempt)), new_task("next", "preparing")], 15 * attempt
-        )
+    for number in range(1, 7):
+        assert not watch.observe(attempt(number), 15 * number)
     with pytest.raises(ImageMissing, match="No such image"):
-        watch.observe([rejected("7"), new_task("next", "preparing")], now=105)
+        watch.observe(attempt(7), now=105)
 
 
 def test_a_deploy_fails_when_replicas_crash_repeatedly() -> None:
