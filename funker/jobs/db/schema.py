@@ -71,8 +71,12 @@ jobs = sa.Table(
     sa.Column("debounce", sa.Text, nullable=False, server_default=""),
     # Whether a later job with the same debounce key was submitted. This one is then not retried.
     sa.Column("is_superseded", sa.Boolean, nullable=False, server_default=sa.false()),
-    # The answers of `funker.patched`, as JSON. See `funker.jobs.queue.patches`.
+    # The answers of `funker.patched`, and the images that got the true ones, both as JSON. See
+    # `funker.jobs.queue.patches`.
     sa.Column("patches", sa.Text, nullable=False, server_default=""),
+    sa.Column("patch_images", sa.Text, nullable=False, server_default=""),
+    # Whether the function's canary was the last to write to the job's journal.
+    sa.Column("is_in_canary", sa.Boolean, nullable=False, server_default=sa.false()),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
@@ -84,6 +88,7 @@ IS_HELD = _c.is_held.is_(sa.true())
 HAS_CONCURRENCY_KEY = _c.share != sa.literal_column("''")
 AWAITS_SIGNAL = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
 IS_SUSPENDED = sa.and_(IS_WAITING, _c.is_paused.is_(sa.true()))
+IS_RETRYING = sa.and_(IS_WAITING, _c.is_paused.is_(sa.false()), _c.attempt > sa.literal_column("1"))
 IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
 MAY_EXPIRE = sa.and_(IS_WAITING, _c.expires_at.is_not(None))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
@@ -115,6 +120,7 @@ _index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=
 _index("jobs_shared", _c.function, _c.share, where=IS_ADMITTED)
 _index("jobs_awaiting", _c.function, where=AWAITS_SIGNAL)
 _index("jobs_suspended", _c.function, _c.created_at, where=IS_SUSPENDED)
+_index("jobs_retrying", _c.function, _c.created_at, where=IS_RETRYING)
 _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
 _index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
@@ -141,6 +147,7 @@ _STATISTICS = {
     "jobs_shared": "500 50 2",
     "jobs_awaiting": "1000 100",
     "jobs_suspended": "1000 100 1",
+    "jobs_retrying": "1000 100 1",
     "jobs_debounced": "1000 1",
     "jobs_by_key": "100000 1",
     "jobs_by_state": "1000000 200000 1",
@@ -207,6 +214,14 @@ notes = sa.Table(
     metadata,
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.Text, nullable=False),
+)
+
+#: When each image of a function was first deployed. See `funker.jobs.images`.
+images = sa.Table(
+    "images",
+    metadata,
+    sa.Column("digest", sa.Text, primary_key=True),
+    sa.Column("deployed_at", sa.Double, nullable=False),
 )
 
 #: The leases of the processes that share the database.
