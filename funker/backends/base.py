@@ -26,6 +26,7 @@ from funker.backends.models import (
     NodeReport,
     OldReplicas,
     PreparedImage,
+    SecretChange,
 )
 from funker.client.transport import base as transport
 from funker.protocol.errors import FunkerError
@@ -319,7 +320,7 @@ class SecretStore(Protocol):
         replace: bool = False,
         force: bool = False,
         deployer_owned: bool = False,
-    ) -> None:
+    ) -> SecretChange:
         """Store a secret for functions. Raises `NameTaken` unless `replace` allows a new value.
 
         A new value reaches functions through a rolling restart, after each has passed a preflight

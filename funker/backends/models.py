@@ -351,6 +351,15 @@ class Deployment:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SecretChange:
+    """The result of storing a secret."""
+
+    outcome: Literal["created", "replaced"]
+    #: The functions and other services that have the secret.
+    users: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class LogLine:
     """One line of a replica's output."""
 

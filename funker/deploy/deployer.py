@@ -464,7 +464,7 @@ class Deployer:
         config, new_contents = with_contents(
             config,
             function.contents,
-            self._contents.store,
+            self._contents,
             source,
             create=create,
         )

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
+from funker.progress_log import report_warning
 from funker.project.yaml_document import Document, Path_
 from funker.spec import Config, FunctionConfig, Secret
-from funker.spec.content import MAX_CONTENT_BYTES, Kind
+from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has_stray_line_break
+from funker.spec.parse.dotenv import TRUNCATED_HINT, Truncated
 
 if TYPE_CHECKING:
     from funker.images.files.selection import SourceFile
@@ -56,11 +59,14 @@ class Content(NamedTuple):
         limit = MAX_CONTENT_BYTES[self.kind]
         if "environment" in self.origin:
             variable = self._name("environment")
+            error_path = (*self.path, "environment")
             if variable not in self.environ:
-                error_path = (*self.path, "environment")
                 hint = "Set the variable, or use a `file`."
                 raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
-            content = os.fsencode(self.environ[variable])
+            value = self.environ[variable]
+            if self.kind == "secret" and isinstance(value, Truncated):
+                raise self.document.error_at(error_path, value.problem, hint=TRUNCATED_HINT)
+            content = os.fsencode(value)
         else:
             file = self._file()
             try:
@@ -75,6 +81,12 @@ class Content(NamedTuple):
             problem = f"the content is larger than the {limit} bytes of a {self.kind}"
             raise self.document.error_at(self.path, problem)
         return content
+
+    def line_break_warning(self) -> str:
+        remedy = "Remove it from the variable"
+        if self.file:
+            remedy = f"To store it without: printf %s 'VALUE' > {shlex.quote(str(self.file))}"
+        return self.document.with_position(self.path, f"{LINE_BREAK_WARNING}. {remedy}")
 
     def require_outside(self, source: Iterable[SourceFile]) -> None:
         """Raise `FileError` if a secret's file is in the source, and would leak into the image."""
@@ -101,7 +113,7 @@ class Content(NamedTuple):
 
 
 class ContentCache:
-    """Looks up or stores each content only once, because the digest is deliberately slow.
+    """Reads and stores each content only once, because the digest is deliberately slow.
 
     Thread-safe.
     """
@@ -115,12 +127,14 @@ class ContentCache:
         self._planned: dict[tuple[Kind, str], tuple[str, bytes]] = {}
         self._stored: dict[tuple[Kind, str], str] = {}
 
-    def store(
-        self, kind: Kind, base_name: str, content: bytes, *, create: bool = True
-    ) -> tuple[str, bool]:
+    def store(self, origin: Content, base_name: str, *, create: bool = True) -> tuple[str, bool]:
         """See `Backend.store_content`. Without `create`, `commit` can store the content later."""
+        kind = origin.kind
         with self._lock:
             if (kind, base_name) not in self._results:
+                content = origin.read()
+                if kind == "secret" and has_stray_line_break(content):
+                    report_warning(origin.line_break_warning())
                 name, is_new = self._results[kind, base_name] = self._store(
                     kind, base_name, content, create=create
                 )
@@ -142,15 +156,14 @@ class ContentCache:
 def with_contents(
     config: FunctionConfig,
     contents: Mapping[tuple[str, str], Content],
-    store: StoreContent,
+    cache: ContentCache,
     source: Source | None,
     *,
     create: bool = True,
 ) -> tuple[FunctionConfig, set[str]]:
     """Return the config with the backend's names for the contents, and the names that are new.
 
-    Without `create`, new contents aren't stored. `store` works like `Backend.store_content`. Raises
-    `FileError`, `BackendError`.
+    Without `create`, new contents aren't stored. Raises `FileError`, `BackendError`.
     """
     new_names: set[str] = set()
 
@@ -161,7 +174,7 @@ def with_contents(
         if source is not None:
             content.require_outside(source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
-        name, is_new = store(kind, base_name, content.read(), create=create)
+        name, is_new = cache.store(content, base_name, create=create)
         if is_new and not create:
             new_names.add(name)
         return file.model_copy(update={"source": name})

@@ -723,13 +723,13 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
 
     Returns the document and those variables.
     """
-    missing: list[str] = []
+    warnings: list[str] = []
     dotenv_path = path.parent / ".env"
     text = read_text(dotenv_path, limit=MAX_SETTINGS_BYTES) if dotenv_path.is_file() else ""
-    dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, missing=missing.append)
+    dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, warn=warnings.append)
     variables = dotenv_variables | dict(environ)
     document = Document(path, transform=partial(interpolate_variables, variables=variables))
-    document.warnings += [_missing(dotenv_path, name) for name in missing]
+    document.warnings += warnings
     return document, variables
 
 

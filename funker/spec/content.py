@@ -18,6 +18,8 @@ Kind = Literal["secret", "config"]
 MAX_CONTENT_BYTES: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
 #: Grace period before an unused revision is removed, because a deploy may be about to use it.
 UNUSED_GRACE_S = 3600.0
+#: What to say if `has_stray_line_break`.
+LINE_BREAK_WARNING = "the secret ends with a line break, which functions get too"
 #: Docker's limit on the name of a secret or config.
 _MAX_NAME_CHARS = 64
 #: scrypt's cost factor N. A slow hash makes it expensive to brute-force a short secret.
@@ -38,6 +40,11 @@ class StoredContent(NamedTuple):
     def name(self) -> str:
         suffix = f".{self.number}"
         return self.of[: _MAX_NAME_CHARS - len(suffix)] + suffix
+
+
+def has_stray_line_break(secret: bytes) -> bool:
+    """Whether a secret is one line with a line break. After several lines, one is usual."""
+    return secret.endswith(b"\n") and secret.count(b"\n") == 1
 
 
 def digest(content: bytes, salt: bytes | None = None) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -102,16 +103,23 @@ def parse_env_file(
     except TextError as error:
         hint = error.hint or "Give a readable file with one NAME=VALUE on each line."
         raise SpecError("env-file", error.message, hint=hint) from error
+
+    def warn_unset(number: int, name: str, warning: str) -> None:
+        if name.isupper() and name.isidentifier():
+            warn(f"{path}: {warning}")
+        else:  # it may be a further line of a secret, such as a key
+            warn(f"{path}:{number}: the line has no `=` and names no variable, so it is left out")
+
     variables: dict[str, str] = {}
     for number, line in enumerate(text.split("\n"), start=1):  # `splitlines` would split values
         entry = line.lstrip()
         if entry and not entry.startswith("#"):
             entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
             try:
-                variables |= parse_env([entry], environ, warn=lambda text: warn(f"{path}: {text}"))
+                variables |= parse_env([entry], environ, warn=partial(warn_unset, number, entry))
             except SpecError as error:
-                where = f"env-file: {path}:{number}"
-                raise SpecError(where, error.problem, hint=error.hint) from None
+                problem = error.problem if "\0" in entry else "the line isn't a variable"
+                raise SpecError(f"env-file: {path}:{number}", problem, hint=error.hint) from None
     if names := [name for name, value in variables.items() if differs_in_compose(value)]:
         warn(
             f"{path}: {', '.join(names)}: quotes, $, # and spaces stay in the value, as in "

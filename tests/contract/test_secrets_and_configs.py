@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.backends.errors import BackendError, MissingResource, NameTaken
+from funker.backends.models import SecretChange
 from funker.spec.versions import DeployInfo, rollback_target
 from tests.backend_cases import on_both_backends
 
@@ -15,12 +16,15 @@ from tests.backend_cases import on_both_backends
 @on_both_backends
 def test_a_secret_is_created_read_and_removed(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
-    backend.set_secret(name, b"one")
+    created = backend.set_secret(name, b"one", replace=True)
+    assert created == SecretChange(outcome="created", users=())
     with pytest.raises(NameTaken):
         backend.set_secret(name, b"two")
     assert name in backend.secrets()
     function = platform.deploy_new(secrets=[f"source={name},target=pay-token"])
     assert function(act="read", variable="PAY_TOKEN_FILE", path="/run/secrets/pay-token") == "one"
+    replaced = backend.set_secret(name, b"two", replace=True, force=True)
+    assert replaced == SecretChange(outcome="replaced", users=(function.name,))
     with pytest.raises(BackendError):
         backend.remove_secret(name)
     backend.remove(function.name)

@@ -144,7 +144,8 @@ def test_the_admin_api_replaces_a_secret_that_a_function_uses(
     assert funker.ok("call", name, "-o", "json").json == "old"
 
     new = base64.b64encode(b"new").decode()
-    assert admin_api("secret_set", name=secret, value=new, replace=True) == {}
+    replaced = admin_api("secret_set", name=secret, value=new, replace=True)
+    assert replaced == {"outcome": "replaced", "users": [name]}
     deadline = time.monotonic() + STEP_TIMEOUT_S
     while (value := funker.ok("call", name, "-o", "json").json) != "new":
         assert value == "old"

@@ -46,6 +46,7 @@ from funker.backends.models import (
     NodeReport,
     OldReplicas,
     PreparedImage,
+    SecretChange,
 )
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
@@ -379,11 +380,11 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         replace: bool = False,
         force: bool = False,
         deployer_owned: bool = False,
-    ) -> None:
+    ) -> SecretChange:
         from funker.backends.local import secret_replacement
 
         self._state.create()
-        secret_replacement.set_secret(
+        return secret_replacement.set_secret(
             self._state, name, value, replace=replace, force=force, deployer_owned=deployer_owned
         )
 

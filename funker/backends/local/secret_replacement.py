@@ -11,6 +11,7 @@ from funker.backends import restarts
 from funker.backends.local import function_secrets, is_running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
+from funker.backends.models import SecretChange
 from funker.progress_log import report_progress
 
 
@@ -22,7 +23,7 @@ def set_secret(
     replace: bool,
     force: bool,
     deployer_owned: bool,
-) -> None:
+) -> SecretChange:
     """See `Backend.set_secret`."""
 
     def put(content: bytes, *, of_deployers: bool) -> None:
@@ -30,13 +31,17 @@ def set_secret(
 
     old_value = function_secrets.read(state, name) if replace else None
     holders = function_secrets.functions_using(state, name)
+    change = SecretChange(
+        outcome="created" if old_value is None else "replaced",
+        users=tuple(sorted(holder.spec.name for holder in holders)),
+    )
     if old_value is None or old_value == value or not holders:
         put(value, of_deployers=deployer_owned)
-        return
+        return change
     if not is_running({"FUNKER_STATE_DIR": str(state.root)}):
         report_progress(f"skipping the preflight for the new value of {name}: no controller is up")
         put(value, of_deployers=deployer_owned)
-        return
+        return change
     was_deployer_owned = name in function_secrets.list_names(state, deployer_owned=True)
     with restarts.with_old_value_hint(name), _staged(state, name, value) as staged:
         changes = [
@@ -49,6 +54,7 @@ def set_secret(
         restarts.apply_all(
             changes, wait=not force, undo=lambda: put(old_value, of_deployers=was_deployer_owned)
         )
+    return change
 
 
 @contextlib.contextmanager

@@ -28,6 +28,7 @@ from funker.backends.models import (
     NodeReport,
     OldReplicas,
     PreparedImage,
+    SecretChange,
 )
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
@@ -359,8 +360,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         replace: bool = False,
         force: bool = False,
         deployer_owned: bool = False,
-    ) -> None:
-        function_secrets.put(
+    ) -> SecretChange:
+        return function_secrets.put(
             self._engine, name, value, replace=replace, force=force, deployer_owned=deployer_owned
         )
 

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.backends.labelled_store import Item
+from funker.backends.models import SecretChange
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.components import is_adopted_service
@@ -61,7 +62,7 @@ def put(
     replace: bool,
     force: bool = False,
     deployer_owned: bool = False,
-) -> None:
+) -> SecretChange:
     """Create or replace a secret. See `Backend.set_secret`."""
     old = managed_secrets(engine).get(name, []) if replace else []
     labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
@@ -88,6 +89,8 @@ def put(
             rename.is_verified = True  # the replicas already run with this value
         restarts.apply_all(renames, wait=not force)
         _remove(engine, old)
+    users = tuple(sorted(rename.name for rename in renames))
+    return SecretChange(outcome="replaced" if old else "created", users=users)
 
 
 def remove(engine: Engine, name: str) -> None:

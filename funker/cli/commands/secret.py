@@ -20,6 +20,8 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
+_PROJECT_HINT = "Change the file or the variable that it names there, and run `funker deploy`"
+
 
 # Extra arguments are rejected here, because the parser's error would print them.
 @app.command(context_settings={"allow_extra_args": True})
@@ -34,7 +36,7 @@ def create(
         typer.Option(
             "--replace",
             help="Replace an existing secret, if each function that uses it starts with the new "
-            "value.",
+            "value. A project's secret changes with a deploy instead.",
         ),
     ] = False,
     force: Annotated[
@@ -45,6 +47,9 @@ def create(
 
     The value can't be an argument, because other users of this machine could see it there.
     """
+    from funker.backends.errors import NameTaken
+    from funker.cli.views.secret_users import describe_change, project_secret_users
+    from funker.spec.content import LINE_BREAK_WARNING, has_stray_line_break
     from funker.spec.parse.text_files import read_bytes, read_stdin
 
     # These errors don't quote the arguments, which are probably the secret.
@@ -59,11 +64,21 @@ def create(
     value = read_stdin() if file == "-" else read_bytes(Path(file))
     if not value:
         raise UsageError("the secret is empty", hint="Give a file, or type the secret on stdin.")
+    backend = backend_of(ctx)
+    created = backend.secrets()
+    unaffected = ", ".join(project_secret_users(name, backend.deployed().values(), created))
+    problem = f"the secret {name} of {unaffected} has its value from the project's funker.yaml"
+    if unaffected and replace and name not in created:
+        hint = f"{_PROJECT_HINT}. To create an unrelated secret, leave out `--replace`."
+        raise NameTaken(f"nothing was replaced: {problem}", hint=hint)
     with output.progress():
-        backend_of(ctx).set_secret(name, value, replace=replace, force=force)
-    if value.endswith(b"\n") and value.count(b"\n") == 1:  # one is usual after several lines
+        change = backend.set_secret(name, value, replace=replace, force=force)
+    output.note(describe_change(name, change))
+    if unaffected:
+        output.warn(f"{problem}, and is unchanged. {_PROJECT_HINT}")
+    if has_stray_line_break(value):
         output.warn(
-            "the secret ends with a line break, which functions get too. To store it without: "
+            f"{LINE_BREAK_WARNING}. To store it without: "
             f"printf %s 'VALUE' | funker secret create --replace {name}"
         )
     output.data(f"{name}\n")

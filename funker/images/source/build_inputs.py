@@ -9,7 +9,7 @@ from pathlib import Path
 from funker.images.errors import SourceError
 from funker.images.files.selection import SourceFile
 from funker.spec.parse.build_options import IN_SOURCE, BuildSecret
-from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.dotenv import TRUNCATED_HINT, Truncated, parse_dotenv
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_bytes, read_text
 
 
@@ -58,7 +58,10 @@ def read_secret(secret: BuildSecret) -> bytes:
             f"the build secret {secret.id}: the variable {secret.env} isn't set",
             hint="Export it in this shell.",
         )
-    return os.fsencode(variables[secret.env])
+    value = variables[secret.env]
+    if isinstance(value, Truncated):
+        raise SourceError(f"the build secret {secret.id}: {value.problem}", hint=TRUNCATED_HINT)
+    return os.fsencode(value)
 
 
 def _identity(path: str | Path) -> tuple[int, int] | None:

@@ -22,7 +22,7 @@ class Secrets(FleetRequest):
 
 
 class SecretSet(FleetRequest):
-    """Store a secret. `value` is base64-encoded."""
+    """Store a secret. `value` is base64-encoded. Returns the `outcome` and the `users`."""
 
     do = "secret_set"
     requires_remote_deploy = True
@@ -36,8 +36,10 @@ class SecretSet(FleetRequest):
             value = base64.b64decode(self.value, validate=True)
         except ValueError:
             raise SpecError("value", "it isn't base64") from None
-        fleet.backend.set_secret(self.name, value, replace=self.replace, deployer_owned=True)
-        return {}
+        change = fleet.backend.set_secret(
+            self.name, value, replace=self.replace, deployer_owned=True
+        )
+        return {"outcome": change.outcome, "users": [*change.users]}
 
 
 class SecretRm(FleetRequest):

@@ -16,7 +16,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 
-from funker.spec.parse.interpolation import check_expansion, interpolate_variables
+from funker.spec.parse.interpolation import check_expansion, interpolate_variables, variable_names
 from funker.spec.parse.values import SpecError
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
@@ -28,42 +28,74 @@ _ESCAPE = re.compile(r"""\\(?:([abfnrtv$"\\])|0([0-3][0-7]{2}))""")
 #: Replacement for each escape character. `$` becomes `$$`, because interpolation runs afterwards.
 _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), "$": "$$"}
 
+TRUNCATED_HINT = "To keep a `$`, put the value in single quotes. For a variable, write `${NAME}`."
+
+
+class Truncated(str):
+    """A value that has lost a part, because of an unset `$NAME` without braces.
+
+    That is usually a `$` in a password, so the name is a part of it, and is never quoted.
+    """
+
+    #: Names the line and its key.
+    problem: str
+
 
 def parse_dotenv(
-    text: str,
-    environ: Mapping[str, str],
-    *,
-    where: object,
-    missing: Callable[[str], object] = str,
+    text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
 ) -> dict[str, str]:
     """Return the file's variables. During interpolation, `environ` takes precedence over the file.
 
-    `missing` is called for each unset variable. Raises `SpecError` with `where` and the line
-    number.
+    `warn` is called for unset variables. Raises `SpecError` with `where` and the line number.
+    Neither quotes a value.
     """
     variables: dict[str, str] = {}
     scope = ChainMap(dict(environ), variables)
     expanded_chars = 0
+    line = 1
+    start = 0
     position = _match_end(_BLANKS_AND_COMMENTS, text, 0)
     while position < len(text):
+        line += text.count("\n", start, position)
         start = position
-        try:
-            name = _NAME.match(text, position)
-            if name is None:
-                entry = _LINE.match(text, position)
-                hint = "Write NAME=VALUE, with a \\ before quotes within quotes."
-                raise SpecError(entry[0] if entry else "", "expected a variable", hint=hint)
-            position = name.end()
-            if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
+        name = _NAME.match(text, position)
+        if name is None:
+            hint = "Write NAME=VALUE, and put a value of several lines in quotes."
+            raise SpecError(f"{where}:{line}", "expected a variable", hint=hint)
+        key, place, position = name[1], f"{where}:{line}: {name[1]}", name.end()
+        if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
+            try:
                 template, position = _value(text, position)
-                variables[name[1]] = interpolate_variables(template, scope, missing=missing)
-                expanded_chars += len(variables[name[1]])
-                check_expansion(expanded_chars, field=name[1])
-        except SpecError as error:
-            line = text.count("\n", 0, start) + 1
-            raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
+                variables[key] = _interpolated(template, scope, place, warn)
+                expanded_chars += len(variables[key])
+                check_expansion(expanded_chars, field="")
+            except SpecError as error:
+                # The field is the name in `${NAME:?message}`, or else a part of the value.
+                problem = error.message if error.field.isidentifier() else error.problem
+                raise SpecError(place, problem, hint=error.hint) from None
         position = _match_end(_BLANKS_AND_COMMENTS, text, position)
     return variables
+
+
+def _interpolated(
+    template: str, scope: Mapping[str, str], place: str, warn: Callable[[str], object]
+) -> str:
+    """Return a value, which is `Truncated` if it has lost a part or includes one that has."""
+    unset: list[str] = []
+    unset_in_braces: list[str] = []
+    value = interpolate_variables(template, scope, missing=unset.append)
+    interpolate_variables(template, scope, bare=False, missing=unset_in_braces.append)
+    for name in unset_in_braces:
+        warn(f"{place}: the variable {name} isn't set and counts as empty")
+    included = map(scope.get, variable_names(template))
+    problem = next((part.problem for part in included if isinstance(part, Truncated)), "")
+    if len(unset) > len(unset_in_braces):
+        problem = f"{place} loses a part of its value, because a `$` in it names an unset variable"
+        warn(f"{problem}. {TRUNCATED_HINT}".removesuffix("."))
+    if problem:
+        value = Truncated(value)
+        value.problem = problem
+    return value
 
 
 def _value(text: str, position: int) -> tuple[str, int]:
@@ -73,9 +105,10 @@ def _value(text: str, position: int) -> tuple[str, int]:
         return text[position:end].partition(" #")[0].rstrip(), end
     quoted = _QUOTED.match(text, position)
     if quoted is None:
-        raise SpecError(
-            text[position], "the closing quote is missing", hint="Put one at the end of the value."
-        )
+        raise SpecError("", "the closing quote is missing", hint="Put one at the end of the value.")
+    if text[quoted.end() : quoted.end() + 1].strip() not in ("", "#"):
+        hint = "Put a \\ before quotes within quotes."
+        raise SpecError("", "the value continues after its closing quote", hint=hint)
     if quoted[2] is not None:
         return quoted[2].replace("\\'", "'").replace("$", "$$"), quoted.end()
     return _ESCAPE.sub(_unescaped, quoted[1]), quoted.end()

@@ -22,6 +22,8 @@ MAX_EXPANDED_CHARS = 16 * 1024 * 1024
 _EXPRESSION = re.compile(r"\$(?:(\$)|\{([^{}]*(?:\{[^{}]*\}[^{}]*)*)\}|([A-Za-z_]\w*)|(\{))", re.A)
 #: Splits the inside of `${NAME:-default}` into name, optional colon, operator and operand.
 _VARIABLE = re.compile(r"(\w+)(?:(:?)([-=?+])(.*))?", re.DOTALL | re.A)
+#: Matches `$$`, or the start of an expression, whose name it captures.
+_REFERENCE = re.compile(r"\$(?:\$|\{?(\w+))", re.A)
 
 
 def interpolate_variables(
@@ -83,6 +85,11 @@ def interpolate_variables(
         return value
 
     return _EXPRESSION.sub(counted_replacement, text)
+
+
+def variable_names(text: str) -> list[str]:
+    """Return the names of the variables that a text refers to, also within defaults."""
+    return [name for name in _REFERENCE.findall(text) if name]
 
 
 def check_expansion(chars: int, *, field: str) -> None:

@@ -24,6 +24,7 @@ from funker.backends.models import (
     LogLine,
     NodeReport,
     PreparedImage,
+    SecretChange,
 )
 from funker.backends.rollout_store import RolloutStore
 from funker.client.call_encoding import decode_value, encode_value
@@ -72,6 +73,7 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         self.handlers = dict(handlers or {})
         self.specs = {name: FunctionSpec(name=name, image=IMAGE) for name in self.handlers}
         self.pinned: set[str] = set()
+        self.secret_values: dict[str, bytes] = {}
         self.router = FakeRouter(self)
         #: The address in functions' URLs.
         self.address = ""
@@ -217,6 +219,20 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
 
     def has_controller(self) -> bool:
         return self._is_up
+
+    def secrets(self) -> list[str]:
+        return sorted(self.secret_values)
+
+    def set_secret(self, name: str, value: bytes, **_) -> SecretChange:
+        outcome = "replaced" if name in self.secret_values else "created"
+        self.secret_values[name] = value
+        users = (
+            spec.name
+            for spec in self.specs.values()
+            for each in spec.secrets
+            if each.source == name
+        )
+        return SecretChange(outcome=outcome, users=(*users,))
 
     def renew_login(self, spec: FunctionSpec) -> None: ...
 

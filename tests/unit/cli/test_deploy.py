@@ -121,22 +121,6 @@ def test_a_repository_that_git_distrusts_is_reported(
     assert f"run `git config --global --add safe.directory {source}`" in err
 
 
-@pytest.mark.parametrize(
-    ("value", "is_reported"),
-    [(b"s3cret\n", True), (b"s3cret\r\n", True), (b"s3cret", False), (b"two\nlines\n", False)],
-)
-def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
-    run_cli, fake_backend, tmp_path, monkeypatch, value: bytes, is_reported: bool
-) -> None:
-    stored = []
-    monkeypatch.setattr(
-        fake_backend, "set_secret", lambda _, value, **__: stored.append(value), raising=False
-    )
-    (tmp_path / "token").write_bytes(value)
-    _, _, err = run_cli("secret", "create", "token", str(tmp_path / "token"))
-    assert (stored, "ends with a line break" in err) == ([value], is_reported)
-
-
 @pytest.mark.usefixtures("fake_backend")
 def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(run_cli, tmp_path):
     file = tmp_path / "handler.py"

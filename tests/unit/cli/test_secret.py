@@ -1,8 +1,36 @@
-"""`funker secret create` with a value where it expects a file."""
+"""`funker secret create`, and the secrets of projects."""
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
+
+from funker.images.errors import SourceError
+from funker.images.source.build_inputs import read_secret
+from funker.spec.parse.build_options import BuildSecret
+
+PROJECT = """\
+name: shop
+secrets: {api_key: {environment: PASS}}
+environments: {test: {suffix: -test}}
+functions:
+  hook: {source: hook, secrets: [api_key]}
+  other: {source: hook, secrets: [api_key]}
+"""
+
+
+@pytest.fixture
+def project(fake_backend, tmp_path, monkeypatch):
+    """The file of a project with a secret. `value` is a file for `funker secret create`."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PASS", raising=False)
+    Path("hook").mkdir()
+    Path("hook/handler.py").write_text("def handle(): ...")
+    Path(".env").write_text("PASS=leaked")
+    Path("value").write_text("fresh")
+    Path("funker.yaml").write_text(PROJECT)
+    return Path("funker.yaml")
 
 
 @pytest.mark.parametrize(
@@ -25,3 +53,94 @@ def test_a_value_on_the_command_line_is_refused_and_not_repeated(run_cli, fake_b
 
 def test_a_file_that_cannot_be_read_is_named(run_cli, fake_backend, tmp_path):
     assert f"can't read {tmp_path}: " in run_cli("secret", "create", "token", str(tmp_path))[2]
+
+
+def test_replace_says_whether_it_created_or_replaced_and_who_uses_the_secret(run_cli, project):
+    replace = ("secret", "create", "token", "value", "--replace")
+    assert run_cli(*replace) == (0, "token\n", "created the secret token. No function uses it\n")
+    assert run_cli("deploy", "--image", "pay:1", "pay", "--secret", "token")[0] == 0
+    assert run_cli(*replace) == (0, "token\n", "replaced the secret token. It is used by pay\n")
+
+
+@pytest.mark.parametrize(
+    ("project_name", "secret", "options", "name"),
+    [
+        ("shop", "api_key", [], "api_key"),
+        ("shop", "api_key", [], "shop_api_key"),
+        ("shop", "api_key", [], "shop_api_key.1"),
+        ("shop", "'source=api_key,target=/etc/token'", [], "token"),
+        ("my_shop", "'source=api_key,target=token'", ["--environment", "test"], "api_key"),
+        ("", "'source=api_key,target=token'", [], "api_key"),
+    ],
+)
+def test_replace_refuses_the_secret_of_a_project(
+    run_cli, fake_backend, project, project_name, secret, options, name
+):
+    text = PROJECT.replace("shop", f"'{project_name}'").replace("[api_key]", f"[{secret}]")
+    project.write_text(text)
+    assert run_cli("deploy", "hook", *options)[0] == 0
+    code, out, err = run_cli("secret", "create", name, "value", "--replace")
+    assert (code, out, fake_backend.secrets()) == (2, "", [])
+    assert f"nothing was replaced: the secret {name} of hook" in err
+    assert "run `funker deploy`" in err
+
+
+def test_a_secret_with_the_name_of_a_project_s_secret_is_stored_with_a_warning(run_cli, project):
+    run_cli("deploy")
+    for options in ([], ["--replace"]):
+        code, _, err = run_cli("secret", "create", "api_key", "value", *options)
+        assert code == 0
+        assert "the secret api_key of hook, other has its value from the project's" in err
+    assert "warning" not in run_cli("secret", "create", "key", "value", "--replace")[2]
+
+
+@pytest.mark.parametrize(
+    ("value", "warnings"),
+    [(b"s3cret\n", 1), (b"s3cret\r\n", 1), (b"s3cret", 0), (b"two\nlines\n", 0)],
+)
+def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
+    run_cli, fake_backend, project, monkeypatch, value, warnings
+):
+    Path("value").write_bytes(value)
+    errors = [run_cli("secret", "create", "token", "value")[2]]
+    assert fake_backend.secret_values == {"token": value}
+    monkeypatch.setenv("PASS", value.decode())
+    errors.append(run_cli("deploy", "--dry-run")[2])
+    project.write_text(PROJECT.replace("environment: PASS", "file: value"))
+    errors.append(run_cli("deploy")[2])
+    assert [err.count("ends with a line break") for err in errors] == [warnings] * 3
+
+
+@pytest.mark.parametrize("options", [[], ["--dry-run"], ["hook"]])
+def test_a_dollar_sign_that_cuts_a_secret_stops_the_deploy(run_cli, fake_backend, project, options):
+    Path(".env").write_text("PASS=pre$Zq7hidden")
+    code, out, err = run_cli("deploy", *options)
+    assert code == 2
+    assert "secrets.api_key.environment: .env:1: PASS loses a part of its value" in err
+    assert "Zq7" not in out + err
+    assert "hook" not in fake_backend.deployed()
+
+
+@pytest.mark.parametrize(
+    ("text", "shell", "warning"),
+    [
+        ("PASS='pre$Zq7hidden'", {}, ""),
+        ("PASS=pre${UNSET}", {}, ".env:1: PASS: the variable UNSET isn't set"),
+        ("PASS=whole\nOTHER=pre$Zq7hidden", {}, ".env:2: OTHER loses a part"),
+        ("PASS=pre$Zq7hidden", {"PASS": "whole"}, ""),
+    ],
+)
+def test_other_dollar_signs_at_most_warn(run_cli, project, monkeypatch, text, shell, warning):
+    Path(".env").write_text(text)
+    for name, value in shell.items():
+        monkeypatch.setenv(name, value)
+    code, _, err = run_cli("deploy", "hook")
+    assert code == 0
+    assert warning in err
+    assert "Zq7" not in err
+
+
+def test_a_dollar_sign_that_cuts_a_build_secret_stops_the_build(project):
+    Path(".env").write_text("PASS=pre$Zq7hidden")
+    with pytest.raises(SourceError, match=r"the build secret npm: \.env:1: PASS loses a part"):
+        read_secret(BuildSecret("npm", env="PASS", dotenv=".env"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.spec import SpecError
-from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.dotenv import Truncated, parse_dotenv
 
 
 @pytest.mark.parametrize(
@@ -42,21 +42,55 @@ def test_a_name_without_a_value_defines_nothing() -> None:
     assert parse_dotenv("HOST\nA=1\nHOST", {"HOST": "here"}, where=".env") == {"A": "1"}
 
 
-def test_an_unset_variable_is_reported_as_missing() -> None:
-    missing: list[str] = []
-    variables = parse_dotenv("V=pa$word\n", {}, where=".env", missing=missing.append)
-    assert (variables, missing) == ({"V": "pa"}, ["word"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "V=pa$word",
+        'V="pa$word"',
+        "export V: pa$word # comment",
+        "V=$2b$12$word/x",
+        "V=pa${NONE:-$word}",
+        "V=pa$word\nV=${V}again",
+        "V=pa$word\nW=$V\nV=<${W}>",
+    ],
+)
+def test_an_unset_variable_without_braces_truncates_the_value_and_is_not_named(text) -> None:
+    warnings: list[str] = []
+    value = parse_dotenv(f"A='1\n'\n{text}", {}, where=".env", warn=warnings.append)["V"]
+    assert isinstance(value, Truncated)
+    assert value.problem.startswith(".env:3: V loses a part of its value")
+    (warning,) = warnings
+    assert warning.startswith(value.problem)
+    assert "word" not in warning
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["V='pa$word'", "V=pa$$word", r'V="pa\$word"', "V=pa$", "V=$1", "V=$HOST", "V=$none\nV=whole"],
+)
+def test_other_dollar_signs_truncate_nothing(text) -> None:
+    assert not isinstance(parse_dotenv(text, {"HOST": "here"}, where=".env")["V"], Truncated)
+
+
+def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
+    warnings: list[str] = []
+    value = parse_dotenv("V=pa${WORD}", {}, where=".env", warn=warnings.append)["V"]
+    assert (value, type(value)) == ("pa", str)
+    assert warnings == [".env:1: V: the variable WORD isn't set and counts as empty"]
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
         ("A=1\n\nV='open\nB=2\n", "p/.env:3: .*the closing quote is missing"),
-        ('A=1\nV="{"id": 7}"\n', r'p/.env:2: id": 7}": expected a variable'),
-        ("two words=1", "p/.env:1: two words=1"),
+        ('A=1\nV="{"id": 7}"\n', "p/.env:2: V: the value continues after its closing quote"),
+        ("V='cut'off", "p/.env:1: V: the value continues after its closing quote"),
+        ("V=pa${s s}", "p/.env:1: V: unknown expression"),
+        ("V=${A:?ask Ann}", "p/.env:1: V: A: ask Ann"),
+        ("two words=1", "p/.env:1: expected a variable"),
         ("A=1\nV=${A", "p/.env:2: .*the closing } is missing"),
     ],
 )
-def test_what_compose_refuses_is_refused_with_its_line(text: str, problem: str) -> None:
+def test_an_invalid_line_is_refused_with_its_number(text: str, problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         parse_dotenv(text, {}, where="p/.env")
