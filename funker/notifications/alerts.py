@@ -6,6 +6,8 @@ An alert is pending, firing or resolved, as in Prometheus. Only this module chan
 - Each alert that has fired is reported to each channel once: as begun and later as ended, or, if it
   is over by then, as both at once. The latter resolves it without `RESOLVE_DELAY_S`, so that a
   problem that returns is a new alert.
+- The alerts that begin or end around the same time as the loss of a node change their phase
+  together, so that one cause gives one message.
 - An alert resolves only on an observation that would have shown its problem.
 - A change stays due for a channel until it is delivered there. Channels are independent, so a
   failing one causes no repeats on the others.
@@ -15,7 +17,7 @@ Times are Unix times in seconds, because the state outlives the process.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
@@ -28,6 +30,8 @@ FIRING_DELAY_S = 60.0
 PENDING_GAP_S = 30.0
 #: A firing alert resolves once its problem has been absent for this long.
 RESOLVE_DELAY_S = 300.0
+#: What the loss of a node has caused may end this much later than it, and still resolves with it.
+NODE_RECOVERY_S = 120.0
 #: Minimum time between two messages to a channel.
 MESSAGE_INTERVAL_S = 300.0
 #: Minimum time until further failed jobs of the same function are reported.
@@ -137,17 +141,49 @@ def on_observation(state: State, observation: Observation, now: float) -> State:
     for key, problem in present.items():
         active.setdefault(key, Alert(problem, Phase.PENDING, _began_at(problem, vanished, now)))
 
+    updated = [
+        _on_present(previous, present[key], now)
+        if key in present
+        else _on_absent(previous, observation, now)
+        for key, previous in active.items()
+    ]
     remaining: list[Alert] = []
-    for key, previous in active.items():
-        alert = (
-            _on_present(previous, present[key], now)
-            if key in present
-            else _on_absent(previous, observation, now)
-        )
-        if alert is not None:
-            (resolved if alert.phase == Phase.RESOLVED else remaining).append(alert)
+    for alert in _grouped_with_nodes([*filter(None, updated)], active, observation, now):
+        (resolved if alert.phase == Phase.RESOLVED else remaining).append(alert)
     undelivered = (alert for alert in resolved if _is_undelivered(alert, state, now))
     return replace(state, alerts=[*_merged(undelivered, state, now), *remaining])
+
+
+def _grouped_with_nodes(
+    alerts: Sequence[Alert],
+    before: Mapping[ProblemKey, Alert],
+    observation: Observation,
+    now: float,
+) -> Iterator[Alert]:
+    """Fire and resolve alerts together with that of a lost node. `before` has their last phases.
+
+    The node and what ran on it are noticed at different times. Otherwise the first of them would be
+    sent alone, and the others only after `MESSAGE_INTERVAL_S`.
+    """
+    present = {problem.key for problem in observation.problems if not problem.is_event}
+    new = {key for key in present if before[key].phase == Phase.PENDING}
+    fires = any(key.is_lost_node for key in new) and any(
+        alert.problem.key in new and alert.phase == Phase.FIRING for alert in alerts
+    )
+    resolves = any(
+        alert.problem.key.is_lost_node and alert.phase == Phase.RESOLVED for alert in alerts
+    )
+    for alert in alerts:
+        absent_s = 0.0 if alert.absent_since is None else now - alert.absent_since
+        is_over = absent_s >= RESOLVE_DELAY_S - NODE_RECOVERY_S and observation.covers(
+            alert.problem
+        )
+        if fires and alert.problem.key in new:
+            yield replace(alert, phase=Phase.FIRING)
+        elif resolves and alert.phase == Phase.FIRING and is_over:
+            yield replace(alert, phase=Phase.RESOLVED)
+        else:
+            yield alert
 
 
 def _began_at(problem: Problem, vanished: Iterable[Alert], now: float) -> float:

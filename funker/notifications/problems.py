@@ -73,6 +73,10 @@ class ProblemKey(NamedTuple):
     #: Distinguishes problems of the same kind, such as two lost nodes.
     subject: str = ""
 
+    @property
+    def is_lost_node(self) -> bool:
+        return not self.function and self.kind == "node"
+
 
 class Problem(NamedTuple):
     key: ProblemKey

@@ -311,13 +311,15 @@ class HealthReport(NamedTuple):
     #: The reason, if known, or the name of the node or of the storage.
     why: str = ""
     age_s: float = 0.0
+    #: What to do, if that depends on the reason. Missing up to release 0.2.0-5.
+    hint: str = ""
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         return cls(**{name: fields[name] for name in cls._fields if name in fields})
 
     def to_json(self) -> dict[str, Any]:
-        return self._asdict()
+        return {name: value for name, value in self._asdict().items() if value or name != "hint"}
 
     def aged_by(self, seconds: float) -> Self:
         return self._replace(age_s=round(self.age_s + seconds, 1))

@@ -335,7 +335,7 @@ class Planner:
         yield from self.backup_reports
         yield from self.fleet_reports
         if self.jobs_problem is not None:
-            yield HealthReport("start", why=self.jobs_problem.message)
+            yield HealthReport("start", why=self.jobs_problem.message, hint=self.jobs_problem.hint)
         for name, since in self._lost_nodes.items():
             yield HealthReport("node", why=name, age_s=round(now - since, 1))
 

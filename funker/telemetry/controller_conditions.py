@@ -91,6 +91,8 @@ def _check_heartbeat(
 
 def _from_report(report: HealthReport) -> ControllerCondition | None:
     reason = one_line(report.why)
+    if report.kind == "start" and report.hint:  # the reconciler's diagnosis, as in `funker ls`
+        return ControllerCondition("jobs", reason, report.hint)
     if report.kind == "start":
         return ControllerCondition("jobs", f"the job service can't start: {reason}", "see its log")
     if report.kind == "paused":

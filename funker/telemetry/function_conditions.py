@@ -259,7 +259,7 @@ def _is_propagated(error: str, callee: str, state: FunctionStatus) -> bool:
 
 
 def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:
-    for kind, _, reason, _ in reports:
+    for kind, _, reason, *_ in reports:
         if kind == "schedule":
             message = f"Can't run its schedule: {reason}" if reason else "Has missed its schedule"
             yield Condition("bad", "schedule", message)

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from funker.backends.swarm.storage import registry_health
 from funker.notifications import alerts, messages, problems, stored_state
 from funker.notifications.alerts import Change, ChangeKind, State
 from funker.notifications.problems import Status
@@ -260,3 +261,36 @@ def test_random_faults_keep_the_guarantees(seed: int) -> None:
                 assert not any(
                     began + alerts.FIRING_DELAY_S <= at < ended for began, ended in spans
                 )
+
+
+@pytest.mark.parametrize("registry_delay_s", [0, registry_health.CHECK_INTERVAL_S])
+@pytest.mark.parametrize("lost_at", [0, 5, 10])
+def test_a_lost_node_and_what_ran_on_it_give_one_message_and_one_resolution(
+    simulation: Simulation, lost_at: float, registry_delay_s: float
+) -> None:
+    def outage() -> Status:
+        age_s = simulation.now - lost_at
+        back_s = age_s - 10 * MINUTE
+        facts = [HealthReport("node", why="n2", age_s=age_s)] if back_s < 0 else []
+        if back_s < 30:
+            facts.append(HealthReport("start", why="jobs wait for n2", hint="Wait."))
+        if back_s < 60:
+            facts.append(HealthReport("registry", why="n2 is down", age_s=age_s - registry_delay_s))
+        return with_router(status(), facts=facts if age_s >= 0 else [])
+
+    simulation.run(HOUR, outage)
+    assert [
+        (sorted(change.problem.key.kind for change in changes), {change.kind for change in changes})
+        for _, changes in simulation.sent["chat"]
+    ] == [(["jobs", "node", "registry"], {BEGAN}), (["jobs", "node", "registry"], {ENDED})]
+
+
+def test_a_node_that_has_long_been_down_doesn_t_make_brief_faults_fire(
+    simulation: Simulation,
+) -> None:
+    lost = [HealthReport("node", why="n2", age_s=HOUR)]
+    simulation.run(HOUR, with_router(status(), facts=lost))
+    simulation.run(45, with_router(status(tax=FAILING), facts=lost))
+    simulation.run(30, with_router(status(tax=FAILING, pay=FAILING), facts=lost))
+    simulation.run(HOUR, with_router(status(), facts=lost))
+    assert (simulation.notified("tax"), simulation.notified("pay")) == ([BEGAN, ENDED], [])

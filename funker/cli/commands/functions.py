@@ -296,7 +296,9 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
         state.saturated,
         _deadlock_warning(state),
         status.hint,
-        "the runtime is outdated: deploy the function again" if state.outdated else "",
+        f"the runtime is outdated: run `funker rebuild {state.function.name}`"
+        if state.outdated
+        else "",
     )
     warnings += filter(None, live_warnings)
     live = state.status and state.status.to_json()
@@ -372,7 +374,7 @@ def _warnings(states: Sequence[LiveStatus]) -> list[str]:
         )
     outdated = [state.function.name for state in states if state.outdated]
     if outdated:
-        lines.append(f"outdated runtime: {', '.join(outdated)}; deploy these functions again")
+        lines.append(f"outdated runtime: {', '.join(outdated)}; run `funker rebuild --outdated`")
     return list(dict.fromkeys(lines))
 
 

@@ -1169,7 +1169,7 @@ def _cannot_stream(call: OpenCall) -> Error:
         code="payload_too_large",
         message=f"the body is too large for one message, and {call.function} runs an earlier "
         "release, which can't stream bodies",
-        hint="deploy the function again",
+        hint=f"run `funker rebuild {call.function}`",
         retry_safe=not call.may_have_started,
     )
 

@@ -200,7 +200,7 @@ def test_ls_marks_functions_with_an_outdated_runtime(run_cli, set_status, monkey
     code, out, err = run_cli("ls")
     assert code == 0
     assert ["outdated" in line for line in out.splitlines()[1:]] == [True, False]
-    warning = "warning: outdated runtime: add; deploy these functions again\n"
+    warning = "warning: outdated runtime: add; run `funker rebuild --outdated`\n"
     assert err == BACKEND_LINE + warning
     assert [item["outdated"] for item in json.loads(run_cli("ls", "--json")[1])] == [True, False]
 
@@ -237,7 +237,7 @@ def test_inspect_warns_of_what_is_wrong(run_cli, set_status, monkeypatch):
     assert err.splitlines() == [
         "warning: add: the function can't serve calls: no module x",
         "warning: add: short",
-        "warning: add: the runtime is outdated: deploy the function again",
+        "warning: add: the runtime is outdated: run `funker rebuild add`",
     ]
     (item,) = json.loads(out)
     assert item["outdated"] is True

@@ -1,11 +1,13 @@
 """Each kind of problem quotes its own evidence, and not that of another problem."""
 
 import inspect
+import json
 import re
 from dataclasses import replace
 
 import pytest
 
+from funker.backends.swarm.control_plane import jobs_node
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
 from funker.protocol.status import (
     CrashLoop,
@@ -14,8 +16,10 @@ from funker.protocol.status import (
     RecentCalls,
     RouterStatus,
 )
+from funker.reconciler.planner import Planner
 from funker.telemetry import controller_conditions, disk_space, function_conditions
 from funker.telemetry.latency_regression import Latency
+from tests.unit.backends.swarm.fake_swarm import NODES
 
 #: One caller has passed a bad argument. No message may take that for its cause.
 TYPO = RecentCalls(calls=900, errors=1, error="ValueError: a typo", good=1)
@@ -137,3 +141,13 @@ def test_failed_jobs_that_weren_t_counted_aren_t_resolved():
     (problem,) = observe(jobs(failed={"pay": LATEST})).problems
     assert observe(jobs()).covers(problem)
     assert not observe(jobs(is_partial=True)).covers(problem)
+
+
+def test_a_job_service_on_a_lost_node_gets_the_advice_of_ls_and_not_that_of_a_log():
+    lost = {**NODES[1], "Status": {"State": "down"}, "Spec": {"Labels": {"funker.jobs": "here"}}}
+    planner = Planner()
+    planner.jobs_problem = error = jobs_node.diagnose({}, [], [lost], now=0)
+    reports = map(HealthReport.from_json, json.loads(planner.snapshot(0.0, 0.0))["facts"])
+    (problem,) = observe(controller(*reports, jobs_age_s=99)).problems
+    assert problem.text == f"{error.message}: {error.hint}"
+    assert "`funker up --new-jobs`" in problem.text

@@ -16,7 +16,14 @@ from funker.backends.swarm.adopted.records import RECORD_LABEL
 from funker.backends.swarm.backup import helper, image_files, records, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
-from funker.backends.swarm.control_plane import jobs_node, saved_settings, secrets, stack
+from funker.backends.swarm.control_plane import (
+    current_settings,
+    jobs_node,
+    saved_settings,
+    secrets,
+    stack,
+)
+from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
@@ -75,19 +82,28 @@ def export(
         secret_objects = _secrets(engine, [*functions, *controller.values()], versions)
         settings = without_defaults(stack.previous_settings(engine, controller.values()))
         references = _images(functions, versions)
-        needed = {*references, settings.get("FUNKER_CADDY_IMAGE", "@")}
+        running_images = {
+            component: container_of(service)["Image"] for component, service in controller.items()
+        }
+        needed = {*references, *(running_images.get(name, "@") for name in ("caddy", "registry"))}
         unpushed = {reference for reference in needed if "@" not in reference}
         images = image_files.find(engine, unpushed if with_images else ())
+        if image := running_images.get("registry"):
+            settings = swarm_state.with_registry_image(settings, image, archived=images.names)
+        own_image = kept_image.load(engine)
+        gateway = controller.get("gateway")
         owners = _volume_owners(controller, with_images=with_images)
         state = SwarmState(
             settings=settings,
             nodes={node["ID"]: hostname(node) for node in engine.api.nodes()},
-            networks=_networks(engine, [*functions, controller["anchor"]], versions),
+            networks=_networks(engine, [*functions, *controller.values()], versions),
             secrets=[secret["Spec"] for secret in secret_objects],
             configs=configs,
             services=[_with_creation_time(function) for function in functions],
             images=images.names,
             volumes=list(owners),
+            gateway=dict(current_settings.operator_changes(gateway["Spec"])) if gateway else None,
+            controller_image=own_image if "@" in running_images["anchor"] else None,
         )
         archive.expect(images.size)
         archive.add_bytes(swarm_state.STATE_MEMBER, state.model_dump_json(indent=1).encode())
@@ -108,7 +124,10 @@ def export(
         "images": len(included),
     }
     missing = {name for image in references.keys() - included for name in references[image]}
-    return Summary(contents=contents, omitted=list(_omitted(services, state, missing)))
+    omitted = list(_omitted(services, state, missing))
+    if own_image and not state.controller_image:
+        omitted.append(f"the controller's image {own_image['name']}: a restore needs `--image`")
+    return Summary(contents=contents, omitted=omitted)
 
 
 def _oldest_first(objects: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:

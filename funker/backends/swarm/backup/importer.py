@@ -21,6 +21,7 @@ from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import builtin_registry, jobs_node, saved_settings
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
+from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services import components, node_images
@@ -54,21 +55,28 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         if not needs_import(marker, digest, existing=existing, cleanup_hint=_CLEANUP_HINT):
             return []
         local_node = engine.api.inspect_node(local_node_id)
-        subnet = overrides.get("FUNKER_SUBNET") or _subnet(state)
-        parse_subnet(subnet)
+        subnets = {
+            NETWORK: overrides.get("FUNKER_SUBNET"),
+            builtin_registry.NETWORK: os.environ.get("FUNKER_REGISTRY_SUBNET"),
+        }
+        for subnet in subnets.values():
+            parse_subnet(subnet)
         warnings = [] if marker else _kept_objects(engine, state)
 
         records.write_marker(engine, RestoreMarker(archive=digest))
         for node in engine.api.nodes():  # on a reused swarm, no reconciler has verified the labels
             node_images.keep_only(engine, node, [])
-        ensure_network(engine, subnet=subnet)
-        _create_networks(engine, state.networks.values())
+        _create_networks(engine, state.networks.values(), subnets)
         _import_members(engine, state, members)
         image_ids = image_files.loaded_ids(engine, state.images)
         relocation = Relocation(state, engine.api.nodes(), local_node, image_ids)
         _create_missing(engine, "configs", map(relocation.config, state.configs))
         settings = relocation.settings()
-        saved_settings.save(engine, {"settings": settings})
+        gateway = relocation.gateway(_network_ids(engine))
+        saved_settings.save(
+            engine, {"settings": settings, saved_settings.RESTORED_GATEWAY: gateway}
+        )
+        kept_image.restore(engine, state.controller_image)
         if "jobs" in state.volumes:
             jobs_node.assign(engine, local_node)
         if "FUNKER_WITH_REGISTRY" in settings:  # functions pull their images from it
@@ -130,25 +138,27 @@ def _kept_objects(engine: Engine, state: SwarmState) -> list[str]:
     ]
 
 
-def _subnet(state: SwarmState) -> str:
-    """Return the subnet that the `funker` network had, or an empty string."""
-    for network in state.networks.values():
-        if network["Name"] == NETWORK:
-            pools = (network.get("IPAM") or {}).get("Config") or [{}]
-            return str(pools[0].get("Subnet") or "")
-    return ""
+def _create_networks(
+    engine: Engine, networks: Iterable[Mapping[str, Any]], subnets: Mapping[str, str | None]
+) -> None:
+    """Create the missing overlay networks with their options, such as `encrypted`.
 
-
-def _create_networks(engine: Engine, networks: Iterable[Mapping[str, Any]]) -> None:
-    """Create the missing overlay networks, with subnets that this swarm allocates."""
+    `subnets` names Funker's own networks, which keep their subnet unless it has another. They come
+    first, so that this swarm allocates different subnets to the others.
+    """
     existing = _network_ids(engine)
-    for network in networks:
-        if network["Name"] not in existing and network.get("Driver") == "overlay":
-            report_progress(f"creating the network {network['Name']}")
-            options = dict(network.get("Options") or {})
-            options.pop(_VXLAN_OPTION, None)
+    for network in sorted(networks, key=lambda network: network["Name"] not in subnets):
+        name = network["Name"]
+        options = dict(network.get("Options") or {})
+        options.pop(_VXLAN_OPTION, None)
+        if name in subnets:
+            pools = (network.get("IPAM") or {}).get("Config") or [{}]
+            subnet = subnets[name] or pools[0].get("Subnet")
+            ensure_network(engine, name=name, subnet=subnet, options=options)
+        elif name not in existing and network.get("Driver") == "overlay":
+            report_progress(f"creating the network {name}")
             engine.api.create_network(
-                network["Name"],
+                name,
                 driver="overlay",
                 scope="swarm",
                 options=options,

@@ -7,16 +7,17 @@ to this node's disk, such as images and certificates, ties its users to this nod
 from __future__ import annotations
 
 import base64
+import copy
 import json
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
-from funker.backends.swarm.services.service_reader import constraints_of
+from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
 from funker.notifications import stored_state
 
 _NODE_CONSTRAINT = "node.id=="
@@ -63,9 +64,7 @@ class Relocation:
             secret["SecretID"] = ids["Secret"][secret["SecretName"]]
         for config in template["ContainerSpec"].get("Configs") or ():
             config["ConfigID"] = ids["Config"][config["ConfigName"]]
-        for attachment in (*(template.get("Networks") or ()), *(spec.get("Networks") or ())):
-            name = self._state.networks[attachment["Target"]]["Name"]
-            attachment["Target"] = ids["Network"].get(name, name)
+        self._attach(spec, ids["Network"])
         image = archived["TaskTemplate"]["ContainerSpec"]["Image"]
         if image.startswith("sha256:") or image in self._state.images:
             self._pin_to_local_node(spec)
@@ -73,6 +72,15 @@ class Relocation:
             requirements = " and ".join(constraints_of(spec)) or "its platform"
             self.warnings.append(f"{spec['Name']} can't run until a node matches {requirements}")
         return spec
+
+    def gateway(self, network_ids: Mapping[str, str]) -> ServiceSpec | None:
+        """Return an operator's changes of the gateway, with at most one replica for each node."""
+        if self._state.gateway is None:
+            return None
+        spec = cast(ServiceSpec, copy.deepcopy(self._state.gateway))
+        self._attach(spec, network_ids)
+        replicas = min(desired_replicas(spec) or 0, len(eligible_nodes({}, self._nodes)))
+        return {**spec, "Mode": {"Replicated": {"Replicas": replicas}}}
 
     def settings(self) -> dict[str, str]:
         """Return the settings for `funker up`, with the pause."""
@@ -97,11 +105,21 @@ class Relocation:
             image = self._state.settings.get(name, "")
             if image.startswith("sha256:") and image not in self._state.images:
                 del settings[name]
+                self.warnings.append(
+                    f"the archive lacks the image of {name}: the default is used unless you set it"
+                )
         available = len(eligible_nodes({}, self._nodes))
         if int(settings.get("FUNKER_GATEWAYS", 1)) > available:
             settings["FUNKER_GATEWAYS"] = str(available)
             self.warnings.append(f"--gateways is reduced to {available}, the number of nodes")
         return {**settings, "FUNKER_PAUSED": "1"}
+
+    def _attach(self, spec: ServiceSpec, network_ids: Mapping[str, str]) -> None:
+        """Replace the IDs of a spec's networks with the new ones, which are keyed by name."""
+        template = spec["TaskTemplate"]
+        for attachment in (*(template.get("Networks") or ()), *(spec.get("Networks") or ())):
+            name = self._state.networks[attachment["Target"]]["Name"]
+            attachment["Target"] = network_ids.get(name, name)
 
     def _pin_to_local_node(self, spec: ServiceSpec) -> None:
         """Pin a service as a deploy does if only this node has the image."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel
@@ -44,7 +44,7 @@ class SwarmState(BaseModel, frozen=True):
     settings: dict[str, str]
     #: The host names of the nodes, by ID.
     nodes: dict[str, str]
-    #: The networks that functions are attached to, by ID.
+    #: The networks that functions and the controller are attached to, by ID.
     networks: dict[str, Spec]
     #: Without their content.
     secrets: list[Spec]
@@ -55,6 +55,23 @@ class SwarmState(BaseModel, frozen=True):
     images: dict[str, str]
     #: The components whose volumes are in the archive.
     volumes: list[str]
+
+    # These fields are missing up to release 0.2.0-5.
+    #: The gateway's labels, networks and replica count, which an operator may have changed.
+    gateway: dict[str, Any] | None = None
+    #: The saved `funker up --image`, if a registry has that image.
+    controller_image: dict[str, str] | None = None
+
+
+def with_registry_image(
+    settings: Mapping[str, str], image: str, *, archived: Container[str]
+) -> dict[str, str]:
+    """Add the image that the registry runs. An upgrade keeps it, whatever the saved setting says.
+
+    A saved name stays only if a restore could neither pull nor load that image.
+    """
+    running = {"FUNKER_REGISTRY_IMAGE": image}
+    return {**settings, **running} if "@" in image or image in archived else {**running, **settings}
 
 
 def is_funkers(spec: Mapping[str, Any]) -> bool:

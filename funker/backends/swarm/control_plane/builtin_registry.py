@@ -12,7 +12,7 @@ import docker.errors
 
 from funker import packaged
 from funker.backends.controller_config import ControllerConfig
-from funker.backends.errors import ControllerFailed
+from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.swarm.control_plane import compose, readiness, rolling_update
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.engine.client import Engine
@@ -63,6 +63,14 @@ def desired_stack(engine: Engine, images: ImageProvider) -> compose.File:
 
 def up(engine: Engine, images: ImageProvider) -> list[str]:
     """Deploy the registry, and wait until this node can push to it. Returns a line per change."""
+    try:
+        return _deploy(engine, images)
+    except ImageMissing as error:
+        error.add_hint(f"{_IMAGE} chooses the registry's image, and `--base` that of its proxy.")
+        raise
+
+
+def _deploy(engine: Engine, images: ImageProvider) -> list[str]:
     stack = desired_stack(engine, images)
     rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), images.services)
 

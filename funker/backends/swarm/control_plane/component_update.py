@@ -79,7 +79,8 @@ def _replace(engine: Engine, service: Service, spec: ServiceSpec, *, is_gated: b
         ended = state.failures(initial_tasks, keeps_ports=keeps_ports)
         if len(ended) >= readiness.MAX_FAILED_TASKS:
             problem = next(filter(None, map(error_of, ended)), "")
-            raise readiness.component_error(engine, service, "keeps exiting", problem)
+            failed = {task["ID"] for task in ended}
+            raise readiness.component_error(engine, service, failed, "keeps exiting", problem)
         is_complete = state.is_complete(probed)
         if is_complete and readiness.is_ready(engine, service, since=last_progress_at):
             return
@@ -91,11 +92,12 @@ def _replace(engine: Engine, service: Service, spec: ServiceSpec, *, is_gated: b
         unschedulable_since = min(unschedulable_since, now) if state.scheduling_error else math.inf
         if now > unschedulable_since + _SCHEDULING_TIMEOUT_S:
             raise readiness.component_error(
-                engine, service, "finds no node", state.scheduling_error
+                engine, service, (), "finds no node", state.scheduling_error
             )
         if now > last_progress_at + REPLICA_TIMEOUT_S:
             problem = "runs, but doesn't respond" if state.running else "doesn't come up"
-            raise readiness.component_error(engine, service, problem)
+            new = {task["ID"] for task in (*state.new, *ended)}
+            raise readiness.component_error(engine, service, new - probed or new, problem)
 
 
 def _with_delay(spec: ServiceSpec, step: int) -> ServiceSpec:

@@ -69,6 +69,15 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
     return settings
 
 
+def operator_changes(gateway: ServiceSpec) -> ServiceSpec:
+    """Return the fields of the gateway's spec that `with_operator_changes` reads."""
+    return {
+        "Labels": gateway.get("Labels") or {},
+        "TaskTemplate": {"Networks": gateway["TaskTemplate"].get("Networks") or []},
+        "Mode": gateway["Mode"],
+    }
+
+
 def with_operator_changes(desired_spec: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
     template = desired_spec["TaskTemplate"]

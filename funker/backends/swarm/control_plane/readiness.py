@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Container
 
 import docker.errors
 
@@ -13,14 +13,21 @@ from funker.admin import jobs_admin_api
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.image_distribution import PULL_TIMEOUT_S
 from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.placement import eligible_nodes
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
-from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, TaskWatch, error_of, state_of
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    TaskWatch,
+    error_of,
+    is_wanted,
+    state_of,
+)
 from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
@@ -31,6 +38,10 @@ from funker.protocol.status import RouterStatus
 #: Timeout for the router to respond and get the functions from the reconciler, and for all gateway
 #: and router replicas to run.
 _READY_TIMEOUT_S = 60.0
+#: How long the swarm may take to assign a new service's tasks to nodes.
+_SCHEDULING_TIMEOUT_S = 10.0
+#: The states of a task that has a node, but not yet its image.
+_PULLING_STATES = ("assigned", "accepted", "preparing")
 #: Status queries sent through one relay. Starting a relay for each would take CPU time from the
 #: components that are starting.
 _QUERIES_PER_RELAY = 10
@@ -75,11 +86,11 @@ def wait(engine: Engine, *, skip: Collection[str] = ()) -> None:
         for component, watch in watches.items():
             watch.observe(Services(engine).tasks(services[component]), time.monotonic())
             if len(watch.failures) >= MAX_FAILED_TASKS:
-                raise component_error(engine, services[component], "keeps exiting")
+                raise component_error(engine, services[component], watch.failures, "keeps exiting")
         if time.monotonic() > deadline:
             if status is None:
-                raise component_error(engine, services["router"], "runs, but doesn't respond")
-            raise component_error(
+                raise _unresponsive_error(engine, services["router"])
+            raise _unresponsive_error(
                 engine, services["reconciler"], "hasn't sent the functions to the router"
             )
         time.sleep(POLL_INTERVAL_S)
@@ -128,28 +139,43 @@ def is_ready(engine: Engine, service: Service, *, since: float) -> bool:
 def wait_for_gateways(engine: Engine) -> None:
     """Wait until the desired numbers of gateway and router replicas are running."""
     for service in components.services(engine):
-        if components.component_of(service) not in ("gateway", "router"):
-            continue
-        name, desired = service["Spec"]["Name"], desired_replicas(service["Spec"]) or 0
-        deadline = time.monotonic() + _READY_TIMEOUT_S
-        while True:
-            tasks = Services(engine).tasks(service)
-            tasks = [task for task in tasks if task.get("DesiredState") == "running"]
-            running = sum(state_of(task) == "running" for task in tasks)
-            if running >= desired:
-                if desired > 1:  # `wait` may have seen only the first replica
-                    report_progress(f"{name}: {desired} of {desired} replicas up")
-                break
-            problem = next(filter(None, map(error_of, tasks)), "")
-            if problem or time.monotonic() > deadline:
-                raise ControllerFailed(
-                    f"{running} of {desired} replicas of {name} run: "
-                    f"{problem or 'the others are still starting'}",
-                    hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
-                    f"{max(1, running)}`.",
-                )
-            report_progress(f"{name}: {running} of {desired} replicas up")
-            time.sleep(POLL_INTERVAL_S)
+        is_replicated = components.component_of(service) in ("gateway", "router")
+        if is_replicated and (desired := desired_replicas(service["Spec"]) or 0):
+            _wait_for_pulls(engine, service)
+            _wait_for_replicas(engine, service, desired)
+
+
+def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:
+    name = service["Spec"]["Name"]
+    deadline = time.monotonic() + _READY_TIMEOUT_S
+    reported = None
+    while True:
+        tasks = sorted(Services(engine).tasks(service), key=lambda task: task["CreatedAt"])
+        wanted = [task for task in tasks if task.get("DesiredState") == "running"]
+        running = sum(state_of(task) == "running" for task in wanted)
+        if desired > 1 and running != reported:  # `wait` may have seen only the first replica
+            reported = running
+            report_progress(f"{name}: {min(running, desired)} of {desired} replicas up")
+        if running >= desired:
+            return
+        if stuck := [task for task in wanted if state_of(task) == "pending" and error_of(task)]:
+            raise ControllerFailed(
+                f"{running} of {desired} replicas of {name} run: {error_of(stuck[0])}",
+                hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
+                f"{max(1, running)}`.",
+            )
+        if time.monotonic() > deadline:
+            failed = [task for task in tasks if state_of(task) in ("failed", "rejected")][-1:]
+            error = component_error(
+                engine,
+                service,
+                {task["ID"] for task in failed},
+                f"has only {running} of {desired} replicas",
+                error_of(failed[0]) if failed else "the others are still starting",
+            )
+            error.add_hint("The swarm keeps trying, and `funker up` can be repeated.")
+            raise error
+        time.sleep(POLL_INTERVAL_S)
 
 
 def job_service_responds(engine: Engine, timeout_s: float) -> bool:
@@ -169,9 +195,17 @@ def job_service_responds(engine: Engine, timeout_s: float) -> bool:
 
 def unresponsive_jobs_error(engine: Engine) -> ControllerFailed:
     """Return the error for a job service that runs but doesn't respond, e.g. for its database."""
-    return component_error(
-        engine, components.services_by_component(engine)["jobs"], "runs, but doesn't respond"
-    )
+    return _unresponsive_error(engine, components.services_by_component(engine)["jobs"])
+
+
+def _unresponsive_error(
+    engine: Engine, service: Service, problem: str = "runs, but doesn't respond"
+) -> ControllerFailed:
+    """Return an error with the output of the running tasks, or else of those that have failed."""
+    tasks = Services(engine).tasks(service)
+    running = {task["ID"] for task in tasks if state_of(task) == "running"}
+    failed = {task["ID"] for task in tasks if state_of(task) == "failed"}
+    return component_error(engine, service, running or failed, problem)
 
 
 def _kill_replicas_without_network(engine: Engine) -> None:
@@ -206,28 +240,63 @@ def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> 
 
 
 def wait_until_started(engine: Engine, service: Service) -> TaskWatch:
-    """Wait until a replica of the service is up."""
+    """Wait until the nodes have pulled the service's image, and a replica is up."""
     watch = TaskWatch(service["Spec"]["Name"], service["Spec"]["TaskTemplate"], desired=1)
     total = desired_replicas(service["Spec"])
     if total is None:
         total = len(eligible_nodes(service["Spec"]["TaskTemplate"], engine.api.nodes()))
+    _wait_for_pulls(engine, service)
     try:
         wait_for_tasks(watch, functools.partial(Services(engine).tasks, service), total=total)
     except DeployFailed as error:
-        raise component_error(engine, service, "doesn't come up", error.message) from error
+        tasks = watch.failures or watch.tasks
+        raise component_error(engine, service, tasks, "doesn't come up", error.message) from error
     except NoNodeFits as error:
         error.hint = "See `docker node ls` and the constraints in FUNKER_PLACEMENT."
         raise
     return watch
 
 
+def _wait_for_pulls(engine: Engine, service: Service) -> None:
+    """Wait until the service's current tasks have their image, or have failed.
+
+    So the other timeouts don't include a pull. Tasks that replace failed ones aren't waited for,
+    or a crash loop would look like a long pull. Raises `ControllerFailed`.
+    """
+    name = service["Spec"]["Name"]
+    started_at = time.monotonic()
+    awaited: set[str] = set()
+    reported = ""
+    while True:
+        elapsed_s = time.monotonic() - started_at
+        tasks = Services(engine).tasks(service)
+        awaited = awaited or {task["ID"] for task in tasks}  # a new service has no tasks yet
+        tasks = [task for task in tasks if task["ID"] in awaited and is_wanted(task)]
+        pulling = {task["NodeID"] for task in tasks if state_of(task) in _PULLING_STATES}
+        is_scheduled = awaited and all(
+            state_of(task) not in ("new", "pending") or error_of(task) for task in tasks
+        )
+        if not pulling and (is_scheduled or elapsed_s > _SCHEDULING_TIMEOUT_S):
+            return
+        nodes = ", ".join(sorted(hostname(n) for n in engine.api.nodes() if n["ID"] in pulling))
+        if elapsed_s > PULL_TIMEOUT_S:
+            raise ControllerFailed(
+                f"the image of {name} is still being pulled on {nodes} after {PULL_TIMEOUT_S:g}s",
+                hint="The pull goes on, so `funker up` can be repeated later. Or drain the node.",
+            )
+        if nodes and nodes != reported:
+            reported = nodes
+            report_progress(f"{name}: waiting for the image on {nodes}")
+        time.sleep(POLL_INTERVAL_S)
+
+
 def component_error(
-    engine: Engine, service: Service, problem: str, details: str = ""
+    engine: Engine, service: Service, tasks: Container[str], problem: str, details: str = ""
 ) -> ControllerFailed:
-    """Return an error that includes the component's last log lines."""
+    """Return an error with the last log lines of the tasks that have the problem, by their IDs."""
     name = service["Spec"]["Name"]
     return ControllerFailed(
         f"{name} {problem}{': ' + details if details else ''}",
         hint=f"See `docker service ps --no-trunc {name}`.",
-        output_tail=logs.tail(engine, service, _LOG_TAIL_LINES),
+        output_tail=logs.tail(engine, service, _LOG_TAIL_LINES, tasks),
     )

@@ -17,6 +17,8 @@ from funker.backends.swarm.services.store import SwarmStore
 #: Marks the configs with saved settings. The value is the version of the format.
 LABEL = "funker.memory"
 _FORMAT_VERSION = 1
+#: The field in which a restore leaves an operator's changes of the gateway, until `up` creates it.
+RESTORED_GATEWAY = "gateway"
 
 
 def load(engine: Engine) -> dict[str, Any]:

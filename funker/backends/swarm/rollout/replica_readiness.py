@@ -90,7 +90,7 @@ def wait_for_update(engine: Engine, service: Service) -> None:
             watch,
             ping,
             fetch,
-            last_output=lambda: logs.tail(engine, service, 1),
+            last_output=lambda: logs.tail(engine, service, 1, watch.tasks),
             is_new=lambda pong: not pong.replica or _task_of(pong) in watch.tasks,
             is_one_shot=isolation_of(service["Spec"]) == "container",
         )
@@ -101,7 +101,9 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     except Overtaken:
         raise
     except DeployFailed as error:
-        error.output_tail = error.output_tail or logs.tail(engine, service, LOG_TAIL_LINES)
+        error.output_tail = error.output_tail or logs.tail(
+            engine, service, LOG_TAIL_LINES, watch.tasks
+        )
         raise
     _wait_for_old_versions(watch, fetch)
 

@@ -8,7 +8,7 @@ engine writes its own errors to stream 3, for example if a node is unreachable.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Literal
 from urllib.parse import unquote
 
@@ -36,40 +36,44 @@ def read(
     since: float | None,
 ) -> Iterator[LogLine]:
     """Yield log lines sorted by time, or with `follow`, as the replicas write them."""
+    unsorted = _stream(engine, service, follow=follow, tail=tail, since=since)
+    if follow:
+        yield from unsorted
+        return
+    lines = _by_time(unsorted)
+    yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
+
+
+def tail(engine: Engine, service: Service, lines: int, tasks: Container[str] | None = None) -> str:
+    """Return the last lines of the tasks with these IDs, or of all tasks."""
+    written = _by_time(_stream(engine, service, follow=False, tail=lines, since=None))
+    texts = [line.text for line in written if line.task and (tasks is None or line.task in tasks)]
+    return "\n".join(texts[-lines:])
+
+
+def _by_time(lines: Iterable[LogLine]) -> list[LogLine]:
+    """Sort the lines. The engine's own have no timestamp, and come last."""
+    return sorted(lines, key=lambda line: (not line.time, line.time))
+
+
+def _stream(
+    engine: Engine, service: Service, *, follow: bool, tail: int | None, since: float | None
+) -> Iterator[LogLine]:
+    """Yield the lines as the engine sends them: the `tail` of each task in turn."""
     query = {
         "follow": "1" if follow else "0",
         "tail": "all" if tail is None else str(tail),
         "since": "0" if since is None else f"{since:.9f}",
     }
     split = _terminal_lines if container_of(service).get("TTY") else _frames
-    unsorted = _stream(engine, _TaskNames(engine, service), query, split)
-    if follow:
-        yield from unsorted
-        return
-    # The engine returns the tail of each task in turn. Its own lines have no timestamp, and are
-    # sorted last.
-    lines = sorted(unsorted, key=lambda line: (not line.time, line.time))
-    yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
-
-
-def tail(engine: Engine, service: Service, lines: int) -> str:
-    read_lines = read(engine, service, follow=False, tail=lines, since=None)
-    return "\n".join(line.text for line in read_lines if line.task)
-
-
-def _stream(
-    engine: Engine,
-    names: _TaskNames,
-    query: dict[str, str],
-    split: Callable[[Any], Iterator[tuple[int, bytes]]],
-) -> Iterator[LogLine]:
+    names = _TaskNames(engine, service)
     with engine.errors():
         api = engine.api
         response = api.get(
             f"{api.base_url}/v{api.api_version}/services/{names.service}/logs",
             params={"stdout": "1", "stderr": "1", "details": "1", "timestamps": "1", **query},
             stream=True,
-            timeout=(API_TIMEOUT_S, None if query["follow"] == "1" else API_TIMEOUT_S),
+            timeout=(API_TIMEOUT_S, None if follow else API_TIMEOUT_S),
         )
         with response:
             if not response.ok:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 import docker.errors
@@ -90,10 +90,11 @@ def ensure_network(
     subnet: str | None,
     removed_networks: Collection[str] = (),
     name: str = NETWORK,
+    options: Mapping[str, str] = {},
 ) -> str:
     """Return the ID of the network with this `name`, creating the network if necessary.
 
-    Networks whose ID is in `removed_networks` are ignored.
+    Networks whose ID is in `removed_networks` are ignored. `options` are for the overlay driver.
     """
     requested = parse_subnet(subnet)
     with engine.errors():
@@ -105,7 +106,7 @@ def ensure_network(
         taken = [*_subnets(networks), *_addresses_of_nodes(engine)]
         _check_free(name, requested, taken)
         report_progress(f"creating the network {name} ({requested})")
-        return _create(engine, name, requested)
+        return _create(engine, name, requested, options)
 
 
 def find_network(networks: Sequence[Network], name: str) -> Network | None:
@@ -175,13 +176,16 @@ def _require_attachable(network: Network) -> str:
     )
 
 
-def _create(engine: Engine, name: str, subnet: ipaddress.IPv4Network) -> str:
+def _create(
+    engine: Engine, name: str, subnet: ipaddress.IPv4Network, options: Mapping[str, str]
+) -> str:
     try:
         created = engine.api.create_network(
             name,
             driver="overlay",
             attachable=True,
             scope="swarm",
+            options=dict(options),
             labels={STACK_LABEL: STACK},
             ipam=IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet))]),
         )

@@ -26,10 +26,11 @@ from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.registry import is_in_registry
 from funker.protocol.status import HealthReport
 
-#: Interval between checks. The engine logs an error for each request.
-_INTERVAL_S = 60.0
-#: The shorter interval while the registry is down, and the delay until the first check.
-_RECHECK_INTERVAL_S = 10.0
+#: Interval between checks. It is short, so that a notification about a lost node includes the
+#: registry that ran there.
+CHECK_INTERVAL_S = 10.0
+#: Interval between requests to a registry that is up. The engine logs an error for each of them.
+_REQUEST_INTERVAL_S = 60.0
 #: Matches the engine's errors for a registry that hasn't answered, or whose proxy has no backend.
 _NO_ANSWER = re.compile(
     r"dial tcp|connection (refused|reset)|no such host|\bEOF\b|timeout|deadline exceeded"
@@ -65,14 +66,15 @@ class RegistryHealth:
         return outage is not None and outage.is_stopped and is_in_registry(image)
 
     def run(self, closing: threading.Event) -> None:
-        delay_s = _RECHECK_INTERVAL_S
-        while not closing.wait(delay_s):
+        next_request_at = 0.0
+        while not closing.wait(CHECK_INTERVAL_S):
+            if is_due := time.monotonic() >= next_request_at:
+                next_request_at = time.monotonic() + _REQUEST_INTERVAL_S
             with self._errors.attempt("check whether the registry is up"):
-                self.check()
-            delay_s = _RECHECK_INTERVAL_S if self._outage else _INTERVAL_S
+                self.check(sends_request=is_due or self._outage is not None)
 
-    def check(self) -> None:
-        """Raises Docker's errors."""
+    def check(self, *, sends_request: bool = True) -> None:
+        """Without a request, only the built-in registry's tasks count. Raises Docker's errors."""
         services = self._engine.api.services(filters={"label": STACK_LABEL})
         controller = {components.component_of(service): service for service in services}
         reconciler = controller.get("reconciler")
@@ -82,7 +84,7 @@ class RegistryHealth:
         if registry == components.BUILTIN_REGISTRY and "registry" in controller:
             reason = self._why_not_running(controller["registry"])
         is_stopped = bool(reason)
-        if registry and not is_stopped and not self._responds(registry):
+        if registry and sends_request and not is_stopped and not self._responds(registry):
             reason = f"{registry} doesn't respond to {self._engine.api.info()['Name']}"
         since = self._outage.since if self._outage else time.monotonic()
         self._outage = _Outage(reason, is_stopped, since) if reason else None

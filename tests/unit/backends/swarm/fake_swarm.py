@@ -57,6 +57,8 @@ class FakeSwarm:
         self.task_overrides: dict[str, tuple[str, str]] = {}
         #: The line that each task prints.
         self.output = ""
+        #: The line that the tasks on a node print instead, by the node's ID.
+        self.output_by_node: dict[str, str] = {}
         self._numbers = itertools.count(1)
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler_class(self.handle_request))
         # `close` waits for the next poll, which is after 0.5 s by default.
@@ -179,7 +181,8 @@ class FakeSwarm:
         for task in self._tasks(service):
             ids = {"node": task["NodeID"], "task": task["ID"]}
             details = ",".join(f"com.docker.swarm.{name}.id={id}" for name, id in ids.items())
-            line = f"{CREATED} {details} {self.output}\n".encode()
+            output = self.output_by_node.get(task["NodeID"], self.output)
+            line = f"{CREATED} {details} {output}\n".encode()
             yield bytes([1, 0, 0, 0]) + len(line).to_bytes(4, "big") + line
 
 

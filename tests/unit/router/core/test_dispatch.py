@@ -65,7 +65,7 @@ def test_a_replica_is_told_the_largest_result_that_the_router_can_forward(
     ("fields", "code", "hint"),
     [
         ({"body": bytes(11)}, "payload_too_large", "--max-body"),
-        ({"upload": True}, "payload_too_large", "deploy the function again"),
+        ({"upload": True}, "payload_too_large", "run `funker rebuild add`"),
         ({"visit": True}, "no_visits", ""),
     ],
 )

@@ -125,15 +125,24 @@ def _write_services(
 ) -> list[str]:
     """Create or update the network, the keys and the services. Returns a line for each change."""
     lines: list[str] = []
+    restored_gateway = saved_settings.load(engine).get(saved_settings.RESTORED_GATEWAY)
 
     def attempt(removed_networks: Collection[str]) -> None:
         network_id, network_lines = _ensure_network(engine, plan, removed_networks)
         image = plan.stack["services"]["router"]["image"]
         lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
         ids = compose.ResourceIds(networks={NETWORK: network_id}, secrets=secrets.all_ids(engine))
-        lines.extend(update.apply(plan.specs_with_ids(ids), port_conflicts))
+        specs = [
+            current_settings.with_operator_changes(spec, restored_gateway)
+            if restored_gateway and components.component_of({"Spec": spec}) == "gateway"
+            else spec
+            for spec in plan.specs_with_ids(ids)
+        ]
+        lines.extend(update.apply(specs, port_conflicts))
 
     retry_without_removed_networks(attempt)
+    if restored_gateway:
+        saved_settings.save(engine, {saved_settings.RESTORED_GATEWAY: None})
     return lines
 
 

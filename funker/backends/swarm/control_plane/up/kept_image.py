@@ -1,11 +1,12 @@
 """Keeps the `--image` of an earlier `funker up`, until Funker itself is upgraded.
 
 If the image stayed for longer, `funker up` would no longer upgrade the controller. It is saved
-beside the settings and not among them, because backups don't contain the controller's image.
+beside the settings and not among them, because it depends on Funker's version.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from funker.backends.controller_config import ControllerConfig
@@ -19,9 +20,19 @@ _FIELD = "image"
 _REPLACED_BY = ("FUNKER_IMAGE", "FUNKER_REGISTRY")
 
 
+def load(engine: Engine) -> dict[str, str] | None:
+    """Return the image's `name`, and the version of the `program` that it was given to."""
+    return saved_settings.load(engine).get(_FIELD)
+
+
+def restore(engine: Engine, saved: Mapping[str, str] | None) -> None:
+    """Save what `load` has returned on another swarm."""
+    saved_settings.save(engine, {_FIELD: saved})
+
+
 def with_kept_image(engine: Engine, config: ControllerConfig) -> ControllerConfig:
     """Return the configuration with the saved image, if that still applies."""
-    saved = saved_settings.load(engine).get(_FIELD)
+    saved = load(engine)
     if not saved or not config.given.isdisjoint(_REPLACED_BY):
         return config
     if saved["program"] == program_version():
@@ -37,5 +48,5 @@ def save(engine: Engine, config: ControllerConfig) -> None:
     """Save the image of a controller that is ready, or discard an earlier one."""
     if config.image:
         saved_settings.save(engine, {_FIELD: {"name": config.image, "program": program_version()}})
-    elif saved_settings.load(engine).get(_FIELD):
+    elif load(engine):
         saved_settings.save(engine, {_FIELD: None})
