@@ -152,7 +152,7 @@ class Function(NamedTuple):
         - `retries`: retry a failed job this many times. The function may then run more than once.
         - `concurrency_key`: limit how many of the function's jobs with this key run at a time.
         - `concurrency_limit`: that limit, by default 2.
-        - `debounce`: cancel earlier jobs with the same debounce key, unless they have started.
+        - `debounce`: cancel earlier jobs with the same key that wait for their start or a retry.
 
         `share` is an alias for `concurrency_key`, and `at_once` for `concurrency_limit`. Passing
         both names of an option raises `TypeError`.

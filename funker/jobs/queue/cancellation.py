@@ -17,7 +17,8 @@ def cancel(database: Database, id: str, now: float) -> bool:
     update = jobs.update().where(_c.id == id)
     cancelled = {"state": "cancelled", "ended_at": now, "is_due": False, "is_held": False}
     with database.transaction() as connection:
-        cancel_waiting = update.where(IS_WAITING).values(**cancelled)
+        # Clients would raise the error of the last attempt instead of `Cancelled`.
+        cancel_waiting = update.where(IS_WAITING).values(**cancelled, error="")
         if row := connection.execute(cancel_waiting.returning(_c.function, _c.share)).first():
             concurrency_keys.admit(database, row.function, row.share, now)
             database.notify(f"ended {id}")

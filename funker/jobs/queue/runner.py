@@ -206,7 +206,7 @@ class Runner:
             self._router.cancel(retries.call_id(job))
 
     def withdraw(self, job: Job) -> None:
-        """Cancel a running job of any process if its call is still queued at the router."""
+        """Cancel a running job of any process once its call waits at the router for an attempt."""
         self._router.report(Withdraw(id=retries.call_id(job)))
 
     async def _reconcile(self) -> None:
@@ -290,6 +290,7 @@ class Runner:
 
         def end(store: Store) -> tuple[State, bool]:
             ended = steps.after_call(store, job, outcome, now, self.policies.get(job.function))
+            ended = store.unless_superseded(job, ended)
             # The job may have been transferred to another key during its call.
             stored = store.locked(job.id) if job.callback else None
             owned = job._replace(caller=stored.caller) if stored else job

@@ -110,7 +110,8 @@ class NewJob(NamedTuple):
     #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = ""
     at_once: int = 0
-    #: The debounce key. The job cancels the caller's jobs with the same key that haven't started.
+    #: The debounce key. The job replaces the caller's jobs with the same key that haven't started,
+    #: and the retries of the others.
     debounce: str = ""
 
 
@@ -158,6 +159,7 @@ class Job(NamedTuple):
     awaits: str = ""
     progress: str = ""
     open_children: int = 0
+    debounce: str = ""
 
 
 class DueJob(NamedTuple):
@@ -192,6 +194,12 @@ class Transition(NamedTuple):
 _c = jobs.c
 #: Matches jobs that failed because their key wasn't allowed to call the function.
 IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
+_has_step_in_backoff = sa.exists().where(
+    steps.c.job == _c.id, steps.c.state == State.WAITING, steps.c.failures > 0
+)
+#: Debouncing replaces a job's first call and its retries, but not the rest of a workflow that
+#: sleeps, or waits for a signal or a child.
+_is_replaceable = ~_c.is_paused | _has_step_in_backoff
 _job_columns = [_c[name] for name in Job._fields]
 _without_bodies = [
     sa.null().label(column.name) if column.name in ("body", "answer") else column
@@ -452,6 +460,16 @@ class Store(Database):
         """Whether cancellation of a running job was requested. Locks the job's row."""
         return any(row.unwanted for row in self.execute(_select_unwanted, id=id))
 
+    def unless_superseded(self, job: Job, ended: Transition) -> Transition:
+        """Return `ended`, or a cancellation if it is a retry of a job that has a successor."""
+        if not job.debounce or ended.state != State.WAITING:
+            return ended
+        query = sa.select(_c.id).where(_c.id == job.id, _c.is_superseded)
+        with self.transaction() as connection:
+            if connection.scalar(query.where(_has_step_in_backoff) if ended.is_paused else query):
+                return Transition(State.CANCELLED, failures=ended.failures)
+            return ended
+
     def locked(self, id: str) -> Job | None:
         """Lock a job's row until the commit, and return the job without its body and result."""
         return next((Job(*row) for row in self.execute(_locked, id=id)), None)
@@ -472,7 +490,7 @@ class Store(Database):
             "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
             "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
-            "is_paused": False, "awaits": "",
+            "is_paused": False, "awaits": "", "is_superseded": False,
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
@@ -571,18 +589,17 @@ class Store(Database):
         """Return the IDs of the jobs that this job's debounce key would cancel."""
         if not job.debounce:
             return []
-        same = (_c.debounce == job.debounce, *_filters(job.function, job.caller), _c.id != job.id)
         with self.transaction() as connection:
             self.lock()  # otherwise, two concurrent submissions wouldn't see each other
-            query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
+            query = sa.select(_c.id).where(IS_DEBOUNCED, *_same_debounce_key(job), _is_replaceable)
             return [*connection.scalars(query.with_for_update())]
 
     def dispatched_before(self, job: NewJob) -> list[Job]:
-        """Return the jobs with this job's debounce key whose first call is at a router."""
+        """Return the jobs with this job's debounce key that a router must not start or retry."""
         if not job.debounce:
             return []
-        same = (_c.debounce == job.debounce, *_filters(job.function, job.caller))
-        return self._select(sa.select(*_without_bodies).where(IS_RUNNING, _c.attempt == 1, *same))
+        query = sa.select(*_without_bodies).where(IS_RUNNING, *_same_debounce_key(job))
+        return self._select(query.where(_is_replaceable))
 
     def awaiting(self) -> dict[str, int]:
         """Return the number of jobs that are waiting for a signal, by function."""
@@ -683,10 +700,20 @@ class Store(Database):
             while id is None:  # retry if the conflicting job was deleted in the meantime
                 id = next((row.id for row in self.execute(self._insert, **values)), None)
                 if id and job.debounce:
-                    for replaced in self.replaced_by(job._replace(id=id)):
-                        self.cancel(replaced, now)
+                    self._supersede(job._replace(id=id), now)
                 id = id or connection.execute(_select_duplicate(job)).scalar()
             return id
+
+    def _supersede(self, job: NewJob, now: float) -> None:
+        """Cancel the waiting jobs that this job replaces, and mark the other unfinished ones."""
+        mark = jobs.update().where(*_same_debounce_key(job)).values(is_superseded=True)
+        with self.transaction() as connection:
+            self.lock()
+            # Running jobs first: another process may be about to put one into its backoff.
+            connection.execute(mark.where(IS_RUNNING))
+            for id in self.replaced_by(job):
+                self.cancel(id, now)
+            connection.execute(mark.where(IS_DEBOUNCED))
 
 
 def _of_jobs(*conditions: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
@@ -697,6 +724,10 @@ def _filters(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
     """Return filters for a function's and a caller's jobs. "" and None respectively match all."""
     of_function = [_c.function == function] if function else []
     return of_function if caller is None else [*of_function, _c.caller == caller]
+
+
+def _same_debounce_key(job: NewJob) -> list[sa.ColumnElement[bool]]:
+    return [_c.debounce == job.debounce, *_filters(job.function, job.caller), _c.id != job.id]
 
 
 def _select_duplicate(job: NewJob) -> sa.Select[str]:

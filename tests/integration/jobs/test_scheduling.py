@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
+from funker.protocol.retry_policy import CallPolicy
 from funker.spec import ScalePolicy
 from tests.integration.jobs.test_jobs import kill_job_service
 from tests.integration.local.conftest import kill
@@ -94,3 +95,29 @@ def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(running_
             (runs_dir / "open").touch()
     second.result(timeout=WAIT_TIMEOUT_S)
     assert starts(runs_dir) == ["call", "second"]
+
+
+#: The job "old" fails once its gate exists.
+OLD_FAILS = (
+    GATED
+    + """    if label == "old":
+        raise ConnectionError("the database is down")
+"""
+)
+
+
+@pytest.mark.parametrize("retried_by", ["job", "function"])
+def test_a_debounced_job_that_fails_is_not_retried_after_its_successor(
+    running_machine, runs_dir, retried_by
+):
+    policy = CallPolicy(retries=20, idempotent=True) if retried_by == "function" else CallPolicy()
+    options = {"retries": 20} if retried_by == "job" else {}
+    running_machine.deploy(OLD_FAILS, "save", isolation="none", replicas=1, slots=2, calls=policy)
+    old = submit(runs_dir, "save", "old", gate="open", debounce="customer", **options)
+    until(lambda: starts(runs_dir), "the older job")
+    submit(runs_dir, "save", "new", debounce="customer").result(timeout=WAIT_TIMEOUT_S)
+    assert old.status()["state"] == "running"
+    (runs_dir / "open").touch()
+    with pytest.raises(funker.Cancelled):
+        old.result(timeout=WAIT_TIMEOUT_S)
+    assert starts(runs_dir) == ["old", "new"]

@@ -141,11 +141,15 @@ def test_an_idempotency_key_finds_the_job(wait):
 
 
 @waits
-def test_debouncing_replaces_only_a_job_that_has_not_started(wait):
+def test_debouncing_replaces_a_job_that_waits_for_its_start_or_a_retry(wait):
     text = f"text-{next(_numbers)}"
     first = waiting(wait, debounce=text)
     second = submit(wait, debounce=text)
-    assert (first.status()["state"] == "cancelled") == (WAITS[wait].is_reached is None)
+    if wait in ("sleep", "signal", "child"):
+        assert first.status()["state"] == "waiting"
+    else:  # a retry may be running right now
+        with pytest.raises(funker.Cancelled):
+            first.result(timeout=WAIT_TIMEOUT_S)
     for job in (first, second):
         job.cancel()
 

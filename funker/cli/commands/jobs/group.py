@@ -131,7 +131,8 @@ def submit(
     debounce: Annotated[
         str | None,
         typer.Option(
-            metavar="KEY", help="Cancel earlier jobs with the same key that haven't started."
+            metavar="KEY",
+            help="Cancel earlier jobs with the same key that wait for their start or a retry.",
         ),
     ] = None,
     router: options.Router = None,

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pytest
+
+from funker.jobs.queue import step_rows
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 from tests.due_jobs import due_jobs
 from tests.unit.jobs.queue.test_store import NOW, begin_due
@@ -38,6 +41,52 @@ def test_a_debounced_job_replaces_only_the_callers_jobs_that_have_not_begun(stor
     ids += store.add([job, job._replace(caller="ann"), job._replace(debounce="2"), job], NOW)
     states = [store.get(id).state for id in ids]
     assert states == ["running", "cancelled", "waiting", "waiting", "waiting"]
+
+
+#: How a call ends, the kind of the step that then waits, and whether a successor replaces the job.
+ENDS = {
+    "retry": (Transition(State.WAITING, NOW + 60, failures=1), "", True),
+    "retry of a step": (Transition(State.WAITING, NOW + 60, is_paused=True), "step", True),
+    "sleep": (Transition(State.WAITING, NOW + 60, is_paused=True), "sleep", False),
+    "success": (Transition(State.DONE), "", False),
+    "final failure": (Transition(State.DEAD), "", False),
+}
+DEBOUNCED = NewJob("save", debounce="customer")
+
+
+def end(store, job, ended, step_kind=""):
+    if step_kind:
+        step = step_rows.Step(job.id, "write", step_kind, failures=int(step_kind == "step"))
+        step_rows.put(store, None, step)
+    store.end(job, store.unless_superseded(job, ended), NOW)
+
+
+@pytest.mark.parametrize("successor_arrives", ["during the call", "after the call", "never"])
+def test_a_debounced_job_is_not_retried_once_it_has_a_successor(store, successor_arrives):
+    for name, (ended, step_kind, is_replaced) in ENDS.items():
+        new = DEBOUNCED._replace(debounce=name)
+        (job,) = store.begin(store.add([new], NOW), NOW, {})
+        store.add([new._replace(caller="ann"), new._replace(function="other")], NOW)
+        if successor_arrives == "during the call":
+            store.add([new], NOW)
+        end(store, job, ended, step_kind)
+        if successor_arrives == "after the call":
+            store.add([new], NOW)
+        is_cancelled = is_replaced and successor_arrives != "never"
+        assert store.get(job.id).state == (State.CANCELLED if is_cancelled else ended.state), name
+
+
+def test_a_workflow_that_slept_through_its_successor_is_retried_only_by_a_person(store):
+    ids = store.add([DEBOUNCED], NOW)
+    end(store, *store.begin(ids, NOW, {}), ENDS["sleep"][0])
+    store.add([DEBOUNCED], NOW)
+    (job,) = store.begin(ids, NOW + 60, {})
+    assert store.dispatched_before(DEBOUNCED) == []  # its resumption may wait at the router
+    end(store, job, ENDS["retry"][0])
+    assert store.get(job.id).state == State.CANCELLED
+    store.restart(ids, NOW)
+    end(store, *store.begin(ids, NOW, {}), ENDS["retry"][0])
+    assert store.get(job.id).state == State.WAITING
 
 
 def test_a_higher_priority_displaces_an_admitted_job_that_has_not_started(store):
