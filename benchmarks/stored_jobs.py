@@ -58,7 +58,7 @@ def measure(report: Report, *, store: str, jobs: int) -> None:
 
 
 @contextmanager
-def _location(store: str) -> Iterator[str]:
+def new_store(store: str) -> Iterator[str]:
     if store == "sqlite":
         with tempfile.TemporaryDirectory(prefix="funker-stored-jobs-") as directory:
             yield str(Path(directory) / "jobs.db")
@@ -70,7 +70,7 @@ def _location(store: str) -> Iterator[str]:
 
 
 def _fill_and_measure(kind: str, number: int) -> Medians:
-    with _location(kind) as location:
+    with new_store(kind) as location:
         store = Store(location)
         try:
             return _measured(store, number, time.time())
@@ -79,7 +79,7 @@ def _fill_and_measure(kind: str, number: int) -> Medians:
 
 
 def _measured(store: Store, number: int, now: float) -> Medians:
-    _fill(store, number, now)
+    fill(store, number, now)
     ids = [job.id for job in store.ls(state=State.DONE, limit=1000)]
 
     def submit() -> object:
@@ -125,7 +125,7 @@ def _ended_at(n: int, number: int, now: float) -> float:
     return now - 14 * 86400.0 * (1 - n / number)
 
 
-def _fill(store: Store, number: int, now: float) -> None:
+def fill(store: Store, number: int, now: float) -> None:
     _cache(store, FILLING_KIB)
     for first in range(0, number, BATCH_SIZE):
         rows = [_row(n, number, now) for n in range(first, min(first + BATCH_SIZE, number))]

@@ -20,6 +20,8 @@ from funker.progress_log import report_progress, report_warning
 DEFAULT = ""
 #: The module to run with an `Action` as its argument.
 PROGRAM = "funker.jobs.move"
+#: The start of each line in which `PROGRAM` reports its progress.
+_PROGRESS = "progress: "
 #: Format version of a stored `StoreHistory`.
 _FORMAT = 1
 _INTERRUPTED = (
@@ -90,7 +92,8 @@ class StoreReport:
         for line in lines:
             if line.startswith("{"):
                 return cls(**json.loads(line))
-            last = line.strip() or last
+            if not line.startswith(_PROGRESS):
+                last = line.strip() or last
         return cls(error=last or "the program that reads it was killed")
 
 
@@ -98,7 +101,7 @@ class JobStores(Protocol):
     """A backend's access to its job stores."""
 
     def run(self, action: Action, old: str, new: str) -> StoreReport:
-        """Run `PROGRAM` for two stores."""
+        """Run `PROGRAM` for two stores, and pass its output to `show_progress` meanwhile."""
 
     def save(self, history: StoreHistory) -> None: ...
 
@@ -107,6 +110,12 @@ class JobStores(Protocol):
 
     def switch(self, store: str) -> None:
         """Make the job service use this store from its next start on."""
+
+
+def show_progress(line: str) -> None:
+    """Show a line of `PROGRAM`, if it is about the progress."""
+    if line.startswith(_PROGRESS):
+        report_progress(line.removeprefix(_PROGRESS).strip())
 
 
 def warn_of_jobs_left(stores: JobStores, history: StoreHistory, store: str) -> None:

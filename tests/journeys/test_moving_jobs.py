@@ -69,6 +69,7 @@ def test_workflows_of_an_earlier_release_finish_in_postgresql(machine, database,
 
     moved = funker(*UP, "--move-jobs", env={"FUNKER_STORE": database})
     assert "moved 4 jobs (3 unfinished)" in output_of(moved)
+    assert "copied 4 of 4 jobs" in moved.stderr
     order.finish(funker)
     assert PASSWORD not in machine.state.agent_log.read_text()
 

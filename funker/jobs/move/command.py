@@ -1,8 +1,8 @@
-"""The program that `funker up` runs where both stores are reachable. Prints one line of JSON.
+"""The program that `funker up` runs where both stores are reachable. Ends with one line of JSON.
 
     python -m funker.jobs.move inspect   counts the old store's unfinished jobs
     python -m funker.jobs.move check     also opens the new store, and creates its tables
-    python -m funker.jobs.move move      moves the jobs
+    python -m funker.jobs.move move      moves the jobs, and prints lines with "progress: "
 
 The variables OLD_STORE and NEW_STORE have the locations, because a command line would show their
 passwords. OLD_STORE_FILE and NEW_STORE_FILE name files that have them.
@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,23 @@ from funker.jobs.move import transfer
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.store_file import read_store_location
 from funker.spec.parse.text_files import TextError
+
+#: Minimum interval between two lines about the same table.
+PROGRESS_INTERVAL_S = 2.0
+
+
+class _ProgressPrinter:
+    def __init__(self) -> None:
+        self._message = ""
+        self._printed_at = 0.0
+
+    def __call__(self, message: str, done: int) -> None:
+        now = time.monotonic()
+        if message != self._message or now >= self._printed_at + PROGRESS_INTERVAL_S:
+            self._message = message
+            self._printed_at = now
+            with contextlib.suppress(BrokenPipeError):  # the move outlives a killed `funker up`
+                print("progress:", message.format(done), flush=True)
 
 
 def main(action: str, environ: Mapping[str, str]) -> None:
@@ -85,7 +103,9 @@ def _run(
         return
     report["is_same"] = transfer.is_same_store(source, destination)
     if action == "move" and not report["is_same"]:
-        report |= dataclasses.asdict(transfer.move(opened(old, migrates=True), destination))
+        source = opened(old, migrates=True)
+        counts = transfer.move(source, destination, on_progress=_ProgressPrinter())
+        report |= dataclasses.asdict(counts)
 
 
 def _is_same_name(old: str, new: str) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -40,6 +40,9 @@ _OWN_NOTES = ("version", "release", "looked")
 #: For tables whose rows are updated, the column that is greater in the newer row.
 _UPDATED_AT = {"receipts": "ended_at", "receipts_routers": "heard_at"}
 
+#: Receives a message with `{}` for the number of rows so far, and that number.
+OnProgress = Callable[[str, int], None]
+
 _c = jobs.c
 
 
@@ -55,15 +58,25 @@ class Counts:
     altered: int = 0
 
 
-def copy_all(reader: RowReader, destination: Database) -> Counts:
+def copy_all(reader: RowReader, destination: Database, on_progress: OnProgress) -> Counts:
     """Copy everything but the jobs that were moved earlier, in the destination's transaction."""
     counts = Counts()
     skipped: set[str] = set()
-    for batch in reader.batches(jobs, ~IS_MOVED):
+
+    def batches(table: sa.Table, what: str, *where: sa.ColumnElement[bool]) -> Iterator[list[Row]]:
+        total = reader.count(table, *where)
+        done = 0
+        for batch in reader.batches(table, *where):
+            yield batch
+            done += len(batch)
+            on_progress(f"copied {{}} of {total} {what}", done)
+
+    _prefer_indexes(destination)
+    for batch in batches(jobs, "jobs", ~IS_MOVED):
         with destination.errors():
             skipped |= _add_jobs(destination, batch, counts)
     for table in _tables_of_jobs():
-        for batch in reader.batches(table, sa.exists().where(_c.id == table.c.job, ~IS_MOVED)):
+        for batch in batches(table, table.name, sa.exists().where(_c.id == table.c.job, ~IS_MOVED)):
             _insert(destination, table, [row for row in batch if row["job"] not in skipped])
     is_own = notes.c.name.in_(_OWN_NOTES) | notes.c.name.startswith(MOVE_NOTES)
     for batch in reader.batches(notes, ~is_own):
@@ -71,7 +84,7 @@ def copy_all(reader: RowReader, destination: Database) -> Counts:
             _add_notes(destination, batch)
     for table in metadata.sorted_tables:
         if table not in (jobs, notes, runners, *_tables_of_jobs()):
-            for batch in reader.batches(table):
+            for batch in batches(table, "rows of the call history"):
                 _insert(destination, table, batch)
     counts.altered = reader.altered
     return counts
@@ -111,6 +124,16 @@ def _tables_of_jobs() -> list[sa.Table]:
     return [table for table in metadata.tables.values() if "job" in table.c]
 
 
+def _prefer_indexes(destination: Database) -> None:
+    """Keep PostgreSQL from scanning a whole table for each batch, until the transaction ends.
+
+    It would plan each lookup while the table is almost empty, and keep that plan.
+    """
+    if destination.is_shared:
+        with destination.errors(), destination.transaction() as connection:
+            connection.exec_driver_sql("SET LOCAL enable_seqscan = off")
+
+
 def _add_jobs(destination: Database, batch: Sequence[Row], counts: Counts) -> set[str]:
     """Add jobs. Return the IDs of those whose copy in the destination stays."""
     with destination.transaction() as connection:
@@ -123,8 +146,9 @@ def _add_jobs(destination: Database, batch: Sequence[Row], counts: Counts) -> se
         for stored in existing.all():
             is_behind = _progress(dict(stored)) < _progress(by_id[stored["id"]])
             (replaced if is_behind else kept).add(stored["id"])
-        if replaced:
-            delete_jobs(connection, _c.id.in_(replaced))
+        if replaced:  # without the join of `delete_jobs`, whose plan may read all steps
+            for column in (*(table.c.job for table in _tables_of_jobs()), _c.id):
+                connection.execute(column.table.delete().where(column.in_(replaced)))
         # A running job without an owner is taken over by the next job service, as after a restart.
         rows = [row | {"owner": ""} for row in batch if row["id"] not in kept]
         insert = destination.insert(jobs).on_conflict_do_nothing()
@@ -152,27 +176,35 @@ def _add_duplicate(connection: sa.Connection, row: Row) -> bool:
     An unfinished one must neither run a second time nor be lost, so it becomes dead, and a person
     decides. Returns whether that happened.
     """
-    same_key = sa.and_(
-        HAS_IDEMPOTENCY_KEY,
-        _c.caller == row["caller"],
-        _c.idempotency_key == row["idempotency_key"],
-    )
-    same_source = sa.and_(IS_DERIVED, _c.source == row["source"])
-    is_twin = (_c.function == row["function"], same_key | same_source)
-    twins = connection.execute(sa.select(_c.id, _c.state).where(*is_twin)).all()
+    twins = _twins(connection, row)
     without_keys = {"idempotency_key": None, "source": "call"}
     live = [twin.id for twin in twins if not twin.state.startswith(MOVED)]
     is_stopped = bool(live) and row["state"] not in FINAL
     if live:
         row |= without_keys
     else:
-        connection.execute(jobs.update().where(*is_twin).values(without_keys))
+        connection.execute(
+            jobs.update().where(_c.id.in_([twin.id for twin in twins])).values(without_keys)
+        )
     if is_stopped:
         message = f"not continued after a move, because the job {live[0]} has the same key"
         error = json.dumps({"code": "cancelled", "message": message})
         row |= NOT_QUEUED | {"state": State.DEAD, "ended_at": time.time(), "error": error}
     connection.execute(jobs.insert(), [row])
     return is_stopped
+
+
+def _twins(connection: sa.Connection, row: Row) -> list[sa.Row[Any]]:
+    """Return the function's jobs that have this job's idempotency key or source."""
+    # The function isn't in the queries, or the database may choose to read all of its jobs.
+    query = sa.select(_c.id, _c.state, _c.function, _c.caller)
+    found: list[sa.Row[Any]] = []
+    if (key := row["idempotency_key"]) is not None:
+        same_key = connection.execute(query.where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key))
+        found += (job for job in same_key if job.caller == row["caller"])
+    if row["source"] != "call":
+        found += connection.execute(query.where(IS_DERIVED, _c.source == row["source"]))
+    return [job for job in found if job.function == row["function"]]
 
 
 def _add_notes(destination: Database, batch: Sequence[Row]) -> None:

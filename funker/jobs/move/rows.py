@@ -33,6 +33,10 @@ class RowReader:
         #: The number of rows with a value that had to be changed.
         self.altered = 0
 
+    def count(self, table: sa.Table, *where: sa.ColumnElement[bool]) -> int:
+        query = sa.select(sa.func.count()).select_from(table).where(*where)
+        return self._connection.scalar(query) or 0
+
     def batches(self, table: sa.Table, *where: sa.ColumnElement[bool]) -> Iterator[list[Row]]:
         query = sa.select(*(self._selected(column).label(column.name) for column in table.c))
         size: sa.ColumnElement[int] = sa.literal_column("0")

@@ -23,7 +23,7 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import jobs, metadata, notes, runners
 from funker.jobs.move import merge
-from funker.jobs.move.merge import IS_MOVED, MOVE_NOTES, Counts
+from funker.jobs.move.merge import IS_MOVED, MOVE_NOTES, Counts, OnProgress
 from funker.jobs.move.rows import RowReader
 from funker.jobs.queue.store import LEASE_TTL_S, MOVED, State
 from funker.protocol.errors import FunkerError
@@ -72,7 +72,11 @@ def is_same_store(source: Database, destination: Database) -> bool:
 
 
 def move(
-    source: Database, destination: Database, on_phase: Callable[[str], None] = lambda _: None
+    source: Database,
+    destination: Database,
+    on_phase: Callable[[str], None] = lambda _: None,
+    *,
+    on_progress: OnProgress = lambda *_: None,
 ) -> Counts:
     """Move everything. No job service may use the source. Raises `FunkerError`.
 
@@ -95,8 +99,9 @@ def move(
             pending = json.dumps({"id": move_id, "to": destination.name})
             source.upsert(notes, [{"name": _PENDING, "value": pending}])  # locks an SQLite file
             reader = RowReader(reading, to_postgresql=destination.is_shared)
-            counts = merge.copy_all(reader, destination)
+            counts = merge.copy_all(reader, destination, on_progress)
             on_phase("copied")
+            on_progress("marking {} jobs in the old store as moved", counts.jobs)
             marks = {"state": sa.literal(MOVED) + _c.state, "owner": move_id, **merge.NOT_QUEUED}
             reading.execute(jobs.update().where(~IS_MOVED).values(marks))
             with destination.errors():  # don't commit the marks if the destination is gone by now

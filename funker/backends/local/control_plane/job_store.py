@@ -73,7 +73,8 @@ class LocalJobStores:
         default = str(self._state.jobs)
         if action == "inspect" and old == DEFAULT and not self._state.jobs.exists():
             return StoreReport(is_missing=True)  # saves a process at the first `up`
-        done = subprocess.run(
+        lines = []
+        with subprocess.Popen(
             [sys.executable, "-P", "-m", job_stores.PROGRAM, action],
             cwd=self._state.root,  # as for the job service, if a path is relative
             env={**self._environ, "OLD_STORE": old or default, "NEW_STORE": new or default},
@@ -82,9 +83,16 @@ class LocalJobStores:
             stderr=subprocess.STDOUT,
             # No controller can start during a move, even if this command is killed.
             pass_fds=self._lock_descriptors,
-            check=False,
-        )
-        return StoreReport.parse(done.stdout.decode(errors="replace").splitlines())
+            errors="replace",
+        ) as process:
+            try:
+                for line in process.stdout or ():
+                    job_stores.show_progress(line)
+                    lines.append(line)
+            except BaseException:
+                process.kill()
+                raise
+        return StoreReport.parse(lines)
 
     def save(self, history: StoreHistory) -> None:
         if history != (self._stored or StoreHistory(in_use=DEFAULT)):

@@ -13,11 +13,14 @@ import tracemalloc
 import pytest
 import sqlalchemy as sa
 
+from funker.backends import job_stores
 from funker.jobs.db.schema import jobs, metadata, notes, runners, steps
 from funker.jobs.move import command, transfer
+from funker.jobs.move import rows as rows_module
 from funker.jobs.move.merge import later_schedule_note
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.triggers.cron import add_runs
+from funker.progress_log import progress_handler
 from funker.spec import Triggers
 
 NOW = 1_800_000_000.0  # a full hour
@@ -319,3 +322,57 @@ def test_an_error_has_no_password(open_store, url):
         report = command.run("move", old, new)
         assert report["error"]
         assert "hunter2" not in json.dumps(report)
+
+
+#: What the destination has of each job before the move, as the columns that differ.
+EARLIER_COPIES = {
+    "nothing": None,
+    "a copy that is behind": lambda _: {"attempt": 1},
+    "a job with its idempotency key": lambda n: {"id": f"twin{n}", "source": "call"},
+    "a job for its event": lambda n: {"id": f"twin{n}", "idempotency_key": None},
+    "a moved job with its keys": lambda n: {"id": f"twin{n}", "state": "moved:done"},
+}
+
+
+@pytest.mark.parametrize("earlier", EARLIER_COPIES)
+def test_postgresql_reads_a_few_rows_for_each_moved_job(stores, earlier, monkeypatch):
+    def fill(store, changes):
+        new_jobs = [
+            full_row(jobs, id=str(n), idempotency_key=str(n), source=f"event:{n}") | changes(n)
+            for n in range(number)
+        ]
+        with store.transaction() as connection:
+            connection.execute(jobs.insert(), new_jobs)
+            connection.execute(steps.insert(), [full_row(steps, job=job["id"]) for job in new_jobs])
+
+    def count_reads(phase):
+        if phase == "copied":
+            with new.transaction() as connection:
+                reads.append(connection.scalar(sa.text(rows_read)))
+
+    rows_read = "SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_user_tables"
+    monkeypatch.setattr(rows_module, "BATCH_ROWS", 5)
+    old, new = stores
+    number, reads = 150, []
+    fill(old, lambda _: {})
+    if changes := EARLIER_COPIES[earlier]:
+        fill(new, changes)
+    assert transfer.move(old, new, count_reads).jobs == number
+    assert reads[0] <= 10 * number
+
+
+def test_a_move_shows_its_progress(open_store, capsys, monkeypatch):
+    old, new = open_store("sqlite"), open_store("sqlite")
+    old.add([NewJob("order")] * 250, NOW)
+    monkeypatch.setattr(command, "PROGRESS_INTERVAL_S", 0)
+    move(old, new)
+    lines, shown = capsys.readouterr().out.splitlines(), []
+    with progress_handler(shown.append):
+        for line in lines:
+            job_stores.show_progress(line)
+    assert shown == [
+        "copied 200 of 250 jobs",
+        "copied 250 of 250 jobs",
+        "marking 250 jobs in the old store as moved",
+    ]
+    assert "was killed" in job_stores.StoreReport.parse(lines).error

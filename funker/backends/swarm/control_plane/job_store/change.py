@@ -113,6 +113,7 @@ class SwarmJobStores:
                 node_id=self._node_id(is_from_volume=old == DEFAULT),
                 network_id=funker_network_id(self._engine.api.networks()),
                 secrets=[copies[store] for store in (old, new) if store],
+                on_line=job_stores.show_progress,
             )
         except ControllerFailed as error:
             return StoreReport(error=error.message)

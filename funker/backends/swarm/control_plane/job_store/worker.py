@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
-from funker.backends.errors import ControllerFailed
+from funker.backends.errors import BackendError, ControllerFailed
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
@@ -25,6 +24,8 @@ from funker.backends.swarm.services.tasks import (
 NAME = "funker-move-jobs"
 #: The directory in which the container has its secrets, each under its name.
 SECRETS = "/run/secrets"
+#: How often the last line of a running command's output is read.
+_OUTPUT_INTERVAL_S = 2.0
 
 
 def remove_leftover(engine: Engine) -> None:
@@ -43,10 +44,21 @@ def run(
     node_id: str,
     network_id: str,
     secrets: Sequence[Item],
+    on_line: Callable[[str], None],
 ) -> list[str]:
-    """Run a command to its end, and return its output. Raises `ControllerFailed`."""
+    """Run a command to its end, and return its output. Raises `ControllerFailed`.
+
+    While it runs, `on_line` gets its latest line from time to time.
+    """
     with _started(engine, jobs, command, node_id, [network_id], secrets) as (service, _):
-        temporary_service.poll_tasks(engine, service, _have_ended, math.inf)
+        shown = ""
+        while not _have_ended(
+            temporary_service.poll_tasks(engine, service, _have_ended, _OUTPUT_INTERVAL_S)
+        ):
+            with contextlib.suppress(BackendError):  # an unreadable log must not end the command
+                if (line := logs.tail(engine, service, 1)) != shown:
+                    shown = line
+                    on_line(line)
         return [line.text for line in logs.read(engine, service, follow=False, tail=20, since=None)]
 
 
