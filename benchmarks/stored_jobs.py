@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.report import Report, at_most_times, main, percentile
+from funker.jobs.dashboard.waiting_jobs import count_waiting
 from funker.jobs.db.schema import jobs
 from funker.jobs.queue.store import DueJob, NewJob, State, Store, Transition
 from tests.postgres import programs, server
@@ -26,8 +27,9 @@ MANY = 1_000_000
 TIMES = 100
 #: Target for many jobs, as a ratio to the time with few jobs.
 MAX_RATIO = 2.0
-#: This operation has no target: it runs in the background, and no caller waits for it.
+#: These operations have no target: they run in the background, and no job waits for them.
 REMOVAL = "remove the 500 oldest"
+COUNT = "count the waiting tenth"
 #: Bytes of a job's input, and of its result.
 INPUT_BYTES, RESULT_BYTES = 200, 200
 #: Jobs per transaction while filling a store.
@@ -47,7 +49,7 @@ def measure(report: Report, *, store: str, jobs: int) -> None:
         report.add(
             f"{store}, {jobs:,} jobs: {what}", value, "ms",
             floor=floor, floor_is=f"with {FEW:,}",
-            target=None if what == REMOVAL else target,
+            target=None if what in (REMOVAL, COUNT) else target,
         )  # fmt: skip
     if report.plot:
         _draw(
@@ -104,6 +106,7 @@ def _measured(store: Store, number: int, now: float) -> Medians:
         "list a function's dead": lambda: store.ls(function="f7", state=State.DEAD),
         "list a caller's": lambda: store.ls(caller="c7"),
         "add up the sizes of 800": lambda: store.done_sizes(_ended_at(1000, number, now)),
+        COUNT: lambda: count_waiting(store, now),
         REMOVAL: lambda: store.remove_old(now),
     }
     if store.is_shared:

@@ -11,10 +11,12 @@ groups:
           summary: "More than 5 % of the calls of {{ $labels.function }} fail"
           description: "`funker calls {{ $labels.function }}` shows the outcome of the last calls."
       - alert: FunctionQueues
-        expr: funker_queue_length > 10 and on (function) funker_replicas{state="starting"} == 0
+        expr: >
+          max without (state) (funker_queue_length or funker_waiting_jobs{state="due"}) > 10
+          and on (function) funker_replicas{state="starting"} == 0
         for: 2m
         annotations:
-          summary: "Calls of {{ $labels.function }} wait, and no replica is starting"
+          summary: "Calls or jobs of {{ $labels.function }} wait, and no replica is starting"
           description: "`funker ls` says why. `funker deploy --max` allows more replicas."
       - alert: FunctionIsSlow
         expr: >
@@ -48,6 +50,12 @@ groups:
         annotations:
           summary: "Failed jobs of {{ $labels.function }}: {{ $value }}"
           description: "`funker jobs ls --state dead` and `--state lost` list them. Retry or remove them."
+      - alert: JobsAreLate
+        expr: last_over_time(funker_oldest_job_age_seconds[1h]) > 600
+        for: 2m
+        annotations:
+          summary: "A job of {{ $labels.function }} has been {{ $labels.state }} for more than 10 minutes"
+          description: "`funker ls` says how many wait, and why."
       - alert: JobsAreUnauthorized
         expr: last_over_time(funker_unauthorized_jobs[1h]) > 0
         annotations:

@@ -46,6 +46,8 @@ class FunctionSummary(TypedDict):
     p95_ms: float | None
     #: The function's conditions, in their JSON form.
     troubles: list[dict[str, Any]]
+    #: `WaitingJobs` as JSON, or None if they are unknown. Missing up to release 0.2.0-5.
+    waiting_jobs: NotRequired[dict[str, Any] | None]
 
 
 class FunctionSummaries(TypedDict):
@@ -96,6 +98,10 @@ class FailedJobCounts(TypedDict):
     is_partial: NotRequired[bool]
 
 
+#: `WaitingJobs` as JSON, by function. Omits functions with none.
+WaitingJobCounts = dict[str, dict[str, Any]]
+
+
 class TicketCallCounts(TypedDict):
     """The calls of `funker.jobs` that have used a ticket, which the router doesn't count."""
 
@@ -111,6 +117,10 @@ def functions(*, bypass_cache: bool = True) -> BuiltinRequest[FunctionSummaries]
 
 def failed_jobs() -> BuiltinRequest[FailedJobCounts]:
     return BuiltinRequest(DASHBOARD_FUNCTION, "failed_jobs")
+
+
+def waiting_jobs() -> BuiltinRequest[WaitingJobCounts]:
+    return BuiltinRequest(DASHBOARD_FUNCTION, "waiting_jobs")
 
 
 def ticket_calls() -> BuiltinRequest[TicketCallCounts]:

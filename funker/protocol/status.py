@@ -114,12 +114,33 @@ class CrashLoop(_NestedStatus):
 
 
 @dataclass(kw_only=True)
+class WaitingJobs(_NestedStatus):
+    """A function's waiting jobs in the job store. Each job counts in one state."""
+
+    #: Jobs that could start now.
+    due: int = 0
+    #: Jobs whose time has come, but whose concurrency key is at its limit.
+    held: int = 0
+    #: Jobs that wait for their start time or a retry.
+    delayed: int = 0
+    #: Workflows that wait for a time, a signal or a child.
+    suspended: int = 0
+    #: How long the oldest due job and the oldest held job have been so. 0 if there is none.
+    due_age_s: float = 0.0
+    held_age_s: float = 0.0
+
+
+@dataclass(kw_only=True)
 class FunctionStatus:
     """The router's view of a function. Times are in seconds, rates in calls per second."""
 
     #: Number of queued calls, including the due jobs that wait in the job store for a slot.
     queued: int = 0
     queued_bytes: int = 0
+    #: How many of `queued` are jobs. More may be due: this is only the autoscaler's signal.
+    queued_jobs: int = 0
+    #: None if unknown, as in the router's own reply. Readers add it from the job service.
+    waiting_jobs: WaitingJobs | None = None
     #: Age of the call at the head of the queue. None if the queue is empty.
     waiting_s: float | None = None
     #: Whether the call at the head of the queue has waited since before the last cold start ended.
@@ -272,6 +293,8 @@ class FunctionStatus:
         status.circle = tuple(fields.get("circle") or ())
         loop = fields.get("crash_loop")
         status.crash_loop = None if loop is None else CrashLoop.from_json(loop)
+        jobs = fields.get("waiting_jobs")
+        status.waiting_jobs = None if jobs is None else WaitingJobs.from_json(jobs)
         policy = fields.get("policy")
         status.policy = None if policy is None else CallPolicy.from_json(policy)
         return status
@@ -282,6 +305,8 @@ class FunctionStatus:
         fields["recent"] = self.recent.to_json()
         if self.crash_loop is not None:
             fields["crash_loop"] = self.crash_loop.to_json()
+        if self.waiting_jobs is not None:
+            fields["waiting_jobs"] = self.waiting_jobs.to_json()
         if self.policy is not None:
             fields["policy"] = self.policy.to_json()
         return fields
@@ -293,7 +318,7 @@ REPORTED_FIELDS: Mapping[str, object] = {
     for name, definition in FunctionStatus.__dataclass_fields__.items()
     if "missing" in definition.metadata
 }
-_OMITTED_IF_NONE = {*REPORTED_FIELDS, "names", "access_tag", "policy"}
+_OMITTED_IF_NONE = {*REPORTED_FIELDS, "names", "access_tag", "policy", "waiting_jobs"}
 
 
 class HealthReport(NamedTuple):

@@ -57,7 +57,8 @@ class Condition(NamedTuple):
     #: One of `LEVELS`.
     level: str
     #: `start`, `crash`, `unhealthy`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`,
-    #: `waiting`, `unpushed` (a failed push has pinned it to one node), `slow`, `recovering`,
+    #: `waiting` (calls), `backlog` (due jobs), `held` (jobs behind a concurrency key), `uncounted`,
+    #: `unpushed` (a failed push has pinned it to one node), `slow`, `recovering`,
     #: `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), `warning` (what limits an
     #: adopted service), `awake` (what keeps it from sleeping), or for a healthy function without
     #: replicas `stopped`, `asleep` or `starting`.
@@ -139,7 +140,7 @@ def diagnose_functions(
         if state.rolled_back:
             by_function[name].append(Condition("note", "rollback", one_line(state.rolled_back)))
         if waiting_jobs := awaiting.get(name):
-            jobs = "1 job waits" if waiting_jobs == 1 else f"{waiting_jobs} jobs wait"
+            jobs = _waiting(waiting_jobs, "job")
             by_function[name].append(Condition("note", "answers", f"{jobs} for a signal"))
     return by_function
 
@@ -282,17 +283,46 @@ def _check_push(node: str | None) -> Iterator[Condition]:
 
 def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
     is_explained = start_failure(state) or _is_start_overdue(state) or state.circle
-    if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
-        scaling = state.scaling or {}
-        reasons = _ADOPTED_QUEUE_REASONS if state.adopted else _QUEUE_REASONS
-        limit = scaling.get("limit", "")
-        if state.awaits_replacement and not state.serving:  # also without an autoscaler
-            limit = "draining"
-        reason = reasons.get(limit, "").format_map(scaling)
-        if is_stopped(state):
-            reason = f"because the {'service' if state.adopted else 'function'} is stopped"
-        waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"
-        yield Condition("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
+    reason = "" if is_explained else _queue_reason(state)
+    has_queue = (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained
+    if has_queue and (calls := state.queued - state.queued_jobs):
+        yield Condition("slow", "waiting", f"{_waiting(calls, 'call')}{reason}")
+    jobs = state.waiting_jobs
+    backlogs = []
+    if jobs and jobs.due_age_s >= QUEUE_WAIT_THRESHOLD_S:
+        waiting = f"{_waiting(jobs.due, 'job')} ({_oldest(jobs.due_age_s)})"
+        backlogs.append(Condition("slow", "backlog", f"{waiting}{reason}"))
+    elif has_queue and state.queued_jobs:
+        waiting = f"{'' if jobs else 'At least '}{_waiting(state.queued_jobs, 'job')}"
+        backlogs.append(Condition("slow", "backlog", f"{waiting}{reason}"))
+    if jobs and jobs.held_age_s >= QUEUE_WAIT_THRESHOLD_S:
+        waiting = f"{_waiting(jobs.held, 'job')} for a concurrency key"
+        backlogs.append(Condition("slow", "held", f"{waiting} ({_oldest(jobs.held_age_s)})"))
+    # The larger one first, because `funker ls` cuts long lines off.
+    yield from reversed(backlogs) if jobs and jobs.held > jobs.due else backlogs
+
+
+def _queue_reason(state: FunctionStatus) -> str:
+    """Return the clause that says why no replica is free, or "" if that is unknown."""
+    scaling = state.scaling or {}
+    reasons = _ADOPTED_QUEUE_REASONS if state.adopted else _QUEUE_REASONS
+    limit = scaling.get("limit", "")
+    if state.awaits_replacement and not state.serving:  # also without an autoscaler
+        limit = "draining"
+    reason = reasons.get(limit, "").format_map(scaling)
+    if is_stopped(state):
+        reason = f"because the {'service' if state.adopted else 'function'} is stopped"
+    return f", {reason}" if reason else ""
+
+
+def _waiting(number: int, noun: str) -> str:
+    return f"1 {noun} waits" if number == 1 else f"{number} {noun}s wait"
+
+
+def _oldest(age_s: float) -> str:
+    if age_s < 120:
+        return f"oldest: {int(age_s)} s"
+    return f"oldest: {int(age_s // 60)} min" if age_s < 7200 else f"oldest: {int(age_s // 3600)} h"
 
 
 def _recovered_at(

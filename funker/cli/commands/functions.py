@@ -59,6 +59,7 @@ _STATUS_FIELDS = (
     "recycle_s",
     "start_s",
     "waiting_s",
+    "waiting_jobs",
     "last_call_s",
     "recent",
     "scaling",

@@ -11,7 +11,7 @@ from funker.cli import output
 from funker.names.canaries import function_of_canary
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import JOBS
-from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus
+from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus, WaitingJobs
 from funker.telemetry.controller_conditions import (
     ControllerCondition,
     diagnose_controller,
@@ -260,6 +260,8 @@ def _fetch_conditions(
         # A router that has just started has counted fewer calls than the job service has stored.
         if state is not None and function["calls"] > state.recent.calls:
             state.recent = state.recent.with_stats(function)
+        if state is not None and (jobs := function.get("waiting_jobs")):
+            state.waiting_jobs = WaitingJobs.from_json(jobs)
     return {
         function["name"]: [*map(Condition.from_json, function["troubles"])]
         for function in overview["functions"]

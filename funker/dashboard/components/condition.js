@@ -84,7 +84,8 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];
   if (kind === "schedule") return [fn.is_stopped ? "The function was stopped manually. Scheduled runs wait until it has a replica." : "`funker inspect` has details."];
   if (kind === "due") return ["Jobs stay queued until others finish."];
-  if (kind === "waiting") return [fn.is_stopped ? `The ${fn.adopted ? "service" : "function"} was stopped manually.` : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];
+  if (kind === "held") return ["These jobs are due, but others with the same concurrency key are running or queued."];
+  if (kind === "waiting" || kind === "backlog") return [fn.is_stopped ? `The ${fn.adopted ? "service" : "function"} was stopped manually.` : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];
   if (fn.adopted) return [`\`docker service ps --no-trunc ${fn.name}\` shows why its tasks have ended.`];
   return ["Calls fail or wait until a version starts."];
 }
@@ -94,6 +95,7 @@ function NextStep({ fn, condition: { kind, cause, since }, me, reload }) {
   const versions = fn.versions ?? [];
   const previous = (since || kind === "start" || kind === "crash") && versions.slice(1).find((version) => !version.given_up && !version.repeats);
   if (previous) return html`<${Rollback} name=${fn.name} version=${previous} me=${me} reload=${reload} main />`;
+  if (kind === "backlog" || kind === "held") return me.may.jobs && html`<a class="button" href="#/jobs?function=${fn.name}&state=waiting">View jobs</a>`;
   if (kind === "jobs") return me.may.jobs && html`<a class="button" href="#/jobs?function=${fn.name}">View jobs</a>`;
   const example = kind === "errors" ? fn.failed : fn.slowest;
   return example && html`<a class="button" href="#/call/${example}">View ${kind === "errors" ? "the last failed call" : "a slow call"}</a>`;

@@ -27,6 +27,7 @@ export function FunctionPage({ name, query, me }) {
     ${fn.signature.doc && html`<p class="soft">${fn.signature.doc.split("\n\n")[0]}</p>`}
     <${RollbackNotice} fn=${fn} />
     ${fn.troubles.map((condition, n) => html`<${Condition} key=${condition.kind} fn=${fn} condition=${condition} isFirst=${n === 0} me=${me} reload=${reload} />`)}
+    ${fn.waiting_jobs && html`<${WaitingJobs} jobs=${fn.waiting_jobs} />`}
     <${Graphs} fn=${fn} last=${last} hasCalls=${hasCalls} />
     <${Paths} fn=${fn} query=${query} />
     <div class="columns">
@@ -41,6 +42,11 @@ export function FunctionPage({ name, query, me }) {
         ${!fn.adopted && !isApp(fn) && html`<${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />`}
       </aside>
     </div>`;
+}
+
+function WaitingJobs({ jobs }) {
+  const counts = ["due", "held", "delayed", "suspended"].filter((state) => jobs[state]).map((state) => `${jobs[state].toLocaleString()} ${state}`);
+  return counts.length > 0 && html`<p class="soft">Waiting jobs: ${counts.join(", ")}</p>`;
 }
 
 const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);

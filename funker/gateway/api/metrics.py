@@ -27,13 +27,13 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from funker.admin import dashboard_api
-from funker.admin.dashboard_api import FailedJobCounts, TicketCallCounts
+from funker.admin.dashboard_api import FailedJobCounts, TicketCallCounts, WaitingJobCounts
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
-from funker.protocol.status import BUCKETS_S, RouterStatus
+from funker.protocol.status import BUCKETS_S, RouterStatus, WaitingJobs
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
 from funker.telemetry.replica_counts import replica_states
@@ -62,11 +62,13 @@ class RouterCollector(Collector):
         stats: Mapping[str, FunctionMetrics],
         *,
         jobs: FailedJobCounts | None = None,
+        waiting: WaitingJobCounts | None = None,
         tickets: TicketCallCounts | None = None,
         openfaas: bool = False,
     ) -> None:
         self._tickets = tickets
         self._jobs = jobs
+        self._waiting = waiting
         self._status = status
         self._stats = stats
         self._openfaas = openfaas
@@ -109,6 +111,8 @@ class RouterCollector(Collector):
         yield from self._controller_metrics()
         if self._jobs is not None:  # unknown counts are omitted, because 0 would resolve alerts
             yield from self._job_metrics(self._jobs)
+        if self._waiting is not None:
+            yield from self._waiting_job_metrics(self._waiting)
         if self._tickets is not None:
             yield _ticket_counter(self._tickets)
         if self._openfaas:
@@ -125,6 +129,26 @@ class RouterCollector(Collector):
                     continue
                 gauge.add_metric([function], counts[function]["count"] if function in counts else 0)
             yield gauge
+
+    def _waiting_job_metrics(self, waiting: WaitingJobCounts) -> Iterator[Metric]:
+        labels = ["function", "state"]
+        counts = GaugeMetricFamily(
+            "funker_waiting_jobs", "Jobs waiting in the store", labels=labels
+        )
+        ages = GaugeMetricFamily(
+            "funker_oldest_job_age_seconds", "Time since a job became due or held", labels=labels
+        )
+        for function in self._status.functions:
+            if function in self._adopted:
+                continue
+            jobs = WaitingJobs.from_json(waiting.get(function, {}))
+            counts.add_metric([function, "due"], jobs.due)
+            counts.add_metric([function, "held"], jobs.held)
+            counts.add_metric([function, "delayed"], jobs.delayed)
+            counts.add_metric([function, "suspended"], jobs.suspended)
+            ages.add_metric([function, "due"], jobs.due_age_s)
+            ages.add_metric([function, "held"], jobs.held_age_s)
+        yield from (counts, ages)
 
     def _controller_metrics(self) -> Iterator[Metric]:
         status = self._status
@@ -255,11 +279,16 @@ async def metrics(request: Request) -> Response:
         return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
-    jobs, tickets = await asyncio.gather(
+    jobs, waiting, tickets = await asyncio.gather(
         _job_counts(dashboard_api.failed_jobs(), router, status, credential),
+        _job_counts(dashboard_api.waiting_jobs(), router, status, credential),
         _job_counts(dashboard_api.ticket_calls(), router, status, credential),
     )
-    registry.register(RouterCollector(status, stats, jobs=jobs, tickets=tickets, openfaas=openfaas))
+    registry.register(
+        RouterCollector(
+            status, stats, jobs=jobs, waiting=waiting, tickets=tickets, openfaas=openfaas
+        )
+    )
     return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from funker.jobs.api.responses import accepts_gzip, dashboard_response, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
-from funker.jobs.dashboard.job_requests import FailedJobs, TicketCalls
+from funker.jobs.dashboard.job_requests import CountWaitingJobs, FailedJobs, TicketCalls
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
 from funker.jobs.dashboard.status_requests import Function, Functions, Me
 from funker.jobs.dashboard.tool_requests import Tools
@@ -34,6 +34,7 @@ REQUESTS: Mapping[str, type[DashboardRequest]] = {
         Calls,
         OneCall,
         FailedJobs,
+        CountWaitingJobs,
         TicketCalls,
     )
 }

@@ -1,4 +1,4 @@
-"""The `funker.page` requests for metrics and notifications: failed jobs, and calls by ticket."""
+"""The `funker.page` requests for metrics and notifications: jobs, and calls by ticket."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from funker.admin.dashboard_api import FailedJob, FailedJobCounts, FailureCount,
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import SCAN_BATCH_SIZE, Store
-from funker.protocol.errors import RouterUnavailable
+from funker.protocol.errors import QueueFull, RouterUnavailable
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.protocol.status import RouterStatus
 
@@ -35,6 +35,17 @@ class FailedJobs(DashboardRequest):
         return await context.store_thread.run(
             lambda store: count_failed_jobs(store, created, with_latest=may_see_jobs)
         )
+
+
+class CountWaitingJobs(DashboardRequest):
+    """Count the waiting jobs of each function that has any. Fails if the store does."""
+
+    do = "waiting_jobs"
+
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
+        if (counts := await context.overview.waiting_jobs.read()) is None:
+            raise QueueFull("the job store is not responding", hint="Try again.")
+        return {name: jobs.to_json() for name, jobs in counts.items() if viewer.can_see(name)}
 
 
 class TicketCalls(DashboardRequest):

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.dashboard.baselines import SPARKLINE_MINUTES, Baselines, CurrentVersion
+from funker.jobs.dashboard.waiting_jobs import WaitingJobCounter
 from funker.jobs.db.database import BadStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
-from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.protocol.status import FunctionStatus, RouterStatus, WaitingJobs
 from funker.spec.access import Access
 from funker.telemetry.function_conditions import Condition, check_unused, diagnose_functions
 from funker.telemetry.latency_regression import UNKNOWN, CallTotals, Latency
@@ -33,6 +34,8 @@ RECENT_WINDOW_S = RECENT_MINUTES * MINUTE_S
 JOB_COUNTS_TTL_S = 5.0
 #: The HTTP settings that make up a function's URLs. With `port`, the function is a web app.
 _ADDRESS_SETTINGS = ("host", "aliases", "path", "port")
+
+_UNCOUNTED = Condition("note", "uncounted", "Waiting jobs unknown: the job store isn't responding")
 
 #: Returns whether the viewer may see the function with this name.
 CanSee = Callable[[str], bool]
@@ -76,6 +79,7 @@ class Snapshot(NamedTuple):
             "p95_ms": _ms(recent.p95_s),
             "running": status.running or 0,
             "wanted": status.wanted or 0,
+            "waiting_jobs": status.waiting_jobs and status.waiting_jobs.to_json(),
             "line": self.sparklines.get(name, []),
         }
 
@@ -121,6 +125,7 @@ class Overview:
         router: LoopTransport,
         is_store_healthy: Callable[[], bool] = lambda: True,
     ) -> None:
+        self.waiting_jobs = WaitingJobCounter(store_thread.store)
         self._store_thread = store_thread
         self._is_store_healthy = is_store_healthy
         self._baselines = baselines
@@ -163,9 +168,17 @@ class Overview:
             name: _with_stored_metrics(function, latencies.get(name, UNKNOWN))
             for name, function in functions.items()
         }
+        waiting = await self.waiting_jobs.read()
+        with_jobs = [name for name, function in functions.items() if not function.adopted]
+        if waiting is not None:
+            for name in with_jobs:
+                functions[name].waiting_jobs = waiting.get(name, WaitingJobs())
         conditions = diagnose_functions(
             functions, latencies, self._failed_jobs, status.facts, self._awaiting_jobs
         )
+        if waiting is None:
+            for name in with_jobs:
+                conditions[name].append(_UNCOUNTED)
         for name, called_at in self._last_calls.items():
             if name in functions:
                 conditions[name] += check_unused(functions[name], called_at, now)

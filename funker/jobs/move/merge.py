@@ -194,11 +194,11 @@ def _add_duplicate(connection: sa.Connection, row: Row) -> bool:
     return is_stopped
 
 
-def _twins(connection: sa.Connection, row: Row) -> list[sa.Row[Any]]:
+def _twins(connection: sa.Connection, row: Row) -> list[sa.Row[str, str, str, str]]:
     """Return the function's jobs that have this job's idempotency key or source."""
     # The function isn't in the queries, or the database may choose to read all of its jobs.
     query = sa.select(_c.id, _c.state, _c.function, _c.caller)
-    found: list[sa.Row[Any]] = []
+    found: list[sa.Row[str, str, str, str]] = []
     if (key := row["idempotency_key"]) is not None:
         same_key = connection.execute(query.where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key))
         found += (job for job in same_key if job.caller == row["caller"])

@@ -78,6 +78,20 @@ def test_a_failing_job_store_is_shown_as_an_alert_above_the_list(
     expect(page.get_by_role("alert")).to_have_count(0, timeout=90_000)
 
 
+def test_a_backlog_is_shown_with_its_size(shop, open_dashboard, token):
+    machine = shop.machine
+    machine.deploy("def handle(): pass", "import", isolation="none", replicas=0)
+    jobs = [{"function": "import"}] * 3 + [{"function": "import", "delay": 3600}]
+    machine.call("funker.jobs", do="submit_many", jobs=jobs)
+    try:
+        page = open_dashboard(shop, token, "function/import")
+        expect(page.get_by_text("Waiting jobs: 3 due, 1 delayed")).to_be_visible()
+        expect(page.locator(".problem")).to_contain_text("3 jobs wait (oldest: ")
+    finally:
+        machine.call("funker.jobs", do="cancel_all", function="import")
+        machine.backend.remove("import")
+
+
 def test_failed_jobs_can_be_retried_and_a_schedule_run_now(
     shop: Shop, open_dashboard: OpenDashboard, token: str
 ) -> None:

@@ -42,6 +42,26 @@ CASES = {
         },
         {1: [], 3: ["FunctionQueues"]},
     ),
+    "quick jobs wait, while the router's queue is often empty": (
+        {
+            'funker_queue_length{function="pay"}': "1000 0 1000 0 1000 0 0",
+            'funker_waiting_jobs{function="pay",state="due"}': "26000x4 0 0",
+            'funker_replicas{function="pay",state="starting"}': "0x10",
+        },
+        {1: [], 3: ["FunctionQueues"], 6: []},
+    ),
+    "jobs are delayed or suspended": (
+        {
+            'funker_waiting_jobs{function="pay",state="delayed"}': "5000x10",
+            'funker_waiting_jobs{function="pay",state="suspended"}': "5000x10",
+            'funker_replicas{function="pay",state="starting"}': "0x10",
+        },
+        {9: []},
+    ),
+    "a job is late, the job service stops responding, and the job starts": (
+        {'funker_oldest_job_age_seconds{function="pay",state="held"}': "0+60x14 stale _x20 0x5"},
+        {10: [], 14: ["JobsAreLate"], 30: ["JobsAreLate"], 38: []},
+    ),
     "calls wait long": (
         {
             'funker_queue_seconds_bucket{function="pay",le="5"}': "0x20",

@@ -5,8 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
-from funker.protocol.retry_policy import CallPolicy
-from funker.spec import ScalePolicy
+from funker.spec import CallPolicy, ScalePolicy
 from tests.integration.jobs.test_jobs import kill_job_service
 from tests.integration.local.conftest import kill
 from tests.waiting import WAIT_TIMEOUT_S, until

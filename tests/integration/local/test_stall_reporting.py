@@ -146,7 +146,7 @@ def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(monitor: Monito
     with machine.backend.controller() as router:
         request = dashboard_api.failed_jobs()
         assert [*request.result(router.run(request.call()))["failed"]] == ["nightly"]
-    response = until(lambda: failed_jobs_for(monitor.port, other["token"]), "the key")
+    response = until(lambda: page_for(monitor.port, other["token"], "failed_jobs"), "the key")
     assert response == {"failed": {}, "unauthorized": {}}
 
     machine.funker.ok("jobs", "rm", job)
@@ -154,18 +154,56 @@ def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(monitor: Monito
     machine.backend.remove("nightly")
 
 
-def failed_jobs_for(port: int, token: str) -> object:
+def page_for(port: int, token: str, do: str) -> object:
     """Return the counts that a token may see, or None while the router doesn't know it."""
     headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
     address = f"http://127.0.0.1:{port}/function/funker.page"
     try:
-        with urlopen(Request(address, b'{"do": "failed_jobs"}', headers)) as response:
+        with urlopen(Request(address, json.dumps({"do": do}).encode(), headers)) as response:
             return json.load(response)
     except HTTPError as error:
         error.close()
         if error.code not in (401, 403):
             raise
         return None
+
+
+def test_a_backlog_is_counted_for_those_who_may_see_it_and_is_never_guessed(monitor):
+    def gauges(viewer=monitor):
+        lines = viewer.metrics("funker_waiting_jobs").splitlines()
+        return {line.split('"')[3]: float(line.split()[1]) for line in lines if "import" in line}
+
+    def listed():
+        items = machine.funker.ok("ls", "--json").json
+        return next(item["waiting_jobs"] for item in items if item["name"] == "import")
+
+    machine = monitor.machine
+    machine.deploy(ADD, "import", isolation="none", replicas=0)
+    for count, options in ((1000, {}), (200, {}), (5, {"share": "acme"}), (7, {"delay": 3600})):
+        machine.call(
+            "funker.jobs", do="submit_many", jobs=[{"function": "import"} | options] * count
+        )
+    expected = {"due": 1202, "held": 3, "delayed": 7, "suspended": 0}
+    until(lambda: gauges() == expected, "the gauges")
+    until(lambda: "1202 jobs wait (oldest: " in monitor.ls(), "the status")
+    assert listed().items() >= expected.items()
+    ages = monitor.metrics("funker_oldest_job_age_seconds")
+    assert float(ages.partition('{function="import",state="due"}')[2].split()[0]) >= 1
+
+    token = machine.funker.ok("keys", "create", "add", "--call", "add", "--json").json["token"]
+    until(lambda: page_for(monitor.port, token, "waiting_jobs") == {}, "the key")
+    assert gauges(monitor._replace(token=token)) == {}
+
+    job_service = machine.status()["children"]["jobs"]
+    os.kill(job_service, signal.SIGSTOP)
+    try:
+        assert gauges() == {}
+        assert listed() is None
+    finally:
+        os.kill(job_service, signal.SIGCONT)
+    machine.funker.ok("jobs", "cancel", "--function", "import", "-y")
+    until(lambda: gauges() == dict.fromkeys(expected, 0), "the end")
+    machine.backend.remove("import")
 
 
 def test_a_deadlock_between_functions_is_reported(monitor: Monitor) -> None:

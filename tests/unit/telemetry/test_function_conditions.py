@@ -322,3 +322,33 @@ def test_a_function_that_a_failed_push_has_pinned_is_a_problem() -> None:
     (condition,) = diagnose_functions({"shop": state()}, reports=reports)["shop"]
     assert condition.level == "bad"
     assert condition.says == "Runs only on node1, because its push failed. Deploy it again"
+
+
+ROUTER_BACKLOG = {"queued": 1001, "queued_jobs": 1001, "waiting_s": 300.0}
+DUE = {"waiting_jobs": {"due": 2998, "due_age_s": 300.0}}
+
+
+@pytest.mark.parametrize(
+    ("fields", "says"),
+    [
+        (ROUTER_BACKLOG | DUE, "2998 jobs wait (oldest: 5 min)"),
+        (DUE, "2998 jobs wait (oldest: 5 min)"),  # quick jobs leave slots free
+        (
+            ROUTER_BACKLOG | DUE | {"queued": 1003, "scaling": {"max": 2, "limit": "max"}},
+            "2 calls wait, because --max is 2; 2998 jobs wait (oldest: 5 min), because --max is 2",
+        ),
+        (
+            ROUTER_BACKLOG | DUE | {"failing": "ImportError"},
+            "Can't start: ImportError; 2998 jobs wait (oldest: 5 min)",
+        ),
+        (
+            {"waiting_jobs": {"held": 40, "held_age_s": 9000.0, "due": 1, "due_age_s": 3.0}},
+            "40 jobs wait for a concurrency key (oldest: 2 h); 1 job waits (oldest: 3 s)",
+        ),
+        (ROUTER_BACKLOG, "At least 1001 jobs wait"),
+        ({"queued": 1, "queued_jobs": 1, "waiting_s": 2.0, "waiting_jobs": {}}, "1 job waits"),
+        ({"waiting_jobs": {"due": 9, "due_age_s": 0.2, "delayed": 9, "suspended": 9}}, ""),
+    ],
+)
+def test_a_backlog_has_the_count_of_the_store_and_not_that_of_the_router(fields, says):
+    assert diagnosis(state(**fields))[0] == says

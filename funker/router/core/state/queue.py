@@ -61,6 +61,10 @@ class Queue(Generic[Item]):
     def __len__(self) -> int:
         return len(self._returned) + len(self._new) + len(self._background)
 
+    @property
+    def background_count(self) -> int:
+        return len(self._background)
+
     def foreground(self) -> Iterator[Item]:
         """Yield the items in order, except background items."""
         for item, _ in (*self._returned.values(), *self._new.values()):

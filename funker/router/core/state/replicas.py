@@ -293,6 +293,7 @@ class FunctionPool:
         return FunctionStatus(
             queued=len(self.queue) - len(self.queued_probes()) + prefetched + self.jobs.backlog,
             queued_bytes=self.queue.size,
+            queued_jobs=self.queue.background_count + self.jobs.backlog,
             waiting_s=_rounded(now - waiting_since) if waiting_since < inf else None,
             cold_backlog=waiting_since < self.cold_start_ended_at,
             inflight=self.inflight - prefetched - self._running_probes(),

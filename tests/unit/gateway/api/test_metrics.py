@@ -43,14 +43,17 @@ JOBS: Any = {
     "failed": {"add": {"count": 2, "last_at": 9.0}},
     "unauthorized": {"web": {"count": 1, "last_at": 9.0}},
 }
+WAITING = {"add": {"due": 3000, "suspended": 2, "due_age_s": 61.5}}
 
 
 def samples(
-    *, status: RouterStatus = STATUS, jobs=JOBS, openfaas: bool = False
+    *, status: RouterStatus = STATUS, jobs=JOBS, waiting=WAITING, openfaas: bool = False
 ) -> dict[tuple[str, ...], float]:
     """The value of each sample by name and sorted labels."""
     registry = CollectorRegistry()
-    registry.register(RouterCollector(status, METRICS, jobs=jobs, openfaas=openfaas))
+    registry.register(
+        RouterCollector(status, METRICS, jobs=jobs, waiting=waiting, openfaas=openfaas)
+    )
     text = generate_latest(registry).decode()
     return {
         (sample.name, *sorted(sample.labels.values())): sample.value
@@ -88,7 +91,17 @@ def test_failed_jobs_are_counted_for_each_function_unless_they_are_unknown() -> 
     values = samples()
     assert (values["funker_failed_jobs", "add"], values["funker_failed_jobs", "web"]) == (2, 0)
     assert values["funker_unauthorized_jobs", "web"] == 1
-    assert not any(name.endswith("_jobs") for name, *_ in samples(jobs=None))
+    assert not any(name.endswith("_jobs") for name, *_ in samples(jobs=None, waiting=None))
+
+
+def test_waiting_jobs_are_counted_for_each_function_unless_they_are_unknown():
+    values = samples()
+    assert values["funker_waiting_jobs", "add", "due"] == 3000
+    assert values["funker_waiting_jobs", "add", "suspended"] == 2
+    assert values["funker_oldest_job_age_seconds", "add", "due"] == 61.5
+    assert values["funker_waiting_jobs", "due", "web"] == 0
+    unknown = {name for name, *_ in values} - {name for name, *_ in samples(waiting=None)}
+    assert unknown == {"funker_waiting_jobs", "funker_oldest_job_age_seconds"}
 
 
 def test_metrics_for_openfaas_are_optional() -> None:
