@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from funker.deploy.remote import KeyDeployer
     from funker.images.source.reader import Source
     from funker.project.reader import DesiredFunction
+    from funker.spec.export import Difference
     from funker.spec.function import FunctionSettings
 
 P = TypeVar("P")
@@ -154,6 +155,7 @@ def show_dry_run(
     output_format: Format,
     *,
     opened: Source | None = None,
+    show_secrets: bool = False,
 ) -> int:
     """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would.
 
@@ -171,7 +173,9 @@ def show_dry_run(
                 output.fail(change)
                 code = code or change.exit_code
             else:
-                changes.append(change)
+                differences = shown(change.differences, show_secrets=show_secrets)
+                reason = output.without_hidden(change.reason)
+                changes.append(change._replace(differences=differences, reason=reason))
                 for warning in change.warnings:
                     output.warn(f"after this deploy: {warning}")
     changes += [Change(name, "remove") for name in orphans]
@@ -187,6 +191,18 @@ def show_dry_run(
         output.data(output.render(items, output_format, columns={}))
     is_unchanged = all(change.kind in ("unchanged", "keep") for change in changes)
     return code or (exit_codes.OK if is_unchanged else exit_codes.CHANGES_PENDING)
+
+
+def shown(differences: Sequence[Difference], *, show_secrets: bool) -> tuple[Difference, ...]:
+    """Return the differences with masks for their hidden texts, unless `show_secrets` is set."""
+    from funker.spec.parse.masking import masked
+
+    if show_secrets:
+        return (*differences,)
+    return tuple(
+        difference._replace(before=masked(difference.before), after=masked(difference.after))
+        for difference in differences
+    )
 
 
 def show_change(change: Change) -> None:
@@ -227,6 +243,11 @@ def describe_deployment(deployment: Deployment, function: FunctionSettings) -> s
     )
 
 
+def deployment_fields(deployment: Deployment) -> dict[str, Any]:
+    """Return the result of a deploy for `-o`."""
+    return asdict(deployment) | {"warnings": [*map(output.without_hidden, deployment.warnings)]}
+
+
 def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_format: Format) -> None:
     """Print the function names on stdout, and a human-readable summary on stderr."""
     unchanged_count = 0
@@ -239,7 +260,7 @@ def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_forma
             output.note(describe_deployment(deployment, function.config))
     if unchanged_count:
         output.note(f"{unchanged_count} function{'' if unchanged_count == 1 else 's'} unchanged")
-    items = [asdict(deployment) for _, deployment in deployed]
+    items = [deployment_fields(deployment) for _, deployment in deployed]
     output.data(
         output.render(
             items, Format.NAME if output_format is Format.TABLE else output_format, columns={}

@@ -51,6 +51,7 @@ def run(argv: Sequence[str]) -> int:
     argv = _expand_help(argv)
     name = _command_name(argv)
     given: list[Given] = []
+    output.hide(())
     try:
         is_about_funker = len(argv) == 1 and argv[0] in ("-h", "--help", "--version")
         command = root_command(name, only_summaries=is_about_funker)

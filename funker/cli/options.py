@@ -198,6 +198,13 @@ BareOutput = Annotated[
     Format | None,
     typer.Option("-o", "--output", metavar="FORMAT", help="Output format: json, yaml or name."),
 ]
+ShowSecrets = Annotated[
+    bool,
+    typer.Option(
+        "--show-secrets",
+        help="Print the values that came from .env, an env file or the shell, instead of masks.",
+    ),
+]
 Json = Annotated[bool, typer.Option("--json", help="Short for -o json.")]
 
 

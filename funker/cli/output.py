@@ -12,7 +12,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import TextIO
 
@@ -162,6 +162,21 @@ def age(seconds: float) -> str:
 # -- writing -----------------------------------------------------------------------------------
 
 _COLOURS = {"error": "31;1", "warning": "33", "hint": "36", "detail": "2"}
+#: What `hide` was given last. Errors are printed after their command has ended, so this is global.
+_hidden_values: list[str] = []
+
+
+def hide(values: Iterable[str]) -> None:
+    """From now on, mask these values and no others in warnings, errors and progress messages."""
+    _hidden_values[:] = values
+
+
+def without_hidden(message: str) -> str:
+    if not _hidden_values:
+        return message
+    from funker.spec.parse.masking import mask_values
+
+    return mask_values(message, _hidden_values)
 
 
 def data(text: str) -> None:
@@ -199,12 +214,13 @@ def note(text: str) -> None:
 
 
 def warn(text: str) -> None:
-    _print_labelled("warning", text)
+    _print_labelled("warning", without_hidden(text))
 
 
 def fail(error: FunkerError) -> None:
     """Print an error with its details and hint."""
-    for kind, text in describe(error):
+    for kind, line in describe(error):
+        text = without_hidden(line)
         if kind == "detail":
             note(f"  {_styled('detail', text)}" if text else "")
         else:
@@ -254,7 +270,7 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
         if supports_animation()
         else contextlib.nullcontext(note if print_without_tty else lambda _: None)
     )
-    with display as show, progress_handler(show, warn=warn):
+    with display as show, progress_handler(lambda text: show(without_hidden(text)), warn=warn):
         yield show
 
 

@@ -80,7 +80,29 @@ def select_functions(
     `is_strict` is set, a source outside of the project is only a warning. `project_flag` names an
     option that is an error without a project. `kept` returns a single function's earlier settings,
     given its name.
+
+    From here on, messages mask the functions' values that came from variables.
     """
+    from funker.project import origins
+
+    request = request._replace(flags=origins.marked_flags(request.flags, os.environ))
+    selection = _select(request, kept, warn, is_strict=is_strict, project_flag=project_flag)
+    output.hide(
+        value
+        for function in selection.functions
+        for value in origins.values_to_hide(function.settings, function.name, os.environ)
+    )
+    return selection
+
+
+def _select(
+    request: Request,
+    kept: Callable[[str], Mapping[str, Any]] | None,
+    warn: Callable[[str], object],
+    *,
+    is_strict: bool,
+    project_flag: str,
+) -> Selection:
     if not request.image and (selection := _from_project(request, warn, is_strict=is_strict)):
         return _renamed(selection, request.name, warn)
     if project_flag:

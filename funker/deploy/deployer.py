@@ -31,7 +31,7 @@ from funker.images.source.build_inputs import located, without_secrets
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
 from funker.progress_log import progress_prefix, report_progress, report_warning
-from funker.project import last_applied
+from funker.project import last_applied, origins
 from funker.project.contents import ContentCache, with_contents
 from funker.project.reader import DesiredFunction, Project
 from funker.protocol.errors import FunctionNotFound, FunkerError
@@ -175,7 +175,7 @@ class Deployer:
         """
         before = self.before.get(spec.name)
         self._require_names(spec, checks)
-        if before is not None and spec.labels == before.labels and is_same(spec, before):
+        if before is not None and _is_up_to_date(before, spec):
             return False
         try:
             self._require_not_rolled_back(spec, ExpectedState(before))
@@ -308,7 +308,7 @@ class Deployer:
         """
         # Once the image is in a registry, every node can pull it, so the function must be updated.
         is_newly_pushed = "@" in spec.image and "@" not in before.image
-        if spec.labels != before.labels or not is_same(spec, before) or is_newly_pushed:
+        if not _is_up_to_date(before, spec) or is_newly_pushed:
             return None
         function = self._list_serving().get(spec.name)
         # The same source has to be built again if its image is gone, which gives another ID.
@@ -454,6 +454,7 @@ class Deployer:
             _require_no_former_secret(source, before)
         directory = function.config.directory
         labels = function.config.labels | last_applied.label(function.settings, directory=directory)
+        labels |= origins.label(function.settings, function.config)
         if function.project:
             labels[PROJECT_LABEL] = function.project
         config = function.config.changed(labels=labels)
@@ -496,6 +497,14 @@ def with_error_location(function: DesiredFunction) -> Iterator[None]:
         raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
         raise function.locate(error) from None
+
+
+def _is_up_to_date(deployed: FunctionSpec, spec: FunctionSpec) -> bool:
+    """Whether deploying the spec would change neither the version nor Funker's own labels."""
+    labels = dict(spec.labels)
+    if origins.LABEL not in deployed.labels:  # or upgrading Funker would change most functions
+        labels.pop(origins.LABEL, None)
+    return labels == deployed.labels and is_same(spec, deployed)
 
 
 def _require_no_former_secret(source: Source, before: FunctionSpec) -> None:
@@ -576,10 +585,13 @@ def _serving(backend: Backend) -> dict[str, DeployedFunction]:
 
 
 def diff_specs(before: FunctionSpec | None, after: FunctionSpec) -> tuple[Difference, ...]:
-    """Return the differences between two versions, in the form that is shown to users."""
+    """Return the differences between two versions, in the form that is shown to users.
+
+    Texts that output has to mask are `Hidden`.
+    """
     return tuple(differences(_display_settings(before) if before else {}, _display_settings(after)))
 
 
 def _display_settings(spec: FunctionSpec) -> dict[str, object]:
     settings = {name: value for name, value in export_settings(spec).items() if name != "image"}
-    return {"image": spec.image_name or spec.image, **settings}
+    return {"image": spec.image_name or spec.image, **origins.marked(settings, spec)}

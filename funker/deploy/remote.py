@@ -19,6 +19,7 @@ from funker.deploy.pipeline import build_spec, open_source, without_build_settin
 from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_progress
+from funker.project import origins
 from funker.project.reader import DesiredFunction
 from funker.protocol.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
 from funker.protocol.key_files import read_client_keys
@@ -101,11 +102,13 @@ class KeyDeployer:
             | config.model_dump(include={"isolation", "read_only"}, exclude_unset=True),
             "image_name": image_name,
             "project": function.project,
-            "said": {
-                name: value
-                for name, value in function.settings.items()
-                if name not in DOCKERFILE_FIELDS
-            },
+            "said": origins.to_request(
+                {
+                    name: value
+                    for name, value in function.settings.items()
+                    if name not in DOCKERFILE_FIELDS
+                }
+            ),
             "named": self._is_named,
             "message": self._about.message,
             "commit": about_of(source, self._about).commit,

@@ -7,6 +7,7 @@ build_settings    the settings of a Dockerfile's build, in Compose's forms
 preview_settings  the defaults of preview environments
 contents          secrets and configs whose content is in the project
 last_applied      the options of a function's last deploy
+origins           which settings came from variables, and are masked in output
 file_schema       the JSON Schema of the file
 stack_files       reads Docker's stack files, for `funker adopt`
 discovery         finds the directories that are functions

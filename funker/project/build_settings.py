@@ -17,6 +17,7 @@ from funker.spec.parse.build_options import (
     parse_build_secret,
 )
 from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.masking import hidden, hidden_values
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError
 
@@ -89,8 +90,11 @@ def _argument(name: Any, value: Any, _: Document, environ: Mapping[str, str]) ->
     if not isinstance(name, str) or not isinstance(value, str | None):
         raise SpecError("build-arg", "expected `NAME=VALUE` or `NAME: VALUE`")
     text = name if value is None else f"{name}={value}"
+    values = [*hidden_values([name, value])]
     name, value = parse_build_arg(text)
-    return f"{name}={environ[name]}" if value is None and _is_from_dotenv(name, environ) else text
+    if value is None and name in environ and name not in os.environ:  # from `.env`
+        return hidden(f"{name}={environ[name]}", [environ[name]])
+    return hidden(text, values)
 
 
 def _secret(name: Any, origin: Any, document: Document, environ: Mapping[str, str]) -> str:
@@ -124,7 +128,3 @@ def _secret(name: Any, origin: Any, document: Document, environ: Mapping[str, st
         ):  # even if the shell overrides it
             secret = secret._replace(dotenv=str(dotenv))
     return str(parse_build_secret(str(secret)))
-
-
-def _is_from_dotenv(name: str, environ: Mapping[str, str]) -> bool:
-    return name in environ and name not in os.environ

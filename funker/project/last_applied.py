@@ -25,6 +25,7 @@ from funker.spec.parse.build_options import (
     parse_build_secret,
     relative_to_source,
 )
+from funker.spec.parse.masking import masked
 from funker.spec.settings_table import SETTINGS
 
 #: The last-applied label. Looks like a user's label, so it is preserved up to release 0.1.0-2.
@@ -46,7 +47,7 @@ def label(
     Paths are stored relative to `directory`, the function's source, so that the label doesn't
     depend on where the command runs.
     """
-    recorded = {name: value for name, value in settings.items() if name not in _UNRECORDED_FIELDS}
+    recorded = recorded_settings(settings)
     for option in _MACHINE_DEFAULTS:
         if recorded.get(option) == environ.get(SETTINGS[option].envvar or ""):
             recorded.pop(option, None)
@@ -59,6 +60,11 @@ def label(
         recorded[SECRETS_FIELD] = [_stored_secret(secret, directory) for secret in secrets]
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
     return {LABEL: text} if recorded or has_labels else {}
+
+
+def recorded_settings(settings: Fields) -> dict[str, Any]:
+    """Return the settings except those that apply to a single deploy."""
+    return {name: value for name, value in settings.items() if name not in _UNRECORDED_FIELDS}
 
 
 def _stored_path(path: str, directory: str | None) -> str:
@@ -94,7 +100,10 @@ def updated(labels: Mapping[str, str], values: Mapping[str, Any]) -> dict[str, s
 
 
 def dropped_options(before: Fields, current: Fields) -> list[str]:
-    """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
+    """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`.
+
+    Marked texts are masked.
+    """
     options: list[str] = []
     for path, old, new in differences(before, current):
         if path in KEYED_LISTS:
@@ -102,12 +111,13 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
             keys = map(KEYED_LISTS[path], old or ())
             options += [f"{_flag(path)} {key}" for key in keys if key not in kept]
         elif isinstance(old, list):
-            options += [f"{_flag(path)} {item}" for item in old if item not in (new or ())]
+            options += [f"{_flag(path)} {masked(item)}" for item in old if item not in (new or ())]
         elif new is None and old is False:
             if _default_of(path) is not False:
                 options.append(_flag(path).replace("--", "--no-", 1))
         elif new is None and old is not None:
             field, _, entry = path.partition(".")
+            old = masked(old)
             if field == "env":
                 options.append(f"--env {entry}")
             elif field == "dockerfile":

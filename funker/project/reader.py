@@ -53,6 +53,7 @@ from funker.spec.export import with_implied_defaults
 from funker.spec.parse.build_options import SECRETS_FIELD
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import interpolate_variables
+from funker.spec.parse.masking import hidden, hidden_values, interpolate_hidden, map_texts
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import MAX_TTL_S, as_texts, check_name, parse_duration
 from funker.spec.policies.schedule import join_schedules
@@ -118,7 +119,7 @@ class DesiredFunction(NamedTuple):
     #: The name in the file, without the environment's suffix.
     key: str
     config: FunctionConfig
-    #: All settings from files and options, before defaults.
+    #: All settings from files and options, before defaults. Texts from variables are `Hidden`.
     settings: dict[str, Any]
     #: The value of the project label: `shop`, `shop/staging`, or `/staging` for an environment
     #: without a suffix in an unnamed project. Empty for no label.
@@ -533,9 +534,10 @@ class _Layer(NamedTuple):
         triggers = settings.get("triggers")
         schedules = triggers.get("schedule") if isinstance(triggers, dict) else None
         if isinstance(schedules, list) and all(isinstance(text, str) for text in schedules):
-            settings["triggers"] = {**settings["triggers"], "schedule": join_schedules(schedules)}
-        if isinstance(settings.get("command"), list):
-            settings["command"] = json.dumps(settings["command"])
+            schedule = hidden(join_schedules(schedules), hidden_values(schedules))
+            settings["triggers"] = {**settings["triggers"], "schedule": schedule}
+        if isinstance(command := settings.get("command"), list):
+            settings["command"] = hidden(json.dumps(command), hidden_values(command))
         settings |= build_settings(settings, self.document, self.path, environ)
         if "source" in settings:
             settings["source"] = self._origin(str(settings["source"]))
@@ -554,7 +556,7 @@ class _Layer(NamedTuple):
                 raise _error_at(error, [self], (name, index)) from None
             if pairs is None:
                 return items
-            mapping |= pairs
+            mapping |= map_texts(pairs, partial(hidden, values=[*hidden_values(item)]))
         return mapping
 
     def _origin(self, text: str) -> str:
@@ -590,7 +592,7 @@ class _Layer(NamedTuple):
             if value is not None:
                 variables[name] = value
             elif name in environ:
-                variables[name] = environ[name]
+                variables[name] = hidden(environ[name])
             elif name not in variables:
                 problem = f"the variable {name} isn't set and is left out"
                 self.document.warnings.append(
@@ -728,7 +730,7 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
     text = read_text(dotenv_path, limit=MAX_SETTINGS_BYTES) if dotenv_path.is_file() else ""
     dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, warn=warnings.append)
     variables = dotenv_variables | dict(environ)
-    document = Document(path, transform=partial(interpolate_variables, variables=variables))
+    document = Document(path, transform=partial(interpolate_hidden, variables=variables))
     document.warnings += warnings
     return document, variables
 

@@ -18,6 +18,7 @@ from ruamel.yaml.scanner import Scanner
 
 from funker.protocol.errors import FunkerError
 from funker.spec.parse.interpolation import check_expansion
+from funker.spec.parse.masking import NAMING_FIELDS, mask_quotes
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError
 
@@ -72,6 +73,7 @@ class Document:
         self.templates: dict[Path_, str] = {}
         #: Problems that aren't errors.
         self.warnings: list[str] = []
+        self._interpolated: dict[Path_, str] = {}
         self._value_positions: dict[Path_, Position] = {}
         self._key_positions: dict[Path_, Position] = {}
         self._transform = transform
@@ -110,7 +112,12 @@ class Document:
     def error_at(
         self, path: Path_, problem: str, *, hint: str = "", at_key: bool = False
     ) -> FileError:
-        return FileError(self.with_position(path, problem, at_key=at_key), hint=hint)
+        """Return an error about a setting, with masks for what it quotes of variables."""
+        texts = [text for place, text in self._interpolated.items() if place[: len(path)] == path]
+        if path and path[-1] in NAMING_FIELDS:
+            texts = []
+        message = self.with_position(path, mask_quotes(problem, texts), at_key=at_key)
+        return FileError(message, hint=mask_quotes(hint, texts))
 
     def with_position(self, path: Path_, problem: str, *, at_key: bool = False) -> str:
         """Prefix `problem` with the position of the value, its key, or its nearest ancestor."""
@@ -149,6 +156,7 @@ class Document:
                 raise self.error_at(path, error.message, hint=error.hint) from None
             if text != node.value:
                 self.templates[path] = node.value
+                self._interpolated[path] = text
             return text
         if not isinstance(node, MappingNode):
             return [self._read(item, (*path, index)) for index, item in enumerate(node.value)]

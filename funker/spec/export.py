@@ -86,8 +86,8 @@ def export_settings(function: FunctionSettings) -> dict[str, Any]:
 
 def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
     """Compare two results of `export_settings`. Nested mappings are compared key by key."""
-    old = dict(_leaves(before))
-    new = dict(_leaves(after))
+    old = dict(leaves(before))
+    new = dict(leaves(after))
     paths = [*old, *(path for path in new if path not in old)]
     return [
         Difference(path, old.get(path), new.get(path))
@@ -96,10 +96,11 @@ def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Dif
     ]
 
 
-def _leaves(fields: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def leaves(fields: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the dotted path and the value of each setting that isn't a mapping of settings."""
     for name, value in fields.items():
         if isinstance(value, Mapping) and value:
-            yield from _leaves(value, f"{prefix}{name}.")
+            yield from leaves(value, f"{prefix}{name}.")
         else:
             yield f"{prefix}{name}", value
 

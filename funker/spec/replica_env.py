@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.spec.function import FunctionSettings
+from funker.spec.parse.masking import hidden
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
 from funker.spec.parse.values import SpecError
 from funker.spec.reserved_variables import RESERVED_VARIABLES, SETTING_VARIABLES
@@ -82,7 +83,7 @@ def parse_env(
         if value is None and name not in environ:
             warn(f"the variable {name} isn't set and is left out")
         else:
-            variables[name] = environ[name] if value is None else value
+            variables[name] = hidden(environ[name]) if value is None else value
     return variables
 
 
@@ -125,7 +126,7 @@ def parse_env_file(
             f"{path}: {', '.join(names)}: quotes, $, # and spaces stay in the value, as in "
             "`docker run`. Compose reads the file differently"
         )
-    return variables
+    return {name: hidden(value) for name, value in variables.items()}
 
 
 def differs_in_compose(value: str) -> bool:

@@ -7,7 +7,6 @@ import functools
 import os
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -17,7 +16,13 @@ from funker.cli import options, output
 from funker.cli.author import deploy_metadata
 from funker.cli.canary_watch import watch_canaries
 from funker.cli.commands import build
-from funker.cli.deploy_all import deploy_all, deploy_all_by_key, describe_deployment, show_dry_run
+from funker.cli.deploy_all import (
+    deploy_all,
+    deploy_all_by_key,
+    deployment_fields,
+    describe_deployment,
+    show_dry_run,
+)
 from funker.cli.examples import example
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
@@ -134,6 +139,7 @@ def deploy(
             rich_help_panel="Network and security",
         ),
     ] = None,
+    show_secrets: options.ShowSecrets = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -170,6 +176,8 @@ def deploy(
         project_flag="--prune" if prune else "--environment" if environment else "",
         kept=kept if keep else None,
     )
+    if show_secrets:
+        output.hide(())
     project = selection.project
     if key:
         raise typer.Exit(
@@ -192,7 +200,9 @@ def deploy(
         orphans = deployer.orphans(project) if prune else []
         deployer.together = {*orphans, *(function.name for function in functions)}
         if dry_run:
-            raise typer.Exit(show_dry_run(deployer, functions, orphans, output_format))
+            raise typer.Exit(
+                show_dry_run(deployer, functions, orphans, output_format, show_secrets=show_secrets)
+            )
         code = deploy_all(deployer, functions, orphans, output_format, left_out=selection.left_out)
         if deployer.canaries:
             code = watch_canaries(backend, deployer.canaries, weight)
@@ -209,12 +219,16 @@ def deploy(
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
     _warn_of_lost_options(deployer, desired, keep=keep)
     if dry_run:
-        raise typer.Exit(show_dry_run(deployer, [desired], [], output_format, opened=source))
+        raise typer.Exit(
+            show_dry_run(
+                deployer, [desired], [], output_format, opened=source, show_secrets=show_secrets
+            )
+        )
     with output.progress():
         deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:
         output.warn(warning)
-    output.data(render_one(asdict(deployment), output_format, key="name"))
+    output.data(render_one(deployment_fields(deployment), output_format, key="name"))
     if deployer.canaries and (code := watch_canaries(backend, deployer.canaries, weight)):
         raise typer.Exit(code)
     _print_summary(deployment, desired.config, source, _endpoints(backend, [desired]))
@@ -304,7 +318,7 @@ def _last_settings(backend: Backend, name: str) -> dict[str, Any]:
     """
     from funker.deploy.rollback_target import with_access_limit
     from funker.names.canaries import canary_of
-    from funker.project import last_applied
+    from funker.project import origins
     from funker.spec.canary import limited_by_canary
 
     backend.require_ready()
@@ -314,7 +328,7 @@ def _last_settings(backend: Backend, name: str) -> dict[str, Any]:
         return {}
     access = state.current if state.is_pending else state.own
     spec = with_access_limit(spec, limited_by_canary(access, deployed.get(canary_of(name))))
-    return last_applied.read(spec.labels, spec.env)
+    return origins.last_settings(spec)
 
 
 def _require_kept_variables(desired: DesiredFunction, flags: Mapping[str, Any]) -> None:
@@ -330,10 +344,10 @@ def _require_kept_variables(desired: DesiredFunction, flags: Mapping[str, Any]) 
 
 
 def _warn_of_lost_options(deployer: Deployer, desired: DesiredFunction, *, keep: bool) -> None:
-    from funker.project import last_applied
+    from funker.project import last_applied, origins
 
     deployed = deployer.before.get(desired.name)
-    last_settings = last_applied.read(deployed.labels, deployed.env) if deployed else {}
+    last_settings = origins.last_settings(deployed) if deployed else {}
     if not (lost := last_applied.dropped_options(last_settings, desired.settings)):
         return
     if not keep:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -10,7 +11,7 @@ import typer
 from funker.cli import options, output
 from funker.cli.author import deploy_metadata
 from funker.cli.canary_watch import warn_if_reopened
-from funker.cli.deploy_all import describe_deployment, format_value
+from funker.cli.deploy_all import describe_deployment, format_value, shown
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
 
@@ -25,6 +26,7 @@ _MAX_TABLE_WIDTH = 120
 def versions(
     ctx: typer.Context,
     name: options.Function,
+    show_secrets: options.ShowSecrets = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -35,6 +37,7 @@ def versions(
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)
+    from funker.project import origins
     from funker.spec.versions import rolled_back_numbers
 
     rolled_back = rolled_back_numbers(history)
@@ -49,6 +52,9 @@ def versions(
     items = [
         {**version.to_json(), "given_up": version.number in rolled_back} for version in history
     ]
+    for item, version in zip(items, history, strict=True):
+        if version.spec and not show_secrets:
+            item["spec"] = origins.masked_spec(version.spec)
     output.data(render(items, output_format, columns={}, key="number"))
 
 
@@ -62,6 +68,7 @@ def diff(
     after: Annotated[
         int | None, typer.Argument(metavar="V2", help="Another version. Default: the newest.")
     ] = None,
+    show_secrets: options.ShowSecrets = False,
 ) -> None:
     """Show the differences between two versions of a function."""
     history = backend_of(ctx).versions(name)
@@ -73,7 +80,8 @@ def diff(
     old = rollback_target(name, history, before or (older[0] if older else None))
     assert old.spec is not None
     assert new.spec is not None
-    for path, old_value, new_value in diff_specs(old.spec, new.spec):
+    differences = shown(diff_specs(old.spec, new.spec), show_secrets=show_secrets)
+    for path, old_value, new_value in differences:
         output.data(f"{path}: {format_value(old_value)} → {format_value(new_value)}\n")
 
 
@@ -87,6 +95,7 @@ def rollback(
         ),
     ] = None,
     message: options.Message = None,
+    show_secrets: options.ShowSecrets = False,
 ) -> None:
     """Roll a function back to an earlier version, immediately.
 
@@ -103,6 +112,9 @@ def rollback(
 
     about = deploy_metadata(message)
     function = backend.find(name)
+    history = backend.versions(name)
+    if not show_secrets:
+        _hide_values_of(history)
     if version is None:
         functions = backend.functions()  # while the canary still exists
         specs = backend.deployed()
@@ -115,7 +127,7 @@ def rollback(
                 for warning in check_replays(backend, spec, canary):
                     output.warn(warning)
             return
-    target = rollback_target(name, backend.versions(name), version)
+    target = rollback_target(name, history, version)
     assert target.spec is not None
     if opened := rollback.check(backend, target):
         output.warn(f"version {target.number} opens {name} again: {effects_of(opened)}")
@@ -125,6 +137,21 @@ def rollback(
         output.warn(warning)
     output.data(f"{deployment.name}\n")
     output.note(f"{describe_deployment(deployment, target.spec)}, as in version {target.number}")
+
+
+def _hide_values_of(history: Sequence[Version]) -> None:
+    """Mask the versions' hidden values in the messages that follow."""
+    from funker.project import origins
+    from funker.spec.export import export_settings
+
+    specs = [version.spec for version in history if version.spec]
+    output.hide(
+        value
+        for spec in specs
+        for value in origins.values_to_hide(
+            origins.marked(export_settings(spec), spec), spec.name, {}
+        )
+    )
 
 
 def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:

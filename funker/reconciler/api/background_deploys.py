@@ -73,11 +73,11 @@ class DeployOptions(Request):
         self, config: FunctionConfig, current: FunctionSpec | None, base: str | None
     ) -> DesiredFunction:
         """Return the desired function. The operator-only settings of `current` are preserved."""
-        from funker.project import last_applied
+        from funker.project import origins
         from funker.project.reader import DesiredFunction
 
-        previous_settings = last_applied.read(current.labels, current.env) if current else {}
-        settings = last_applied_settings(self.said, previous_settings, config)
+        previous_settings = origins.last_settings(current) if current else {}
+        settings = last_applied_settings(origins.from_request(self.said), previous_settings, config)
         labels = config.labels
         if self.project or not self.named:
             # A project deploy declares its own owner. If it inherited the running function's

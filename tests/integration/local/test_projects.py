@@ -65,7 +65,11 @@ def test_a_deploy_is_validated_first_and_is_incomplete_until_all_functions_start
         in machine.funker("ls").stderr
     )
 
-    write_project(machine, cart=f"{image}, timeout: 9s", pay=image)
+    (machine.sources / ".env").write_text("PASSWORD=hunter2")
+    cart = f"{image}, timeout: 9s, env: [MODE=written, PASSWORD]"
+    write_project(machine, cart=cart, pay=image)
     assert "pay will be public" in machine.funker.ok(*deploy, "--public").stderr
+    newest = machine.funker.ok("versions", "cart", "--json").json[0]
+    assert newest["spec"]["env"] == {"MODE": "written", "PASSWORD": "(hidden)"}
     listed = machine.funker.ok("ls")
     assert "incomplete" not in listed.stdout + listed.stderr

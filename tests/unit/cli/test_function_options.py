@@ -28,6 +28,7 @@ def test_run_and_dev_accept_all_function_options_of_deploy(command):
         "--file",
         "--environment",
         "--dry-run",
+        "--show-secrets",
         "--prune",
         "-m",
         "--message",

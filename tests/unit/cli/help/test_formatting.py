@@ -67,7 +67,10 @@ def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
         "--no-wake-agent",
     ]
     assert {"--watch", "--canary", "--check"} <= set(groups["Rollout"])
-    assert [*groups.items()][-1] == ("General", ["-o", "--output", "--json", "-h", "--help"])
+    assert [*groups.items()][-1] == (
+        "General",
+        ["--show-secrets", "-o", "--output", "--json", "-h", "--help"],
+    )
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

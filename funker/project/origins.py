@@ -1,0 +1,181 @@
+"""Remembers which settings of a deployed function may be shown, in a label. Pure.
+
+A setting is hidden if its value came from a variable. Settings that take any text are hidden unless
+the label vouches for their current value. So they are hidden in versions of earlier releases, and
+after `docker service update`.
+
+The label is JSON: its `format`, the paths of the settings from `variables`, and a digest of each of
+the `literals`. It has no digest of a hidden value, which could be guessed from it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from typing import Any
+
+from funker.project import last_applied
+from funker.project.merge import Fields
+from funker.spec.export import export_settings, leaves
+from funker.spec.function import FunctionSettings, FunctionSpec
+from funker.spec.labels import is_internal_label
+from funker.spec.parse.build_options import ARGS_FIELD, parse_build_arg
+from funker.spec.parse.masking import (
+    MIN_DISTINCT_CHARS,
+    NAMING_FIELDS,
+    Hidden,
+    hidden,
+    hidden_values,
+    map_texts,
+    masked,
+)
+
+LABEL = "io.funker.origins"
+_FORMAT = 1
+#: The settings that take any text, and may therefore hold a password.
+_FREE_TEXT_FIELDS = ("env", "labels", "mounts", "command", "release_command", "checks", ARGS_FIELD)
+#: The entry with the hidden paths, among the settings of a deploy with a key. Controllers up to
+#: release 0.2.0-5 ignore an unknown setting there, but would refuse a new field of the request.
+_HIDDEN_PATHS = "hidden_paths"
+_DIGEST_CHARS = 12
+_is_credential = re.compile(r"(KEY|TOKEN|SECRET|PASS|PASSWORD)(=|$)|://[^/]*@", re.I).search
+
+
+def marked_flags(flags: Fields, environ: Mapping[str, str]) -> dict[str, Any]:
+    """Mark the flags' texts that the shell has probably expanded, as in `--env "DB=$DB"`.
+
+    They contain the value of an exported variable, or look like credentials.
+    """
+    exported = [value for value in environ.values() if len(value) >= MIN_DISTINCT_CHARS]
+
+    def mark(path: str, text: str) -> str:
+        values = [*hidden_values(text), *(value for value in exported if value in text)]
+        if _is_credential(f"{path}={text}"):
+            values.append(text)
+        return hidden(text, values)
+
+    return _changed(flags, _free_text_paths(flags), mark)
+
+
+def label(settings: Fields, function: FunctionSettings) -> dict[str, str]:
+    """Return the label for a function with these marked settings, if there is anything to say."""
+    settings = last_applied.recorded_settings(settings)
+    variables = _marked_paths(settings)
+    values = _values(settings, function)
+    literals = [
+        _digest(path, values[path]) for path in _free_text_paths(settings) if path not in variables
+    ]
+    fields = {"format": _FORMAT, "variables": variables, "literals": sorted(literals)}
+    return {LABEL: json.dumps(fields, separators=(",", ":"))} if variables or literals else {}
+
+
+def marked(settings: Fields, spec: FunctionSpec) -> dict[str, Any]:
+    """Mark the hidden texts in the settings of a deployed function."""
+    variables, literals = _read(spec.labels)
+    values = _values(settings, spec)
+    unknown = [
+        path for path in _free_text_paths(settings) if _digest(path, values[path]) not in literals
+    ]
+    return _with_marks(settings, {*variables, *unknown})
+
+
+def last_settings(spec: FunctionSpec) -> dict[str, Any]:
+    """Return the marked settings of the function's last deploy, as far as they are known."""
+    return marked(last_applied.read(spec.labels, spec.env), spec)
+
+
+def masked_spec(spec: FunctionSpec) -> dict[str, Any]:
+    """Return the spec as JSON with the same fields and types, but with masks for hidden texts."""
+    fields: dict[str, Any] = masked(marked(spec.model_dump(mode="json"), spec))
+    fields["labels"] |= {
+        name: text for name, text in spec.labels.items() if is_internal_label(name)
+    }
+    # The label of the last deploy repeats all values, except those of variables and labels.
+    repeated = {
+        name: value
+        for name, value in last_settings(spec).items()
+        if name not in ("env", "labels") and [*hidden_values(value)]
+    }
+    if repeated:
+        fields["labels"] = last_applied.updated(fields["labels"], masked(repeated))
+    return fields
+
+
+def values_to_hide(settings: Fields, name: str, environ: Mapping[str, str]) -> list[str]:
+    """Return the marked values that messages about the function `name` must not contain."""
+    values = [*hidden_values([settings[field] for field in settings if field not in NAMING_FIELDS])]
+    for argument in settings.get(ARGS_FIELD, ()):  # builds print the value without the name
+        variable, value = parse_build_arg(argument)
+        if value is None or isinstance(argument, Hidden):
+            values.append(value or environ.get(variable, ""))
+    lines = (line.strip() for value in values for line in value.splitlines())
+    return [line for line in lines if len(line) >= MIN_DISTINCT_CHARS and line not in name]
+
+
+def to_request(settings: Fields) -> dict[str, Any]:
+    """Return the settings for a deploy with a key. JSON has no marks, so their paths are added."""
+    return {**map_texts(settings, str), _HIDDEN_PATHS: _marked_paths(settings)}
+
+
+def from_request(settings: Fields) -> dict[str, Any]:
+    """Undo `to_request`. Other clients send no paths, so the origins of their texts are unknown."""
+    others = dict(settings)
+    paths = others.pop(_HIDDEN_PATHS, None)
+    return _with_marks(others, paths if isinstance(paths, list) else _free_text_paths(others))
+
+
+def _read(labels: Mapping[str, str]) -> tuple[set[str], set[str]]:
+    """Return the label's variables and literals, or none if it is missing or unreadable."""
+    try:
+        fields = json.loads(labels[LABEL])
+        if fields["format"] == _FORMAT:
+            return {*fields["variables"]}, {*fields["literals"]}
+    except (KeyError, ValueError, TypeError):
+        pass
+    return set(), set()
+
+
+def _values(settings: Fields, function: FunctionSettings) -> dict[str, Any]:
+    """Return the values by path. A setting has many spellings, so the function's own one wins."""
+    exported = export_settings(function)
+    stored = {name: exported[name] for name in exported if name in FunctionSettings.model_fields}
+    return dict(leaves(settings)) | dict(leaves(stored))
+
+
+def _digest(path: str, value: Any) -> str:
+    text = json.dumps([path, value], sort_keys=True, default=str)
+    return hashlib.sha256(text.encode()).hexdigest()[:_DIGEST_CHARS]
+
+
+def _free_text_paths(settings: Fields) -> list[str]:
+    free_text = {field: settings[field] for field in _FREE_TEXT_FIELDS if settings.get(field)}
+    return [path for path, _ in leaves(free_text)]
+
+
+def _marked_paths(settings: Fields) -> list[str]:
+    return sorted(
+        path
+        for path, value in leaves(settings)
+        if path not in NAMING_FIELDS and [*hidden_values(value)]
+    )
+
+
+def _with_marks(settings: Fields, paths: Collection[str]) -> dict[str, Any]:
+    return _changed(settings, paths, lambda _, text: hidden(text))
+
+
+def _changed(
+    settings: Fields, paths: Collection[str], change: Callable[[str, str], str], prefix: str = ""
+) -> dict[str, Any]:
+    """Change the texts at and below these paths. `change` gets a path and a text."""
+    result = dict(settings)
+    for name, value in settings.items():
+        path = f"{prefix}{name}"
+        if path in paths:
+            result[name] = map_texts(value, partial(change, path))
+        elif isinstance(value, Mapping):
+            result[name] = _changed(value, paths, change, f"{path}.")
+    return result

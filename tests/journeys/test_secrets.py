@@ -1,0 +1,56 @@
+"""A project with passwords in `.env`: they can be changed, and are never printed."""
+
+from __future__ import annotations
+
+from tests.backend_cases import on_both_backends
+
+MARKER = "zq7marker"
+HANDLER = """
+import os
+assert "broken" not in os.environ["DB"], os.environ["DB"]
+def handle():
+    return open(os.environ.get("WEBHOOK_FILE", "/run/secrets/webhook")).read()
+"""
+PROJECT = """
+name: hooks
+secrets: {{webhook: {{environment: WEBHOOK}}}}
+functions:
+  hook:
+    source: hook
+    isolation: none
+    secrets: [webhook]
+    env: {{DB: "postgres://me:${{PASSWORD}}@db", GREETING: {greeting}}}
+    labels: {{tier: {greeting}}}
+"""
+
+
+@on_both_backends
+def test_passwords_change_with_a_deploy_and_are_never_printed(platform):
+    platform.write(HANDLER, "hook")
+    file = platform.sources / "funker.yaml"
+
+    def run(*words, code=0, **options):
+        result = platform.funker(*words, **options)
+        assert (result.code, MARKER in result.stdout + result.stderr) == (code, False), result
+        return result
+
+    def deploy(*flags, password, webhook, greeting="Hi", code=0):
+        file.write_text(PROJECT.format(greeting=greeting))
+        file.with_name(".env").write_text(f"PASSWORD={MARKER}-{password}\nWEBHOOK={webhook}\n")
+        return run("deploy", "--file", file, *flags, code=code)
+
+    deploy(password="old", webhook="leaked", greeting="Hello")
+    refused = run("secret", "create", "webhook", "--replace", stdin=b"fresh", code=2)
+    assert "nothing was replaced: the secret webhook of hook" in refused.stderr
+    assert "WEBHOOK loses a part" in deploy(password="old", webhook=f"a${MARKER}", code=2).stderr
+    assert "postgres://me:(hidden)@db" in deploy(password="broken", webhook="leaked", code=1).stderr
+    changes = ["env.DB: (hidden) → (hidden)", "env.GREETING: Hello → Hi", "labels.tier: Hello → Hi"]
+    planned = deploy("--dry-run", password="new", webhook="fresh", code=3).stdout
+    deploy(password="new", webhook="fresh")
+    for output in (planned, run("diff", "hook").stdout):
+        assert {line.strip() for line in output.splitlines()} >= {*changes}
+    assert run("call", "hook").stdout.strip() == "fresh"
+    assert "1 function unchanged" in deploy(password="new", webhook="fresh").stderr
+    run("rollback", "hook")
+    assert run("versions", "hook", "--json").json[0]["spec"]["env"]["GREETING"] == "Hello"
+    run("rm", "-y", "hook")
