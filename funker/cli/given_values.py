@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import typer
 from typer.core import TyperGroup, TyperOption
 
-from funker.backends.controller_settings import CONTROLLER_SETTINGS
+from funker.backends.controller_settings import CONTROLLER_SETTINGS, HIDDEN
 from funker.cli.exit_codes import USAGE, UsageError
 from funker.cli.output import truncate
 from funker.protocol.errors import CallError, FunkerError
@@ -82,13 +82,20 @@ def overridden_values(given: Sequence[Given]) -> Iterator[str]:
             winner = option.label if last else negation
             yield f"{option.label} and {negation} are both given. The last one counts: {winner}"
         elif not parameter.multiple:
-            quoted = truncate(repr(last), _MAX_QUOTED_CHARS)
+            quoted = HIDDEN if _may_be_secret(last) else truncate(repr(last), _MAX_QUOTED_CHARS)
             yield f"{option.label} is given more than once. The last value counts: {quoted}"
         elif (parameter.metavar or "").startswith("NAME="):
             names = [pair.partition("=")[0] for pair in dict.fromkeys(option.values)]
             # The values aren't quoted, because those of variables may be secrets.
             for name in dict.fromkeys(name for name in names if names.count(name) > 1):
                 yield f"{option.label} sets {name} more than once. The last value counts"
+
+
+def _may_be_secret(value: str) -> bool:
+    """Whether a value has a URL, which may hold a token, or was probably expanded by the shell."""
+    from funker.spec.parse.masking import exported_values_in
+
+    return "://" in value or bool(exported_values_in(value, os.environ))
 
 
 def with_flag(error: FunkerError, given: Sequence[Given]) -> FunkerError:

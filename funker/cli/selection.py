@@ -84,14 +84,16 @@ def select_functions(
     From here on, messages mask the functions' values that came from variables.
     """
     from funker.project import origins
+    from funker.spec.parse.masking import hidden
 
     request = request._replace(flags=origins.marked_flags(request.flags, os.environ))
     selection = _select(request, kept, warn, is_strict=is_strict, project_flag=project_flag)
-    output.hide(
-        value
-        for function in selection.functions
-        for value in origins.values_to_hide(function.settings, function.name, os.environ)
-    )
+    values: list[str] = []
+    for function in selection.functions:
+        secrets = [hidden(content.secret_variable) for content in function.contents.values()]
+        settings = {**function.settings, "contents": secrets}
+        values += origins.values_to_hide(settings, function.name, os.environ)
+    output.hide(values)
     return selection
 
 

@@ -54,6 +54,12 @@ class Content(NamedTuple):
         name = self.origin.get("file")
         return self._file() if isinstance(name, str) and _is_name(name) else None
 
+    @property
+    def secret_variable(self) -> str:
+        """The value of the variable from which a secret comes. Empty for any other content."""
+        name = self.origin.get("environment")
+        return self.environ.get(name, "") if self.kind == "secret" and isinstance(name, str) else ""
+
     def read(self) -> bytes:
         """Return the content. Raises `FileError`."""
         limit = MAX_CONTENT_BYTES[self.kind]

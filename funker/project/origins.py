@@ -27,6 +27,7 @@ from funker.spec.parse.masking import (
     MIN_DISTINCT_CHARS,
     NAMING_FIELDS,
     Hidden,
+    exported_values_in,
     hidden,
     hidden_values,
     map_texts,
@@ -49,10 +50,9 @@ def marked_flags(flags: Fields, environ: Mapping[str, str]) -> dict[str, Any]:
 
     They contain the value of an exported variable, or look like credentials.
     """
-    exported = [value for value in environ.values() if len(value) >= MIN_DISTINCT_CHARS]
 
     def mark(path: str, text: str) -> str:
-        values = [*hidden_values(text), *(value for value in exported if value in text)]
+        values = [*hidden_values(text), *exported_values_in(text, environ)]
         if _is_credential(f"{path}={text}"):
             values.append(text)
         return hidden(text, values)

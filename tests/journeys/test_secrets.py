@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.backend_cases import on_both_backends
+from tests.waiting import until
 
 MARKER = "zq7marker"
 HANDLER = """
@@ -22,6 +23,19 @@ functions:
     env: {{DB: "postgres://me:${{PASSWORD}}@db", GREETING: {greeting}}}
     labels: {{tier: {greeting}}}
 """
+
+
+def test_a_replacement_that_was_killed_before_its_restarts_is_completed(platform):
+    code = "import os\nKEY = open(os.environ['KEY_FILE']).read()\ndef handle(): return KEY"
+    funker = platform.funker
+    funker.ok("secret", "create", "key", stdin=b"leaked")
+    funker.ok("deploy", platform.write(code, "pay"), "--secret", "key", "--isolation", "none")
+    for name in ("key", ".key.staged-0"):
+        platform.state.write(platform.state.contents("secret") / name, b"fresh")
+    replaced = funker.ok("secret", "create", "key", "--replace", "--force", stdin=b"fresh")
+    assert "replaced the secret key. It is used by pay" in replaced.stderr
+    until(lambda: funker.ok("call", "pay").stdout.strip() == "fresh", "the new value")
+    funker.ok("rm", "-y", "pay")
 
 
 @on_both_backends

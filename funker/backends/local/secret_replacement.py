@@ -35,7 +35,9 @@ def set_secret(
         outcome="created" if old_value is None else "replaced",
         users=tuple(sorted(holder.spec.name for holder in holders)),
     )
-    if old_value is None or old_value == value or not holders:
+    # A killed command may have stored this value without restarting the replicas.
+    is_current = old_value == value and not _staged_files(state, name)
+    if old_value is None or is_current or not holders:
         put(value, of_deployers=deployer_owned)
         return change
     if not is_running({"FUNKER_STATE_DIR": str(state.root)}):
@@ -60,17 +62,21 @@ def set_secret(
 @contextlib.contextmanager
 def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
     """Yield a temporary file with the new value, which only preflights read."""
-    directory = state.contents("secret")
     with state.translate_errors():
-        for leftover in directory.glob(f".{name}.staged-*"):  # from a killed command
+        for leftover in _staged_files(state, name):  # from a killed command
             leftover.unlink(missing_ok=True)
-    staged = directory / f".{name}.staged-{secrets.token_hex(4)}"
+    staged = state.contents("secret") / f".{name}.staged-{secrets.token_hex(4)}"
     state.write(staged, value)
     try:
         yield staged
     finally:
         with state.translate_errors():
             staged.unlink(missing_ok=True)
+
+
+def _staged_files(state: StateDirectory, name: str) -> list[Path]:
+    with state.translate_errors():
+        return [*state.contents("secret").glob(f".{name}.staged-*")]
 
 
 def _preflight_variables(

@@ -44,6 +44,13 @@ def interpolate_hidden(template: str, variables: Mapping[str, str]) -> str:
     return hidden(interpolate_variables(template, variables), values)
 
 
+def exported_values_in(text: str, environ: Mapping[str, str]) -> list[str]:
+    """Return the values of variables that the shell has probably expanded into an argument."""
+    return [
+        value for value in environ.values() if len(value) >= MIN_DISTINCT_CHARS and value in text
+    ]
+
+
 def hidden_values(setting: Any) -> Iterator[str]:
     """Yield the values of the marked texts in a setting, which may be a list or a mapping."""
     if isinstance(setting, Hidden):

@@ -39,6 +39,7 @@ ROUTES = {
     "expanded --env": ("", ["--env", "A=db:{exported}"]),
     "expanded --label": ("", ["--label", "a={exported}"]),
     "expanded --release-command": ("", ["--release-command", "migrate {exported}"]),
+    "repeated flag": ("", ["--release-command", "a", "--release-command", "b {exported}"]),
     "--env with a token": ("", ["--env", "API_TOKEN={unexported}"]),
     "--env with a login": ("", ["--env", "DB=postgres://me:{unexported}@db"]),
 }
@@ -236,6 +237,21 @@ def test_what_a_build_or_a_backend_reports_is_masked(
         assert MARKER not in printed
     assert MARKER not in run_cli("versions", "app", "--json")[1]
     assert value in run_cli(*words, "--show-secrets")[2]
+
+
+def test_a_project_s_secret_from_a_variable_is_masked_in_errors(
+    run_cli, fake_backend, app, monkeypatch
+):
+    def fail(*_, **__):
+        raise DeployFailed(f"invalid token: {MARKER}1")
+
+    app()
+    monkeypatch.setattr(fake_backend, "deploy", fail)
+    Path("funker.yaml").write_text(
+        "secrets: {token: {environment: SHELL_VALUE}}\n"
+        "functions: {app: {source: app, secrets: [token]}}"
+    )
+    assert "invalid token: (hidden)" in run_cli("deploy")[2]
 
 
 @pytest.mark.parametrize(("sends_paths", "literal"), [(True, "written"), (False, "(hidden)")])
