@@ -30,8 +30,9 @@ OFF = "off"
 #: Stands for a value that is never shown.
 HIDDEN = "(hidden)"
 
-#: Matches a URL with a login or a query, which may hold a password. A bucket's region is public.
-_URL_WITH_CREDENTIALS = re.compile(r"://.*(@|\?(?!region=[\w-]+$))", re.DOTALL)
+#: Matches an address with a login or a query, which may hold a password. A bucket's region is
+#: public, and so is an image's digest.
+_CREDENTIALS = re.compile(r":.*@(?!sha256:)|://.*\?(?!region=[\w-]+$)", re.DOTALL)
 
 
 class SecretFile(NamedTuple):
@@ -86,10 +87,13 @@ class ControllerSetting(NamedTuple):
     def flag(self) -> str:
         return f"--{self.option.replace('_', '-')}"
 
+    def shown(self, value: str) -> str:
+        """Return a value of this setting, or a mask if it may hold credentials."""
+        return HIDDEN if self.secret or self.is_hidden or _CREDENTIALS.search(value) else value
+
     def as_typed(self, value: str) -> str:
         """Format the setting as it is typed on a command line, but without credentials."""
-        if self.secret or self.is_hidden or _URL_WITH_CREDENTIALS.search(value):
-            value = HIDDEN
+        value = self.shown(value)
         if self.read_by in ("up", "both") or not self.option:
             return f"{self.variable}={value}"
         if self.unit == "list":

@@ -196,8 +196,9 @@ def _check(variables: Mapping[str, str]) -> None:
     for variable, (pattern, example) in _VALUE_PATTERNS.items():
         value = variables.get(variable) or os.environ.get(variable)
         if value and not re.fullmatch(pattern, value):
-            flag = CONTROLLER_SETTINGS[variable].flag
-            raise UsageError(f"{flag}: {value} isn't valid", hint=f"Write it like {example}.")
+            setting = CONTROLLER_SETTINGS[variable]
+            problem = f"{setting.flag}: {setting.shown(value)} isn't valid"
+            raise UsageError(problem, hint=f"Write it like {example}.")
 
 
 def _load_certificate(variables: dict[str, str]) -> bool:

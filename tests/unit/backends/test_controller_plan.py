@@ -172,6 +172,7 @@ def test_a_dry_run_names_a_secret_but_neither_shows_nor_stores_it(
         "FUNKER_STORE=postgresql://db/jobs?password=hunter",
         "FUNKER_ACME=https://ca.example.com/directory?token=hunter",
         "OTEL_EXPORTER_OTLP_ENDPOINT=https://id:hunter@otel.example.com",
+        "OTEL_EXPORTER_OTLP_ENDPOINT=id:hunter@otel.example.com",
     ],
 )
 def test_no_password_in_a_variable_is_shown(controller, variable):
@@ -186,6 +187,12 @@ def test_no_password_in_a_variable_is_shown(controller, variable):
 )
 def test_a_dry_run_fails_like_up(controller, command):
     assert controller.run(f"{command} --dry-run")["error"] == controller.run(command)["error"]
+
+
+@pytest.mark.parametrize("backend", ["local"])
+def test_the_password_in_an_invalid_url_is_not_shown(controller):
+    refused = controller.run(f"FUNKER_ACME=ftp://id:{PASSWORD}@ca.example.com up --dry-run")
+    assert refused["error"] == "error: --acme: (hidden) isn't valid"
 
 
 @pytest.mark.parametrize("backend", ["local"])
