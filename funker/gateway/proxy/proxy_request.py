@@ -391,7 +391,8 @@ class ProxyRequest(RequestHandler):
         lease = self._lease
         is_deadline = self._deadline == self._client_deadline
         code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
-        lease.cancel()
+        if not is_deadline:  # a client's deadline says nothing about the server's health
+            lease.cancel()
         if self._serializer.is_started:
             self._abort(code, f"the server's response stalled for {lease.read_timeout_s:g} s")
         else:

@@ -217,9 +217,11 @@ class Release(Record):
 
 
 class Kill(Record):
-    """Kill the worker and all descendants."""
+    """Kill the worker and all descendants. A shared process is only told to stop the call."""
 
     slot: int = 0
+    #: Until when a call that can't be interrupted may go on before its shared process is replaced.
+    grace_until: float = 0.0
 
 
 class Reconnect(Record):

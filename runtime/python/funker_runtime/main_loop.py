@@ -236,8 +236,8 @@ class MainLoop:
                 self._body_streams.feed(slot, data, last=last)
             case CloseStreams(slot):
                 self._close_streams(slot)
-            case Kill(slot):
-                self._workers.kill(slot)
+            case Kill(slot, grace_until):
+                self._workers.kill(slot, grace_until)
                 self._close_streams(slot)  # the worker may be blocked on one of them
             case Reconnect() if self._router is not None:
                 self._router.redial()

@@ -701,7 +701,7 @@ class Replica:
             return
         self._fail_call(run, error, now)
         if run.slot is not None:
-            self._actions.append(Kill(run.slot.number))
+            self._actions.append(Kill(run.slot.number, run.grace_until(error)))
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
         run = slot.run

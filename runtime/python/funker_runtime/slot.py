@@ -68,6 +68,7 @@ class Run:
         "outcome",
         "pending_error",
         "pending_error_deadline",
+        "progress_at",
         "reject_at",
         "remind_at",
         "slot",
@@ -93,6 +94,8 @@ class Run:
         self.deadline_at = NEVER if call.deadline_ms is None else now + call.deadline_ms / 1000
         self.timeout_at = self.deadline_at
         self.started_at: float | None = None
+        #: When the call started, or last transferred a chunk. Its timeout counts from then.
+        self.progress_at = now
         #: When to reject the call with BUSY if it still has no worker.
         self.reject_at = now + REFILL_TIMEOUT_S
         self.next_heartbeat_at = now + HEARTBEAT_INTERVAL_S
@@ -123,6 +126,7 @@ class Run:
 
     def start(self, now: float) -> None:
         self.started_at = now
+        self.progress_at = now
         self.reject_at = NEVER
         self.timeout_at = min(now + self.timeout, self.deadline_at)
 
@@ -135,6 +139,7 @@ class Run:
         """
         self.accept_at = NEVER
         self.is_streamed = True
+        self.progress_at = now
         if self.call.visit:  # a lease: the gateway times out each request instead
             self.timeout_at = NEVER
             if self.body is not None:
@@ -177,6 +182,17 @@ class Run:
             return Error(code="deadline_exceeded", message=message)
         message = f"ran longer than its timeout of {self.timeout:g} s"
         return Error(code="function_timeout", message=message)
+
+    def grace_until(self, error: Error) -> float:
+        """Return until when the call may go on if `error` stops it, but can't interrupt it.
+
+        That is its timeout if the caller has only stopped waiting. A job has no caller who could
+        leave, and a gateway cancels a web server's lease because a request has timed out.
+        """
+        is_job = self.call.keep_ms > 0
+        if error.code not in ("cancelled", "deadline_exceeded") or is_job or self.call.visit:
+            return 0.0
+        return self.progress_at + self.timeout
 
     def reconnect_deadline(self) -> float:
         """Return the deadline for a disconnected caller to reconnect."""

@@ -15,6 +15,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
@@ -26,6 +27,7 @@ from funker.client.transport.threaded import Routed
 from funker.protocol.http_tokens import credential
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key
+from funker_runtime.isolation.recycling import STUCK_TIMEOUT_S
 from tests import releases
 from tests.integration.client.conftest import RouterProcess
 from tests.integration.gateway.conftest import send_catalogue
@@ -48,6 +50,8 @@ def work(do="return", tag="", seconds=0):
     time.sleep(float(seconds))
     while do == "wait" and not os.path.exists(f"{SHARED}/go"):
         time.sleep(0.01)
+    if do == "compute":  # can't be interrupted, like a model's C library
+        os.system(f"until [ -e {SHARED}/go ]; do sleep 0.05; done")
     if do == "print":
         print(f"printed by {tag}")
     if do == "run":
@@ -293,13 +297,16 @@ def test_a_slow_call_is_transferred_to_the_router_and_others_go_to_another_repli
     assert (work.runs()[tag], work.runs()["blocked"]) == (1, 1)
 
 
-def test_a_leased_call_is_cancelled_when_its_client_disconnects(work, start_work_replica):
-    start_work_replica()
+@pytest.mark.parametrize("do", ["wait", "compute"])
+def test_a_leased_call_is_cancelled_when_its_client_disconnects(
+    work, start_work_replica, tmp_path, do
+):
+    replica = start_work_replica()
     connections = []
 
     def send(tag):
         connections.append(socket.create_connection(("127.0.0.1", work.gateway.port)))
-        connections[-1].sendall(f"GET /function/work?do=wait&tag={tag} HTTP/1.1\r\n".encode())
+        connections[-1].sendall(f"GET /function/work?do={do}&tag={tag} HTTP/1.1\r\n".encode())
         connections[-1].sendall(
             f"Host: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n".encode()
         )
@@ -312,7 +319,11 @@ def test_a_leased_call_is_cancelled_when_its_client_disconnects(work, start_work
         return [record["outcome"] for record in work.router_client.query("calls", function="work")]
 
     until(lambda: "cancelled" in outcomes(), "the cancelled call's record")
+    if do == "compute":
+        time.sleep(STUCK_TIMEOUT_S + 1.5)
+        (tmp_path / "shared/go").touch()
     assert work.request().status == 200
+    assert "recycling" not in replica.stderr()
 
 
 def test_an_idempotent_call_in_a_killed_replica_runs_again(

@@ -349,7 +349,7 @@ def test_a_loop_that_hangs_after_a_stop_is_killed_with_all_its_calls(
     """
     replica = start_unisolated(code)
     first, second = connect_peer(replica), connect_peer(replica)
-    hanging = first.call(b'{"hang": true}')
+    hanging = first.call(b'{"hang": true}', keep_ms=60_000)  # a job
     reports.wait()
     second.call()
     second.receive(Accept)

@@ -232,6 +232,29 @@ def test_a_call_that_is_cancelled_at_once_stops(start_unisolated, connect_peer):
     assert "told to stop" not in replica.stderr()
 
 
+@pytest.mark.parametrize("how", ["cancels", "disconnects"])
+def test_a_direct_caller_that_leaves_causes_no_second_load(
+    start_unisolated, connect_peer, reports, how
+):
+    replica = start_unisolated("""
+    import os
+    from reporting import report
+    def handle(seconds=0):
+        report(os.getpid())
+        os.system(f"sleep {seconds}")  # can't be interrupted
+        return os.getpid()
+    """)
+    caller = connect_peer(replica)
+    id = sender(caller)(seconds=5)
+    pid = int(reports.wait())
+    if how == "cancels":
+        caller.send(Cancel(id=id))
+        assert caller.receive(Error).code == "cancelled"
+    else:
+        caller.close()
+    assert replica() == pid
+
+
 def test_a_module_may_wrap_stdout(start_unisolated):
     replica = start_unisolated("""
     import io, sys

@@ -327,7 +327,7 @@ def test_a_gateway_gets_the_handover_before_the_bye() -> None:
 def test_a_deadline_before_the_handover_stops_the_call() -> None:
     harness = LeasedReplica()
     harness.send(deadline_ms=10)
-    assert Kill(0) in harness.advance(0.011)
+    assert Kill(0, grace_until=1060) in harness.advance(0.011)
     actions = harness.handle_event(Died("was killed", ""))
     assert responses(actions) == [*handover(harness), (ROUTER, Error, FIRST)]
     assert [error.code for error in messages(actions, Error)] == ["deadline_exceeded"]

@@ -105,6 +105,11 @@ def a_call(id: str = ID, **fields: Any) -> Call:
     return Call(**{"id": id, "function": FUNCTION, "session": SESSION, "body": b"{}"} | fields)
 
 
+def kills(actions: list[Action]) -> list[int]:
+    """Return the slots whose workers are killed."""
+    return [action.slot for action in actions if isinstance(action, Kill)]
+
+
 def accept(peer: bytes = ANN, id: str = ID) -> Send:
     return Send(peer, Accept(id=id, replica=REPLICA))
 
@@ -458,8 +463,8 @@ def test_the_earlier_of_time_out_and_deadline_kills_the_handler(
     fields: dict[str, int], after: float, code: str, message: str
 ) -> None:
     harness = ReplicaHarness(State.RUNNING, call=a_call(**fields))
-    assert Kill() not in harness.advance(after - 0.001)
-    assert Kill() in harness.advance(0.001)
+    assert not kills(harness.advance(after - 0.001))
+    assert kills(harness.advance(0.001)) == [0]
     assert harness.handle_event(Returned("application/json", b"3")) == []  # too late
     assert harness.handle_event(Died("was killed by SIGKILL", "tail")) == [
         error(code, message, output_tail="tail")
@@ -480,12 +485,33 @@ def test_a_call_fails_on_time_even_if_its_worker_can_t_die() -> None:
 
 def test_cancel_kills_the_handler_and_the_error_is_sent_when_it_is_dead() -> None:
     harness = ReplicaHarness(State.RUNNING)
-    assert harness.receive(Cancel(id=ID)) == [Kill()]
+    assert harness.receive(Cancel(id=ID)) == [Kill(0, harness.now + TIMEOUT_S)]
     assert harness.receive(Cancel(id=ID)) == []
     assert harness.handle_event(Died("was killed by SIGKILL", "tail")) == [
         error("cancelled", "the caller cancelled it", output_tail="tail")
     ]
     assert harness.state is State.HOLDING
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_cancelled", "grace_until"),
+    [
+        pytest.param({}, True, 1000 + TIMEOUT_S, id="the caller leaves"),
+        pytest.param({"timeout_ms": 9000}, True, 1009, id="with a shorter timeout"),
+        pytest.param({"deadline_ms": 5000}, False, 1000 + TIMEOUT_S, id="its deadline passes"),
+        pytest.param({"timeout_ms": 5000}, False, 0, id="the timeout passes"),
+        pytest.param({"keep_ms": 60_000}, True, 0, id="a job is cancelled"),
+        pytest.param({"keep_ms": 60_000, "deadline_ms": 5000}, False, 0, id="a job expires"),
+        pytest.param({"visit": True}, True, 0, id="a web server doesn't respond"),
+    ],
+)
+def test_only_a_call_whose_caller_has_left_may_go_on_until_its_timeout(
+    fields: dict[str, Any], is_cancelled: bool, grace_until: float
+) -> None:
+    harness = ReplicaHarness(State.RUNNING, call=a_call(**fields))
+    harness.advance(4)
+    actions = harness.receive(Cancel(id=ID)) if is_cancelled else harness.advance(1)
+    assert Kill(0, grace_until) in actions
 
 
 def test_cancel_of_another_call_changes_nothing() -> None:
@@ -506,7 +532,7 @@ def test_in_running_a_caller_that_is_gone_has_some_time_to_come_back() -> None:
     harness.handle_event(PeerDisconnected(ANN))
     assert harness.advance(RECONNECT_GRACE_S - EPSILON_S) == []  # without a peer for heartbeats
     assert harness.receive(a_call(resend=True), peer=BOB) == [accept(BOB)]
-    assert Kill() not in harness.advance(2 * RECONNECT_GRACE_S)
+    assert not kills(harness.advance(2 * RECONNECT_GRACE_S))
     assert harness.handle_event(Returned("application/json", b"3"))[0].peer == BOB  # type: ignore[union-attr]
 
 
@@ -516,7 +542,7 @@ def test_in_running_a_caller_that_stays_away_cancels_its_call() -> None:
     harness.advance(RECONNECT_GRACE_S / 2)
     harness.handle_event(PeerDisconnected(ANN))  # for the second time: only the first counts
     assert harness.advance(RECONNECT_GRACE_S / 2 - EPSILON_S) == []
-    assert harness.advance(EPSILON_S) == [Kill()]
+    assert harness.advance(EPSILON_S) == [Kill(0, 1000 + TIMEOUT_S)]
     # No caller requested the outcome in all this time, so the replica doesn't hold it.
     cancelled = error("cancelled", "its caller is gone")
     assert harness.handle_event(Died("was killed by SIGKILL", "")) == [cancelled]
@@ -527,7 +553,7 @@ def test_a_connection_that_is_gone_after_the_caller_has_come_back_doesnt_matter(
     harness = ReplicaHarness(State.RUNNING)
     harness.receive(a_call(resend=True), peer=BOB)
     harness.handle_event(PeerDisconnected(ANN))
-    assert Kill() not in harness.advance(10 * RECONNECT_GRACE_S)
+    assert not kills(harness.advance(10 * RECONNECT_GRACE_S))
 
 
 def test_of_two_callers_with_the_same_id_the_later_gets_the_outcome() -> None:

@@ -25,7 +25,6 @@ from funker_runtime.events import (
     Died,
     Exit,
     HealthChecked,
-    Kill,
     Loaded,
     LoadFailed,
     PoolDied,
@@ -48,7 +47,7 @@ from tests.unit.runtime.test_leased_calls import (
     messages,
     started,
 )
-from tests.unit.runtime.test_replica import FUNCTION, ID, OTHER_ID, REPLICA, SESSION, a_call
+from tests.unit.runtime.test_replica import FUNCTION, ID, OTHER_ID, REPLICA, SESSION, a_call, kills
 
 HTTP = {"status": 404, "headers": []}
 USAGE = {"cpu_us": 5}
@@ -148,7 +147,7 @@ def test_a_worker_that_is_ready_again_is_not_killed_for_failing_to_exit():
     replica = with_call(isolation="none")
     for event in (RETURNED, Loaded()):
         replica.handle_event(event)
-    assert Kill() not in replica.advance(1.5)
+    assert not kills(replica.advance(1.5))
 
 
 def test_a_worker_that_reports_twice_does_not_start_its_call_twice():

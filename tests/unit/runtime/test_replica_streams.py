@@ -20,7 +20,7 @@ from funker_runtime.events import (
     Send,
 )
 from tests.unit.runtime.test_leased_calls import RETURNED, ConnectedReplica, messages
-from tests.unit.runtime.test_replica import ANN, ID, REPLICA, a_call
+from tests.unit.runtime.test_replica import ANN, ID, REPLICA, a_call, kills
 
 TIMEOUT_S = 2.0
 STARTED = ResultStreamStarted("text/plain", http={"status": 201, "headers": []}, items=True)
@@ -53,7 +53,7 @@ def after(replica, *events):
 def time_out(replica):
     """Return the seconds until the replica kills the worker, and the call's error."""
     start = replica.now
-    while Kill() not in replica.advance(0.5):
+    while not kills(replica.advance(0.5)):
         assert replica.now < start + 60
     (error,) = messages(replica.handle_event(Died("was killed", "")), Error)
     return replica.now - start, error.code

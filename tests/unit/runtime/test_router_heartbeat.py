@@ -62,6 +62,7 @@ from funker_runtime.replica import (
 )
 from funker_runtime.settings import Settings
 from funker_runtime.slot import HEARTBEAT_INTERVAL_S, RELEASE_DELAY_S
+from tests.unit.runtime.test_replica import kills
 
 SESSION = "5e55" * 8
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -362,7 +363,7 @@ def test_another_call_is_not_taken_while_one_runs_or_is_held() -> None:
 def test_a_router_that_is_gone_doesnt_stop_the_call() -> None:
     harness = ReplicaHarness(State.RUNNING)
     harness.handle_event(PeerDisconnected(ROUTER))
-    assert Kill() not in harness.advance(30)
+    assert not kills(harness.advance(30))
     assert harness.replica.state is State.RUNNING
     assert harness.handle_event(Returned("application/json", b"3"))[0] == Send(
         ROUTER, Result(id=ID, replica="add.1", times={"run": 30_002}, body=b"3")
@@ -380,7 +381,7 @@ def test_the_router_gets_pings_instead_of_call_heartbeats() -> None:
 
 def test_a_cancelled_call_ends_with_its_error() -> None:
     harness = ReplicaHarness(State.RUNNING)
-    assert harness.receive(Cancel(id=ID)) == [Kill()]
+    assert harness.receive(Cancel(id=ID)) == [Kill(grace_until=1060)]
     outcome = harness.handle_event(Died("was killed by SIGKILL", "said"))
     assert outcome == [
         Send(
@@ -605,7 +606,7 @@ def test_a_terminated_replica_without_a_router_ends_its_lease_after_the_retentio
     harness = with_lease()
     harness.handle_event(Terminate())
     harness.handle_event(PeerDisconnected(ROUTER))
-    assert Kill() not in harness.advance(OUTCOME_RETENTION_S - EPSILON_S)
+    assert not kills(harness.advance(OUTCOME_RETENTION_S - EPSILON_S))
     assert Kill() in harness.advance(HEARTBEAT_INTERVAL_S)
     harness.handle_event(Died("was killed", ""))
     assert Exit(0) in harness.advance(2 * HEARTBEAT_INTERVAL_S + BYE_ACK_TIMEOUT_S)
@@ -614,7 +615,7 @@ def test_a_terminated_replica_without_a_router_ends_its_lease_after_the_retentio
 def test_a_lease_survives_a_router_outage_and_a_sigterm_with_a_router() -> None:
     harness = with_lease()
     harness.handle_event(PeerDisconnected(ROUTER))
-    assert Kill() not in harness.advance(3 * OUTCOME_RETENTION_S)
+    assert not kills(harness.advance(3 * OUTCOME_RETENTION_S))
     harness.handle_event(RouterConnected())
     harness.handle_event(Terminate())
-    assert Kill() not in harness.advance_with_pongs(3 * OUTCOME_RETENTION_S)
+    assert not kills(harness.advance_with_pongs(3 * OUTCOME_RETENTION_S))

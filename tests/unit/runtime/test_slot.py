@@ -68,6 +68,7 @@ from funker_runtime.slot import (
     REFILL_TIMEOUT_S,
     WORKER_EXIT_TIMEOUT_S,
 )
+from tests.unit.runtime.test_replica import kills
 
 SESSION = "5e55" * 8
 ANN, BOB = b"ann", b"bob"
@@ -249,7 +250,7 @@ def test_calls_are_rejected_while_the_maximum_of_outcomes_is_held() -> None:
 def test_a_failure_in_one_slot_doesn_t_affect_the_other() -> None:
     harness = ReplicaHarness()
     harness.start_calls(ONE, TWO)
-    assert harness.receive(Cancel(id=TWO)) == [Kill(1)]
+    assert harness.receive(Cancel(id=TWO)) == [Kill(1, grace_until=1060)]
     assert harness.handle_event(Died("was killed by SIGKILL", "said", 1)) == [
         error(TWO, "cancelled", "the caller cancelled it", output_tail="said")
     ]
@@ -282,7 +283,7 @@ def test_a_caller_that_is_gone_cancels_its_own_call_only() -> None:
     harness.start_calls(ONE)
     harness.start_calls(TWO, peer=BOB)
     harness.handle_event(PeerDisconnected(BOB))
-    assert harness.advance(RECONNECT_GRACE_S) == [Kill(1)]
+    assert harness.advance(RECONNECT_GRACE_S) == [Kill(1, grace_until=1060)]
 
 
 def test_a_worker_that_lingers_after_its_result_is_killed() -> None:
@@ -304,7 +305,7 @@ def test_the_next_worker_isnt_killed_for_the_one_before() -> None:
     actions = harness.handle_event(
         Returned("application/json", b"3", slot=1), *worker_replaced(), Tick()
     )
-    assert Kill(0) not in actions
+    assert 0 not in kills(actions)
 
 
 # A next worker that is late
@@ -595,7 +596,7 @@ def test_a_stream_that_its_caller_does_not_read_is_cancelled_after_the_retention
     harness.receive(a_call(ONE, stream=3, timeout_ms=1000))
     harness.handle_event(ResultStreamStarted("text/plain"), ResultChunk(b"abc"))
     assert harness.advance(OUTCOME_RETENTION_S - 1) == []
-    assert harness.advance(1) == [Kill(0)]
+    assert harness.advance(1) == [Kill(0, grace_until=1001)]
     sent = harness.handle_event(Died("was killed by SIGKILL", ""))[-1]
     assert isinstance(sent, Send)
     assert isinstance(sent.message, Error)

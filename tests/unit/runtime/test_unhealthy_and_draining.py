@@ -16,6 +16,7 @@ from funker_runtime.events import (
     Terminate,
     WriteLog,
 )
+from tests.unit.runtime.test_replica import kills
 from tests.unit.runtime.test_router_heartbeat import SESSION, ReplicaHarness, a_call
 
 PROBLEM = "/healthz returns status 500"
@@ -63,9 +64,9 @@ def test_calls_are_stopped_at_the_drain_timeout(is_lease, code):
     harness.receive(a_call(visit=is_lease))
     harness.advance_with_pongs(30)
     harness.handle_event(Terminate())
-    assert Kill(0) not in harness.advance_with_pongs(60)
+    assert 0 not in kills(harness.advance_with_pongs(60))
     harness.handle_event(Terminate())  # doesn't extend the time
-    assert Kill(0) not in harness.advance_with_pongs(59.9)
+    assert 0 not in kills(harness.advance_with_pongs(59.9))
     actions = harness.advance_with_pongs(0.2)
     assert Kill(0) in actions
     assert any("--drain-timeout" in getattr(action, "text", "") for action in actions)

@@ -36,8 +36,8 @@ class Workers(Protocol):
     def release(self, slot: int) -> None:
         """Allow a worker to exit after it has returned its result."""
 
-    def kill(self, slot: int) -> None:
-        """Forcibly stop a call, or the loading of the handler."""
+    def kill(self, slot: int, grace_until: float, /) -> None:
+        """Forcibly stop a call, or the loading of the handler. See `Kill`."""
 
     def close(self) -> None:
         """Stop all processes, because the main process is about to exit."""

@@ -82,7 +82,7 @@ class ContainerIsolation:
     def release(self, _: int) -> None:
         self._send({"end": True})
 
-    def kill(self, _: int = 0) -> None:
+    def kill(self, _slot: int = 0, _grace_until: float = 0.0) -> None:
         # The group id can't be reused until the worker is reaped. The group doesn't exist until the
         # worker has called setsid().
         if self._exit_reason is None:

@@ -13,7 +13,7 @@ call caused a crash, and may pause dispatch to find out.
 A stopped call is abandoned after `STOP_TIMEOUT_S`: the caller gets its error even if the handler is
 still running. A process that doesn't acknowledge the stop counts as hung, and so does a server that
 responds to no other request. A hung process gets no calls until it responds again, and is killed
-once its successor is ready.
+once its successor is ready. A call whose caller has left causes no successor before its timeout.
 """
 
 from __future__ import annotations
@@ -220,7 +220,7 @@ class NoIsolation:
     def release(self, _: int) -> None:
         """Do nothing: the process stays alive for the next call."""
 
-    def kill(self, slot: int = 0) -> None:
+    def kill(self, slot: int, grace_until: float) -> None:
         """Stop a call, or kill the process if the handler hasn't loaded yet."""
         now = time.monotonic()
         for process in self._processes.values():
@@ -228,7 +228,7 @@ class NoIsolation:
             if not self._slot_count:
                 process.signal(signal.SIGKILL)
             elif running is not None and not running.is_abandoned:
-                running.stopped_at = now
+                running.stop_by = max(now, grace_until)
                 running.stop_deadline = now + STOP_TIMEOUT_S
                 self._due = min(self._due, running.stop_deadline)
                 process.send({"slot": slot, "stop": running.id})
@@ -348,7 +348,7 @@ class NoIsolation:
         if running is None or running.id != id or (call := running.batched) is None:
             return
         running.batched = None
-        if running.stopped_at < NEVER:
+        if running.stop_by < NEVER:
             self._on_message(process, {"slot": 0, "stopped": True}, None, events)
         else:
             process.send({"slot": 0, "call": worker_link.call_header(call)}, call.body or b"")
@@ -380,7 +380,7 @@ class NoIsolation:
         if self._slot_count == 1:
             process.output.clear()
         if not running.is_abandoned:
-            if tail or not running.has_result or running.stopped_at < NEVER:
+            if tail or not running.has_result or running.stop_by < NEVER:
                 events.append(Died("was stopped", tail, slot))
             self._fill(slot, events)
         else:
@@ -614,14 +614,14 @@ class NoIsolation:
         reason = self._recycling.reason(
             calls=current.call_count,
             memory=linux.total_rss(current.pid) if checks_memory else 0,
-            stopped_at=current.stopped_at,
+            stop_by=current.stop_by,
             now=now,
             is_server=current.is_exclusive,
         )
         if not reason:
             if (
                 checks_memory
-                or current.stopped_at < NEVER
+                or current.stop_by < NEVER
                 or current.call_count >= self._recycling.max_calls > 0
             ):
                 self._due = min(self._due, now + RECYCLE_CHECK_INTERVAL_S)

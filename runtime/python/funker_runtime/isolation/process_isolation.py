@@ -165,7 +165,7 @@ class ProcessIsolation:
     def release(self, slot: int) -> None:
         """Do nothing: these workers exit on their own."""
 
-    def kill(self, slot: int = 0) -> None:
+    def kill(self, slot: int = 0, _grace_until: float = 0.0) -> None:
         """Kill a worker (its supervisor kills the rest of the call), or a loading zygote."""
         slot_worker = self._slot_workers[slot]
         if slot_worker.pidfd >= 0:

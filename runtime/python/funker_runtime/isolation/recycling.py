@@ -4,6 +4,8 @@ There are two reasons:
 
 - A stopped call keeps running. Only ending the process frees the blocked thread or event loop. In
   an HTTP server, the call counts as running until the server responds to another request.
+  A call whose caller has left may run until its timeout, because a successor would load the
+  handler again, and need its memory a second time.
 - The process has reached `--max-calls` or `--max-memory`, for example because a library leaks.
 
 The successor starts alongside the old process and takes over once it has loaded the handler. No
@@ -49,15 +51,15 @@ class RecyclingPolicy:
         self._not_before = now + RECYCLE_COOLDOWN_S
 
     def reason(
-        self, *, calls: int, memory: int, stopped_at: float, now: float, is_server: bool = False
+        self, *, calls: int, memory: int, stop_by: float, now: float, is_server: bool = False
     ) -> str:
         """Return the reason to recycle the process now, for the log, or "" if there is none.
 
-        `stopped_at` is when the oldest stopped call that still runs was stopped, or infinity.
+        `stop_by` is the earliest time by which a running call should have ended, or infinity.
         """
         if now < self._not_before:
             return ""
-        if now >= stopped_at + (SERVER_STUCK_TIMEOUT_S if is_server else STUCK_TIMEOUT_S):
+        if now >= stop_by + (SERVER_STUCK_TIMEOUT_S if is_server else STUCK_TIMEOUT_S):
             return "a stopped call still runs"
         if 0 < self.max_calls <= calls:
             return f"it has handled {calls} calls"

@@ -30,8 +30,8 @@ class RunningCall:
         "output",
         "output_offset",
         "started_at",
+        "stop_by",
         "stop_deadline",
-        "stopped_at",
         "tail",
     )  # fmt: skip
 
@@ -43,8 +43,8 @@ class RunningCall:
         self.tail = b""
         #: With several slots: how much output without a call the process had before this call.
         self.output_offset = 0
-        #: When the main process stopped the call.
-        self.stopped_at = NEVER
+        #: Once the call has been stopped: the time from which it counts as stuck if it still runs.
+        self.stop_by = NEVER
         #: When to abandon the call if it still hasn't stopped.
         self.stop_deadline = NEVER
         self.is_stop_acknowledged = False
@@ -129,10 +129,9 @@ class SharedProcess:
         return all(running.is_abandoned for running in self.calls.values())
 
     @property
-    def stopped_at(self) -> float:
-        """When the oldest abandoned call that still runs was stopped, or infinity."""
-        stopped = (run.stopped_at for run in self.calls.values() if run.is_abandoned)
-        return min(stopped, default=NEVER)
+    def stop_by(self) -> float:
+        """The earliest `stop_by` of the abandoned calls that still run, or infinity."""
+        return min((run.stop_by for run in self.calls.values() if run.is_abandoned), default=NEVER)
 
     def due(self) -> float:
         stops = (running.stop_deadline for running in self.calls.values())

@@ -12,7 +12,7 @@ NEVER = float("inf")
 
 
 def recycle_reason(policy: RecyclingPolicy, **usage: Any) -> str:
-    defaults = {"calls": 0, "memory": 0, "stopped_at": NEVER, "now": 100.0}
+    defaults = {"calls": 0, "memory": 0, "stop_by": NEVER, "now": 100.0}
     return policy.reason(**defaults | usage)
 
 
@@ -33,8 +33,8 @@ def test_without_limits_a_process_is_never_replaced() -> None:
         (make_policy(max_calls=10), {"calls": 10}, "it has handled 10 calls"),
         (make_policy(max_memory=1 << 20), {"memory": (1 << 20) - 1}, ""),
         (make_policy(max_memory=1 << 20), {"memory": 5 << 20}, "it uses 5 MiB"),
-        (make_policy(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S / 2}, ""),
-        (make_policy(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S}, "a stopped call still runs"),
+        (make_policy(), {"stop_by": 100.0 - STUCK_TIMEOUT_S / 2}, ""),
+        (make_policy(), {"stop_by": 100.0 - STUCK_TIMEOUT_S}, "a stopped call still runs"),
     ],
 )
 def test_a_process_is_recycled_for_its_call_count_its_memory_or_a_stuck_call(
