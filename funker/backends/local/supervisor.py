@@ -309,7 +309,9 @@ class Supervisor:
 
     def _environment(self, pool: Pool, record: Record, image: snapshot.Snapshot) -> dict[str, str]:
         is_candidate = pool.last_good not in ("", record.revision)
-        runtime_variables = runtime_files.environment(self._runtime, image.interpreter, os.environ)
+        runtime_variables = runtime_files.environment(
+            self._runtime.directory, image.interpreter, os.environ
+        )
         function_variables = environment(record.spec)
         # Sandboxed calls can't write to their function's files anyway.
         is_writable = not record.spec.read_only and record.spec.isolation != "process"

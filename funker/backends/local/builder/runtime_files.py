@@ -20,6 +20,7 @@ from pathlib import Path
 
 import zmq
 
+from funker.backends.errors import NoController
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.images.runtime import runtime_files, runtime_paths, runtime_version
@@ -61,9 +62,17 @@ def install(state: StateDirectory) -> Runtime:
     return runtime
 
 
-def installed(state: StateDirectory) -> Runtime:
-    """Return the runtime that an agent of this installation uses, without creating it."""
-    return _runtime_of(state, runtime_files())
+def _controller_runtime(state: StateDirectory) -> Path:
+    """Return the runtime's directory of the controller, which may run from another installation.
+
+    `install` leaves only that directory. Raises `NoController` if there is none.
+    """
+    for directory in state.runtime.glob("[!.]*"):
+        return directory
+    raise NoController(
+        f"no local controller is up for {state.root}",
+        hint="`funker up --backend local` starts one.",
+    )
 
 
 def _runtime_of(state: StateDirectory, files: Mapping[str, bytes]) -> Runtime:
@@ -87,7 +96,7 @@ def _copy_module(source: Path, content: bytes, target: Path) -> None:
         shutil.copyfile(cache_from_source(str(source)), cache_from_source(str(target)))
 
 
-def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
+def environment(runtime: Path, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
     inherited = {name: environ[name] for name in _INHERITED_VARIABLES if name in environ}
     # As in an image, programs in the function's virtual environment come first.
     path = os.pathsep.join([str(Path(interpreter).parent), inherited.get("PATH", os.defpath)])
@@ -95,8 +104,8 @@ def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) 
         **inherited,
         "PATH": path,
         # Only for the replica. The function's subprocesses find the runtime through `funker.pth`.
-        "PYTHONPATH": str(runtime.directory),
-        "FUNKER_RUNTIME": str(runtime.directory),
+        "PYTHONPATH": str(runtime),
+        "FUNKER_RUNTIME": str(runtime),
         "PYTHONUNBUFFERED": "1",
         "PYTHONNOUSERSITE": "1",
     }
@@ -104,7 +113,7 @@ def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) 
 
 def subprocess_environment(state: StateDirectory, interpreter: str) -> dict[str, str]:
     """Return the variables of a process that uses a function's packages, but isn't a replica."""
-    variables = environment(installed(state), interpreter, os.environ)
+    variables = environment(_controller_runtime(state), interpreter, os.environ)
     del variables["PYTHONPATH"]
     return variables
 
