@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import DeployedFunction
     from funker.deploy.deployer import StartedCanary
+    from funker.spec import FunctionSpec
 
 _POLL_INTERVAL_S = 1.0
 #: Seconds for which the controller may be unreachable before the command fails. Failover after a
@@ -35,6 +36,7 @@ def watch_canaries(backend: Backend, canaries: Mapping[str, StartedCanary], weig
     from funker.backends.propagation import router_status
     from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS
 
+    specs = backend.deployed()  # while the canaries still exist
     last_lines = dict.fromkeys(canaries, "")
     code = exit_codes.OK
     last_seen = time.monotonic()
@@ -60,7 +62,9 @@ def watch_canaries(backend: Backend, canaries: Mapping[str, StartedCanary], weig
                     if ending := endings[name]:
                         del last_lines[name]
                         output.note(f"{name}: {ending.text}")
-                        code = code if ending.is_promoted else exit_codes.FUNCTION_FAILED
+                        if not ending.is_promoted:
+                            code = exit_codes.FUNCTION_FAILED
+                            warn_of_stranded_jobs(backend, name, specs)
                         continue
                     new = _format_metrics(statuses, canary_of(name))
                     old = _format_metrics(statuses, name)
@@ -99,6 +103,15 @@ def warn_if_reopened(names: Sequence[str], functions: Sequence[DeployedFunction]
         canary = specs.get(canary_of(name)) if canary_of(name) in names else None
         if opened := own.beyond(limited_by_canary(own, canary)):
             output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
+
+
+def warn_of_stranded_jobs(backend: Backend, name: str, specs: Mapping[str, FunctionSpec]) -> None:
+    """Warn about the jobs that can't go on without the function's canary, which is in `specs`."""
+    from funker.deploy.replay_check import check_replays
+
+    if spec := specs.get(name):
+        for warning in check_replays(backend, spec, specs.get(canary_of(name))):
+            output.warn(warning)
 
 
 class _Ending(NamedTuple):

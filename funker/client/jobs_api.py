@@ -105,6 +105,8 @@ class Journal(TypedDict):
     steps: list[JournalEntry]
     #: When the journal is loaded: the answers of `funker.patched`. Missing up to release 0.2.0-4.
     patches: NotRequired[dict[str, bool]]
+    #: The patches that the handler must ask for, each with the error if it doesn't.
+    required_patches: NotRequired[dict[str, str]]
     #: The `after` of the next page, if there is one.
     next: NotRequired[str]
 
@@ -213,9 +215,11 @@ def signal(id: str, name: str, content_type: str, body: bytes) -> BuiltinRequest
     return BuiltinRequest(JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type)
 
 
-def load_journal(id: str, *, run: str, after: str | None = None) -> BuiltinRequest[Journal]:
+def load_journal(
+    id: str, *, run: str, after: str | None = None, image: str | None = None
+) -> BuiltinRequest[Journal]:
     """`run` identifies this run of the handler. With `after`, the response is one page."""
-    return RepeatableRequest(JOBS, "journal", id=id, run=run, load=True, after=after)
+    return RepeatableRequest(JOBS, "journal", id=id, run=run, load=True, after=after, image=image)
 
 
 def update_journal(
@@ -225,6 +229,7 @@ def update_journal(
     seen: Sequence[tuple[str, int, bool]],
     begin: Sequence[Mapping[str, Any]],
     patches: Mapping[str, bool] | None = None,
+    image: str | None = None,
     has_pages: bool = False,
 ) -> BuiltinRequest[Journal]:
     """Record the outcomes that the handler has seen, begin steps, and fetch new outcomes."""
@@ -236,6 +241,7 @@ def update_journal(
         seen=seen,
         begin=begin,
         patches=patches or None,
+        image=image if patches else None,
         has_pages=has_pages or None,
     )
 

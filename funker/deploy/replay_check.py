@@ -136,7 +136,8 @@ def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> l
         jobs += f" for {' or '.join(names)}" if names else ""
         jobs += f" ({'such as ' if count > 1 else ''}{places[0]['id']})"
         if verdict.result == "diverged":
-            messages.append(f"this version breaks {jobs}: {verdict.reason}. {_PATCH_ADVICE}")
+            advice = "" if "`patched`" in verdict.reason else f". {_PATCH_ADVICE}"
+            messages.append(f"this version breaks {jobs}: {verdict.reason}{advice}")
         else:
             messages.append(f"this version is unverified for {jobs}: {verdict.reason}")
     return messages

@@ -258,6 +258,8 @@ class Call(Message, kind="CALL"):
     lease: str = ""
     #: Session affinity: the `affinity_id` of the replica to use if it has a free slot.
     affinity: str = ""
+    #: The call of a job that has run in its function's canary, and so waits for the canary.
+    in_canary: bool = False
     #: A request that neither starts a replica nor keeps one from scaling to zero, as a monitor's.
     probe: bool = False
     #: The deadline applies to the entire stream, not only to the first chunk.

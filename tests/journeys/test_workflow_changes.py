@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections import Counter
@@ -10,6 +11,7 @@ import pytest
 
 from tests.backend_cases import on_both_backends
 from tests.journeys.test_steps import call_jobs_api, result, until_job
+from tests.waiting import until
 
 #: The handlers take the items of PLAN in turn. Each step is appended to the file LEDGER, if set.
 PYTHON = """
@@ -328,3 +330,57 @@ def test_each_kind_of_deploy_and_a_rollback_run_the_replay_check(local_platform)
     assert "2 of 2 places" in renamed.stderr
     assert new_order in renamed.stderr
     assert "this version breaks 1 job" in funker.ok("rollback", name).stderr
+
+
+@contextlib.contextmanager
+def canary(platform, name, plan):
+    """Start a canary with almost all calls, and yield the command that watches it."""
+    source = write(platform, name, plan)
+    options = ("--keep", "--canary", "99.99%", "--replay-check", "error")
+    with platform.funker.started("deploy", source, *options) as watch:
+        try:
+            assert any(b"new version 0 calls" in line for line in watch.stderr)
+            yield watch
+        finally:
+            watch.kill()
+
+
+def test_a_job_that_has_run_in_a_canary_waits_for_it_and_stops_without_it(local_platform, tmp_path):
+    name, funker = "canary-py", local_platform.funker
+    gate = tmp_path / "gate"
+    succeeds_quietly(deploy(local_platform, name, OLD, "--replicas", "1", "--slots", "1"))
+    hold = f"run:[time.sleep(.1)for(_)in(iter(lambda:os.path.exists('{gate}'),True))]"
+    with canary(local_platform, name, f"{PATCHED} {hold}") as watch:
+        *orders, stranded = (waiting_order(local_platform, name) for _ in range(3))
+        for order in orders:  # the first one occupies the canary's only slot
+            approve(local_platform, order)
+            until_job(local_platform, order, state="running")
+        gate.touch()
+        assert {result(local_platform, order) for order in orders} == {"reserve charge fraud ship"}
+
+        warning = f"the job {stranded} has taken the new path of the patch 'fraud'"
+        assert warning in funker.ok("rollback", name).stderr
+        assert warning in watch.stderr.read().decode()
+    approve(local_platform, stranded)
+    until_job(local_platform, stranded, state="dead")
+    until(lambda: stranded in funker.ok("ls").stderr, within=30)
+
+
+@pytest.mark.parametrize(("language", "isolation"), [("py", "process"), ("mjs", "none")])
+def test_a_patched_job_stops_in_older_code_until_it_is_retried(local_platform, language, isolation):
+    name, funker = f"older-{language}", local_platform.funker
+    succeeds_quietly(deploy(local_platform, name, OLD, isolation=isolation))
+    succeeds_quietly(deploy(local_platform, name, PATCHED, isolation=isolation))
+    stopped, kept = (waiting_order(local_platform, name) for _ in range(2))
+
+    assert "has taken the new path of the patch 'fraud'" in funker.ok("rollback", name).stderr
+    approve(local_platform, stopped)
+    assert "`funker jobs retry" in until_job(local_platform, stopped, state="dead")["error"]
+    funker.ok("jobs", "retry", stopped)
+    assert result(local_platform, stopped) == "reserve charge ship"
+
+    # Newer code may remove the call, and keep its new path.
+    options = ("--replay-check", "error")
+    succeeds_quietly(deploy(local_platform, name, ADDED, *options, isolation=isolation))
+    approve(local_platform, kept)
+    assert result(local_platform, kept) == "reserve charge fraud ship"

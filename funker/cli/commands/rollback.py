@@ -10,7 +10,7 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.author import deploy_metadata
-from funker.cli.canary_watch import warn_if_reopened
+from funker.cli.canary_watch import warn_if_reopened, warn_of_stranded_jobs
 from funker.cli.deploy_all import describe_deployment, format_value, shown
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
@@ -105,7 +105,6 @@ def rollback(
     """
     backend = backend_of(ctx)
     from funker.deploy import rollback
-    from funker.deploy.replay_check import check_replays
     from funker.names.canaries import canary_of
     from funker.spec.access import effects_of
     from funker.spec.versions import rollback_target
@@ -122,10 +121,8 @@ def rollback(
             warn_if_reopened([canary_of(function.name)], functions)
             output.data(f"{name}\n")
             output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
-            if spec := specs.get(function.name):  # jobs may have taken steps in the canary
-                canary = specs.get(canary_of(function.name))
-                for warning in check_replays(backend, spec, canary):
-                    output.warn(warning)
+            with output.progress():
+                warn_of_stranded_jobs(backend, function.name, specs)
             return
     target = rollback_target(name, history, version)
     assert target.spec is not None

@@ -1,4 +1,4 @@
-"""The `funker.jobs` requests for the replay check of a deploy. They only read."""
+"""The `funker.jobs` requests for the replay check of a deploy. They change no job."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any
 
 from funker.jobs.api.context import JobsContext, JobsRequest
-from funker.jobs.queue import patches, waiting_places
+from funker.jobs.api.step_requests import recorded_patches
+from funker.jobs.queue import waiting_places
 from funker.jobs.queue.children import result_sizes
 from funker.jobs.queue.store import State, Store
 from funker.jobs.queue.waiting_places import SuspendedJob
@@ -43,6 +44,8 @@ class WaitingPlaces(_FunctionRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         await self.authorize(jobs, call)
+        # A deploy follows, which may replace an image that `db.images` hasn't recorded yet.
+        await jobs.triggers.refresh_status()
         suspended = await jobs.store_thread.run(
             lambda store: waiting_places.suspended_jobs(store, self.function)
         )
@@ -71,6 +74,8 @@ class FrozenJob(_FunctionRequest):
 
     do = "frozen_job"
     id: str
+    #: The image that will replay the job. Missing up to release 0.2.0-5.
+    image: str | None = None
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         await self.authorize(jobs, call)
@@ -91,5 +96,5 @@ class FrozenJob(_FunctionRequest):
             "http": job.http,
             "caller": job.caller,
             "steps": waiting_places.frozen_journal(store, job.id, time.time()),
-            "patches": patches.answers(store, job.id),
+            **recorded_patches(store, job.id, self.image),
         }

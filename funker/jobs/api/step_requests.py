@@ -49,6 +49,9 @@ class HandlerRequest(JobsRequest):
             if job is None or not (is_current and is_handler(job, call)):
                 raise steps.StepRefused(f"this isn't the current call of the job {self.id}")
             self.authorize(store, call)
+            is_canary = call.caller == canary_of(job.function)
+            if is_canary != job.is_in_canary and not self.is_load():
+                store.record_version(job.id, is_canary=is_canary)
             job = steps.with_defaults(job, jobs.runner.policies.get(job.function))
             return self.apply(store, job, time.time())
 
@@ -56,6 +59,9 @@ class HandlerRequest(JobsRequest):
 
     def authorize(self, store: Store, call: Call) -> None:
         """Raise `StepRefused` if the request reaches beyond its job."""
+
+    def is_load(self) -> bool:
+        return False
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         raise NotImplementedError
@@ -113,6 +119,7 @@ class Journal(HandlerRequest):
 
     Returns the `steps` that have changed. With `load`, returns all steps and `patches` instead, or
     one page of steps if there is an `after`: empty at first, and then the previous page's `next`.
+    The `required_patches` are those of `patches.required`, if there are any.
     """
 
     do = "journal"
@@ -126,6 +133,11 @@ class Journal(HandlerRequest):
     begin: tuple[dict[str, Any], ...] = ()
     #: New answers of `funker.patched`, by name.
     patches: dict[Name, bool] = Field(default_factory=dict)
+    #: The replica's image, with `load` and `patches`. Missing up to release 0.2.0-5.
+    image: str | None = Field(default=None, max_length=1024)
+
+    def is_load(self) -> bool:
+        return self.load
 
     def authorize(self, store: Store, call: Call) -> None:
         for id in (step.child for step in self.reached if step.child):
@@ -133,8 +145,8 @@ class Journal(HandlerRequest):
                 raise steps.StepRefused(f"the job {id} wasn't submitted by this function")
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
-        patches.record(store, job.id, self.patches, now)
-        recorded = {"patches": patches.answers(store, job.id)} if self.load else {}
+        patches.record(store, job.id, self.patches, now, self.image)
+        recorded = recorded_patches(store, job.id, self.image) if self.load else {}
         if self.load and self.after is not None:
             page, after = journal.load_page(store, job, now, self.run, self.after)
             reply = {"steps": [journal.entry(step, now) for step in page], **recorded}
@@ -161,6 +173,19 @@ class Journal(HandlerRequest):
                 raise SpecError(field, error.problem, hint=error.hint) from None
             reached.append(journal.Reached(**dict(step) | {"options": step.options.non_defaults()}))
         return reached
+
+
+def recorded_patches(store: Store, id: str, image: str | None) -> dict[str, Any]:
+    """Return the fields of a loaded journal that describe its patches.
+
+    Raises `StepRefused` if some are required of a runtime that can't enforce that.
+    """
+    answers = patches.answers(store, id)
+    if not (answers and (required := patches.required(store, id, image))):
+        return {"patches": answers}
+    if image is None:
+        raise steps.StepRefused(next(iter(required.values())))
+    return {"patches": answers, "required_patches": required}
 
 
 def _check_fits_one_response(job: Job, loaded: list[step_rows.Step]) -> None:

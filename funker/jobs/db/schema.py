@@ -216,7 +216,7 @@ notes = sa.Table(
     sa.Column("value", sa.Text, nullable=False),
 )
 
-#: When each image of a function was first deployed. See `funker.jobs.images`.
+#: When each image of a function was first deployed. See `funker.jobs.db.images`.
 images = sa.Table(
     "images",
     metadata,

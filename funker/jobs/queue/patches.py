@@ -1,6 +1,8 @@
 """The recorded answers of `funker.patched`, by job. The first answer for a name wins.
 
 They are stored beside the steps, so code without the call replays a job as if they didn't exist.
+That is right for newer code, which has removed the call and kept its new path. Older code would
+take the old path, so each true answer also records the image that got it (see `required`).
 Callers lock the job's row and stay within one transaction.
 """
 
@@ -12,10 +14,11 @@ from typing import Any
 
 import sqlalchemy as sa
 
+from funker.jobs.db import images
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import jobs
 from funker.jobs.queue import serialize
-from funker.jobs.queue.store import State, Store
+from funker.jobs.queue.store import UNASKED_PATCH, State, Store
 from funker.spec.parse.values import SpecError
 
 #: Limit on a job's patches, because recording one rewrites all.
@@ -23,6 +26,7 @@ MAX_PATCHES = 1000
 
 _of_job = jobs.c.id == sa.bindparam("of_job")
 _select = Prepared(sa.select(jobs.c.patches).where(_of_job))
+_select_images = Prepared(sa.select(jobs.c.patch_images).where(_of_job))
 _update = Prepared(jobs.update().where(_of_job))
 
 
@@ -32,11 +36,34 @@ def _stored(store: Store, id: str) -> dict[str, tuple[bool, float]]:
     return dict(json.loads(rows[0][0])) if rows and rows[0][0] else {}
 
 
+def _images(store: Store, id: str) -> dict[str, str]:
+    rows = store.execute(_select_images, of_job=id)
+    return dict(json.loads(rows[0][0])) if rows and rows[0][0] else {}
+
+
 def answers(store: Store, id: str) -> dict[str, bool]:
     return {name: answer for name, (answer, _) in _stored(store, id).items()}
 
 
-def record(store: Store, id: str, new_answers: Mapping[str, bool], now: float) -> None:
+def required(store: Store, id: str, image: str | None) -> dict[str, str]:
+    """Return the patches that an image must ask for, each with the error if it doesn't.
+
+    They are those that a newer image has found true. `image` is None for a runtime
+    up to release 0.2.0-5, which counts as older. `Store.restart` lifts the requirement after such
+    an error.
+    """
+    return {
+        name: f"the job {id}{UNASKED_PATCH} {name!r}, but this version is older, and hasn't called "
+        f"`patched` with that name. Once it has stopped, `funker jobs retry {id}` continues it in "
+        "the version that is deployed then"
+        for name, recorder in _images(store, id).items()
+        if image is None or images.is_older(store, image, recorder)
+    }
+
+
+def record(
+    store: Store, id: str, new_answers: Mapping[str, bool], now: float, image: str | None = None
+) -> None:
     """Store the answers for names that have none yet. Raises `SpecError`."""
     if not new_answers:
         return
@@ -45,7 +72,9 @@ def record(store: Store, id: str, new_answers: Mapping[str, bool], now: float) -
     if len(stored) > MAX_PATCHES:
         hint = "In a loop, use one name for many iterations."
         raise SpecError("patched", f"the job has more than {MAX_PATCHES} patches", hint=hint)
-    store.execute(_update, of_job=id, patches=json.dumps(stored))
+    recorders = {name: image for name in new_answers if image and stored[name][0]}
+    patch_images = json.dumps(recorders | _images(store, id))
+    store.execute(_update, of_job=id, patches=json.dumps(stored), patch_images=patch_images)
 
 
 def describe(store: Store, id: str) -> list[dict[str, Any]]:

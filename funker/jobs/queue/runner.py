@@ -367,6 +367,7 @@ def _build_call(job: Job, now: float, *, resend: bool) -> Call:
         source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
         keep_ms=round(CALL_RETENTION_S * 1000),
         priority=job.priority,
+        in_canary=job.is_in_canary,
         resend=resend,
         routers=json.loads(job.routers) if resend else {},
         body=job.body,

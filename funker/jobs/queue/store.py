@@ -57,6 +57,8 @@ ROW_OVERHEAD_BYTES = 1024
 #: The state of a moved job is this prefix and its former state. No release runs, retries or
 #: deletes a job in a state that it doesn't know.
 MOVED = "moved:"
+#: Follows the job's ID in the error with which older code has stopped it. See `patches.required`.
+UNASKED_PATCH = " has taken the new path of the patch"
 
 
 class State(StrEnum):
@@ -160,6 +162,7 @@ class Job(NamedTuple):
     progress: str = ""
     open_children: int = 0
     debounce: str = ""
+    is_in_canary: bool = False
 
 
 class DueJob(NamedTuple):
@@ -480,17 +483,23 @@ class Store(Database):
     def record_progress(self, id: str, progress: str) -> None:
         self.execute(_update_job, of_id=id, progress=progress)
 
+    def record_version(self, id: str, *, is_canary: bool) -> None:
+        self.execute(_update_job, of_id=id, is_in_canary=is_canary)
+
     def restart(self, ids: Sequence[str], now: float) -> int:
         """Requeue finished jobs, and return how many.
 
         Completed steps are kept. A failed or cancelled step runs again, unless the handler has
         moved past it. Only a replay can tell that for a step in a branch, so it is just marked.
+        A job that older code has stopped may go on in that code.
         """
+        has_unasked_patch = _c.error.contains(_c.id + UNASKED_PATCH)
         values = {
             "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
             "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "", "is_superseded": False,
+            "patch_images": sa.case((has_unasked_patch, ""), else_=_c.patch_images),
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:

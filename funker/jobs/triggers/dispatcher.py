@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.db import images
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
@@ -53,6 +54,7 @@ class TriggeredJobs:
         self._runner = runner
         self._router = router
         self._functions: dict[str, Triggers] = {}
+        self._recorded_images: set[str] = set()
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
@@ -218,7 +220,15 @@ class TriggeredJobs:
                     changes[name] = triggers
             if changes:
                 await self._change_triggers(changes)
+            await self._record_images(status)
         self._has_functions.set()
+
+    async def _record_images(self, status: RouterStatus) -> None:
+        deployed = {function.digest for function in status.functions.values() if function.digest}
+        if new := deployed - self._recorded_images:
+            with contextlib.suppress(FunkerError):  # a later status has the image, too
+                await self._store_thread.run(lambda store: images.record(store, new, time.time()))
+                self._recorded_images |= new
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

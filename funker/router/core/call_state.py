@@ -498,7 +498,7 @@ class CallStates:
             safe = is_retried and not call.may_have_started
             self._fail(call, function.replace(retry_safe=safe), now)
             return
-        call.function = function
+        call.function = function = self._scheduler.required_canary(function, call) or function
         if is_retried and call.failure is not None:
             call.queued_at = now
             if not call.message.probe:

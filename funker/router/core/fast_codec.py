@@ -34,6 +34,7 @@ _ROUTER_FIELDS = {
     "caller",
     "lease",
     "affinity",
+    "in_canary",
     "probe",
     "priority",
 }

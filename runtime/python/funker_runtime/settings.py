@@ -161,6 +161,11 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
     return settings._replace(drain_timeout=drain_s)
 
 
+def own_image() -> str:
+    """Return the image of this replica, or "" if it is unknown."""
+    return os.environ.get("FUNKER_FUNCTION_IMAGE", "")
+
+
 def call_timeout_ms(call: Mapping[str, Any]) -> float:
     """Return a call's timeout: the replica's, or the caller's if that is shorter."""
     replica_timeout_ms = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)

@@ -12,7 +12,7 @@ from funker.backends.local.builder import runtime_files, snapshot
 from funker.backends.local.state import StateDirectory
 from funker.images.files.temporary_directory import temporary_directory
 from funker.spec import FunctionSpec
-from funker.spec.replica_env import environment
+from funker.spec.replica_env import IMAGE_VARIABLE, environment
 from funker_runtime.scratch_copy import copy_files
 
 
@@ -73,6 +73,7 @@ def run_with_settings(
         **secret_paths,
         **environment(spec),
         "FUNKER_FUNCTION": spec.name,
+        IMAGE_VARIABLE: spec.image,
         "FUNKER_ROUTER": state.router_endpoint,
         "FUNKER_KEY_FILE": str(state.function_key(spec.name)),
     }

@@ -112,7 +112,7 @@ class Scheduler:
             function = name
         else:
             call.access_generation = self._lookup.access_generation
-        function = self._stable_or_canary(function, call)
+        function = self.required_canary(function, call) or self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
         if call.message.probe:
             if pool is None or pool.refuses_probes:
@@ -147,6 +147,15 @@ class Scheduler:
         if not (is_resend or call.message.probe):
             pool.demand.arrived(now, 0 if call.message.visit else 1)
         return pool
+
+    def required_canary(self, function: str, call: OpenCall) -> str:
+        """Return the function's canary if the call is that of a job that has run there, or else "".
+
+        The older version could misread the steps that the job has taken in the canary.
+        """
+        canary = canary_of(function)
+        has_run_there = call.is_background and (call.message.in_canary or call.function == canary)
+        return canary if has_run_there and self._replicas.policy(canary).share else ""
 
     def _stable_or_canary(self, function: str, call: OpenCall) -> str:
         """Choose between the function and its canary, by weight, if the canary has a free replica.

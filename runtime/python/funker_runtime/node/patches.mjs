@@ -4,10 +4,13 @@ import {permanentError} from './errors.mjs'
 
 export class Patches {
   #answers
+  #required
+  #asked = new Set()
   #unrecorded = []
 
   /** `recorded` is undefined if the job service can't store patches. */
-  constructor(recorded) {
+  constructor(recorded, required = {}) {
+    this.#required = Object.entries(required)
     this.#answers = recorded && new Map(Object.entries(recorded))
   }
 
@@ -15,11 +18,16 @@ export class Patches {
     if (!this.#answers) {
       throw permanentError('Error', '`patched` needs a later release of the controller. Upgrade it with `funker up`. Then run `funker jobs retry`')
     }
-    if (!this.#answers.has(name)) {
-      this.#answers.set(name, isLive)
-      this.#unrecorded.push([name, isLive])
+    if (!this.#asked.has(name) && this.#answers.get(name) !== false) {
+      this.#answers.set(name, this.#answers.get(name) ?? isLive)
+      this.#unrecorded.push([name, this.#answers.get(name)])
     }
+    this.#asked.add(name)
     return this.#answers.get(name)
+  }
+
+  unaskedError() {
+    return this.#required.find(([name]) => !this.#asked.has(name))?.[1]
   }
 
   /** Returns the answers that the next request must record, or undefined if there are none. */

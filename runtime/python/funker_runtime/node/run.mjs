@@ -41,7 +41,8 @@ export class Run {
   #call
   #activity
   #replay
-  #hasPages = true // undefined omits the field, which controllers refuse up to release 0.2.0-4
+  /** The optional fields of a request for the journal, as far as the job service knows them. */
+  #loadFields = {after: '', image: process.env.FUNKER_FUNCTION_IMAGE ?? ''}
   /** Undefined until the journal is loaded. */
   #patches
   #token = randomUUID()
@@ -102,6 +103,12 @@ export class Run {
     }
   }
 
+  /** Throws an error that is certain only once the handler has caught up, or has returned. */
+  checkFinalDivergence() {
+    const message = this.#patches?.unaskedError()
+    if (message) throw permanentError('ReplayDiverged', message)
+  }
+
   /** After the handler has failed, waits until its running steps have stored their outcomes. */
   async drain() {
     this.#isDraining = true
@@ -160,14 +167,16 @@ export class Run {
 
   /** Yields the requests that load the journal, takes their replies, and returns the journal. */
   * #loadPages() {
-    const request = {do: 'journal', run: this.#token, load: true}
+    const request = {do: 'journal', run: this.#token, load: true, ...this.#loadFields}
     let page
     try {
-      page = yield {...request, after: ''}
+      page = yield request
     } catch (error) {
-      if (!error.message.includes('after: no such setting')) throw error
-      this.#hasPages = undefined
-      return yield request // controllers up to release 0.2.0-4 have no pages
+      // Controllers refuse `after` up to release 0.2.0-4, and `image` up to release 0.2.0-5.
+      const unknown = ['after', 'image'].find((field) => field in request && error.message.includes(`${field}: no such setting`))
+      if (!unknown) throw error
+      delete this.#loadFields[unknown]
+      return yield* this.#loadPages()
     }
     const {steps} = page
     while (page.next) {
@@ -177,9 +186,9 @@ export class Run {
     return {...page, steps}
   }
 
-  #takeJournal({steps, patches}) {
+  #takeJournal({steps, patches, required_patches: requiredPatches}) {
     if (this.#patches) return // `patched` has loaded it meanwhile
-    this.#patches = new Patches(patches)
+    this.#patches = new Patches(patches, requiredPatches)
     this.#polledAt = Date.now()
     this.#replay.load(steps, this.#polledAt)
   }
@@ -191,6 +200,7 @@ export class Run {
     const replay = this.#replay
     const now = Date.now()
     if (this.#isDraining) return this.#running.size && now < this.#deadline ? this.#waitForChange(POLL_INTERVAL_MS) : this.#end()
+    if (replay.isLive) this.checkFinalDivergence()
     if (this.#deliver()) return undefined
     const ready = replay.readyToBegin(now)
     if (ready.length && this.#needsNewCall(ready, now)) {
@@ -239,7 +249,8 @@ export class Run {
 
   async #exchange(begin) {
     const patches = this.#patches?.takeUnrecorded()
-    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, patches, has_pages: this.#hasPages})
+    const optional = {patches, image: patches && this.#loadFields.image, has_pages: 'after' in this.#loadFields || undefined}
+    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, ...optional})
     this.#polledAt = Date.now()
     for (const entry of steps) {
       const operation = this.#replay.update(entry, this.#polledAt)

@@ -252,7 +252,11 @@ export function workflowOf(call) {
     const close = () => { run.close(); activity.close() }
     call.signal?.addEventListener('abort', close)
     if (hasSteps) activity.watch()
-    const finished = activity.run(async () => ({result: await handler()})).catch(async (error) => {
+    const finished = activity.run(async () => {
+      const result = await handler()
+      if (!isStreamed(result)) run.checkFinalDivergence()
+      return {result}
+    }).catch(async (error) => {
       await run.drain()
       throw error
     })

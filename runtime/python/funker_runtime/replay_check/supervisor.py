@@ -24,7 +24,7 @@ from funker.protocol.key_permissions import JOBS
 from funker_runtime.invocation import worker_link
 from funker_runtime.replay_check import replay_process, verdicts
 from funker_runtime.replay_check.verdicts import Verdict
-from funker_runtime.settings import Settings, read_settings
+from funker_runtime.settings import Settings, own_image, read_settings
 
 #: Limit on one replay once the handler is loaded, unless the function's timeout is shorter.
 REPLAY_LIMIT_S = 20.0
@@ -65,13 +65,23 @@ def _check(id: str, settings: Settings, deadline: float) -> Verdict:
 
 def _fetch(id: str, link: socket.socket) -> None:
     """Get a job from the job service. Runs in a child, because the client starts threads."""
-    request = BuiltinRequest[Any](JOBS, "frozen_job", function=os.environ["FUNKER_FUNCTION"], id=id)
     try:
-        job = jobs.send_jobs_request(request, deadline=_FETCH_LIMIT_S)
+        job = _frozen_job(id, own_image())
     except FunkerError as error:
         worker_link.send(link, {"error": error.message})
     else:
         worker_link.send(link, {}, json.dumps(job).encode())
+
+
+def _frozen_job(id: str, image: str | None) -> Any:
+    function = os.environ["FUNKER_FUNCTION"]
+    request = BuiltinRequest[Any](JOBS, "frozen_job", function=function, id=id, image=image)
+    try:
+        return jobs.send_jobs_request(request, deadline=_FETCH_LIMIT_S)
+    except FunkerError as error:
+        if "image: no such setting" not in error.message:  # up to release 0.2.0-5
+            raise
+        return _frozen_job(id, None)
 
 
 @contextlib.contextmanager

@@ -13,6 +13,8 @@ from funker.protocol.messages import PAUSE
 
 #: The advice at the end of a `ReplayDiverged` message, which is for a job that has already failed.
 _ADVICE = re.compile(r"\. (Deploy code|Read the time|Read changing|If the step may) .*", re.DOTALL)
+#: The fields of a frozen job that are those of `jobs_api.Journal`.
+_JOURNAL_FIELDS = ("steps", "patches", "required_patches")
 
 
 class Verdict(NamedTuple):
@@ -32,7 +34,7 @@ def respond(job: Mapping[str, Any], request: Mapping[str, Any]) -> Verdict | dic
     if request.get("do") != "journal":
         return blocked("funker.jobs")
     if request.get("load"):
-        return {"steps": job["steps"], "patches": job["patches"]}
+        return {field: job[field] for field in _JOURNAL_FIELDS if field in job}
     signals = {e["name"]: e for e in job["steps"] if not e["kind"] and e["state"] == "done"}
     begun = request.get("begin", ())
     # A handler begins an operation once it has caught up, or if a person has skipped that step.

@@ -14,9 +14,13 @@ from funker.protocol.errors import FunkerError
 class Patches:
     """The answers in one run of a handler. Not thread-safe."""
 
-    def __init__(self, recorded: Mapping[str, bool] | None) -> None:
-        """`recorded` is None if the job service can't store patches."""
+    def __init__(
+        self, recorded: Mapping[str, bool] | None, required: Mapping[str, str] | None = None
+    ) -> None:
+        """The arguments are as in `jobs_api.Journal`. `recorded` is None for an old job service."""
         self._answers = None if recorded is None else dict(recorded)
+        self._required = required or {}
+        self._asked: set[str] = set()
         self._unrecorded: dict[str, bool] = {}
 
     def answer(self, name: str, *, is_live: bool) -> bool:
@@ -26,9 +30,17 @@ class Patches:
                 "`funker.patched` needs a later release of the controller. Upgrade it with "
                 "`funker up`. Then run `funker jobs retry`"
             )
-        if name not in self._answers:
-            self._answers[name] = self._unrecorded[name] = is_live
+        # A true answer is sent again, because `jobs retry` may have erased which image got it.
+        if name not in self._asked and self._answers.get(name, True):
+            self._unrecorded[name] = self._answers.setdefault(name, is_live)
+        self._asked.add(name)
         return self._answers[name]
+
+    def unasked_error(self) -> str:
+        """Return the error for a required patch that the handler hasn't asked for, or ""."""
+        return next(
+            (error for name, error in self._required.items() if name not in self._asked), ""
+        )
 
     def take_unrecorded(self) -> dict[str, bool]:
         """Return the answers that the next request must record."""

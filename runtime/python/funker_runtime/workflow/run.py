@@ -29,12 +29,12 @@ from funker.protocol.messages import RESUME_NOW
 from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
-from funker_runtime.settings import call_timeout_ms
+from funker_runtime.settings import call_timeout_ms, own_image
 from funker_runtime.workflow import step_timeouts
 from funker_runtime.workflow.branches import Branches, call_in_loop
 from funker_runtime.workflow.child_waits import ChildWait, pause_body
 from funker_runtime.workflow.patches import Patches
-from funker_runtime.workflow.replay import Entry, Operation, Replay
+from funker_runtime.workflow.replay import Entry, Operation, Replay, ReplayDiverged
 
 T = TypeVar("T")
 
@@ -91,7 +91,8 @@ class Run:
         self._polled_at = 0.0
         #: Once the handler has failed or must stop, only the running steps may still finish.
         self._is_draining = False
-        self._has_pages = True
+        #: The optional fields of a request for the journal, as far as the job service knows them.
+        self._load_fields = {"after": "", "image": own_image()}
         self._error: FunkerError | None = None
         self._closed = threading.Event()
         self._warned_topics: set[str] = set()
@@ -287,11 +288,20 @@ class Run:
     def close(self) -> None:
         """End the run, and wake the branches that still wait."""
         with self._changed:
+            is_stopped = self._is_draining or self.job.is_stopped
+            has_returned = not (is_stopped or self.job.call.get("is_interrupted"))
+            if has_returned and (error := self._final_divergence()):
+                self.stop(error)
             self.job.error = self._error
             self._closed.set()
             for operation in [*self._waiters]:
                 self._wake(operation)
             self._notify()
+
+    def _final_divergence(self) -> FunkerError | None:
+        """Return an error that is certain only once the handler has caught up, or has returned."""
+        message = self._patches and self._patches.unasked_error()
+        return ReplayDiverged(message) if message else None
 
     def _notify(self) -> None:
         self._version += 1
@@ -331,23 +341,28 @@ class Run:
             self.job.task.cancel()
 
     def _load(self) -> None:
-        try:
-            page = self._request(jobs_api.load_journal(self.job_id, run=self.token, after=""))
-        except FunkerError as error:
-            if "after: no such setting" not in error.message:
-                raise
-            # Controllers up to release 0.2.0-4 have no pages.
-            self._has_pages = False
-            page = self._request(jobs_api.load_journal(self.job_id, run=self.token))
+        page = self._load_page()
         entries = page["steps"]
         while after := page.get("next"):
-            page = self._request(jobs_api.load_journal(self.job_id, run=self.token, after=after))
+            page = self._load_page(after=after)
             entries += page["steps"]
         with self._changed:
             self._polled_at = time.monotonic()
             self._replay.load(entries, self._polled_at)
-            self._patches = Patches(page.get("patches"))
+            self._patches = Patches(page.get("patches"), page.get("required_patches"))
         self._load_ended.set()
+
+    def _load_page(self, **position: str) -> jobs_api.Journal:
+        """Controllers refuse `after` up to release 0.2.0-4, and `image` up to release 0.2.0-5."""
+        fields = self._load_fields | position
+        try:
+            return self._request(jobs_api.load_journal(self.job_id, run=self.token, **fields))
+        except FunkerError as error:
+            for field in fields:
+                if f"{field}: no such setting" in error.message:
+                    del self._load_fields[field]
+                    return self._load_page(**position)
+            raise
 
     def _advance(self) -> None:
         """Deliver an outcome, exchange the journal, suspend the job, or wait for a change."""
@@ -362,6 +377,8 @@ class Run:
             if self.is_closed:
                 return
             is_draining = self._is_draining
+            if not is_draining and (error := self._final_divergence()) and replay.is_live:
+                raise error
             if not is_draining and (delivered := replay.deliver()):
                 self._wake(delivered)
                 return
@@ -410,7 +427,8 @@ class Run:
             patches = self._patches.take_unrecorded() if self._patches else None
         request = jobs_api.update_journal(
             self.job_id,
-            has_pages=self._has_pages,
+            has_pages="after" in self._load_fields,
+            image=self._load_fields.get("image"),
             run=self.token,
             seen=seen,
             begin=begin,

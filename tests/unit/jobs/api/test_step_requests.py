@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from funker.jobs.api.context import JobsContext, NoSuchJob
-from funker.jobs.api.step_requests import Answer, Begin, Fail, Progress, Steps
+from funker.jobs.api.step_requests import Answer, Begin, Fail, Journal, Progress, Steps
 from funker.jobs.queue import retries, step_rows
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
@@ -171,3 +171,11 @@ async def test_the_list_has_the_failures_and_times_of_steps(order):
         "failures": 1,
         "until": None,
     }
+
+
+async def test_a_job_belongs_to_the_version_that_has_last_written_to_its_journal(order):
+    await order.send(Begin, canary_of("order"), name="charge", run="a")
+    await order.send(Journal, run="a", load=True)
+    assert order.job.is_in_canary
+    await order.send(Journal, run="a")
+    assert not order.job.is_in_canary

@@ -210,6 +210,33 @@ def test_a_canary_with_a_free_slot_gets_its_share_of_the_calls(share, free, call
     assert (len(replicas), replicas.count(REPLICA_2)) == (40, pytest.approx(calls, rel=0.2))
 
 
+JOB_IN_CANARY = {"source": f"job:{ID}", "keep_ms": 60_000, "in_canary": True}
+
+
+def test_a_job_that_has_run_in_the_canary_waits_for_a_slot_there() -> None:
+    router = with_canary(0.0001, free=0)
+    assert dispatched(router.submit_call(**JOB_IN_CANARY)) == []
+    joined = router.join_replica(REPLICA_3, function="add--next")
+    assert dispatched(joined) == [(REPLICA_3, ID)]
+
+
+def test_a_job_that_waits_for_the_canary_goes_on_once_the_canary_is_removed() -> None:
+    router = with_canary(0.5, free=0)
+    router.submit_call(**JOB_IN_CANARY)
+    router.receive(REPLICA_2, bye(REPLICA_2))
+    assert dispatched(router.feed(Catalogue({"add": ()}))) == [(REPLICA_1, ID)]
+    assert dispatched(router.submit_call(id=OTHER_ID, **JOB_IN_CANARY)) == [(REPLICA_1, OTHER_ID)]
+
+
+def test_the_router_retries_the_call_of_a_job_in_the_canary_that_has_begun_it() -> None:
+    router = with_canary(1)
+    policy = CallPolicy(share=1, retries=1, idempotent=True, backoff=0.1)
+    router.feed(Catalogue({"add": (), "add--next": ()}, policies={"add--next": policy}))
+    assert dispatched(router.submit_call(keep_ms=60_000)) == [(REPLICA_2, ID)]
+    router.receive(REPLICA_2, Error(id=ID, code="function_error", message="failed"))
+    assert dispatched(router.advance(0.5)) == [(REPLICA_2, ID)]
+
+
 def test_all_attempts_of_a_job_go_to_the_same_version() -> None:
     assert len(set(replicas_for(with_canary(0.5), source=f"job:{ID}"))) == 1
 
