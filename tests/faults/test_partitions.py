@@ -61,7 +61,7 @@ def unused_descriptors(pid):
     count = 0
     for fd in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(OSError):
-            count += os.readlink(fd) not in established
+            count += str(fd.readlink()) not in established
     return count
 
 
