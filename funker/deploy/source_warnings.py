@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from funker.images.source.handler_arguments import missing_without_a_body
+from funker.images.source.handler_arguments import (
+    has_hidden_definition,
+    missing_without_a_body,
+    signature_of,
+)
 from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
-from funker.mcp.tool_schema import provider_warnings
+from funker.mcp.tool_schema import omitted_keywords, provider_warnings
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.policies.schedule import schedule_warnings
-from funker.spec.signature import Signature
+from funker.spec.signature import LABEL as SIGNATURE
+from funker.spec.signature import MAX_LABEL_CHARS, Signature
 from funker.spec.signature import read as read_signature
 
 
@@ -20,6 +25,8 @@ def warnings_of(
     """Return the warnings. `built` is the function with its image, and the labels of the build."""
     name = config.name or (source.name if source else "")
     warnings = [f"{name}: {text}" for text in schedule_warnings(config.triggers.schedule)]
+    signature = read_signature(built.labels)
+    warnings += _document_warnings(name, signature_of(source, config), signature)
     if source is None:
         if unused := [field for field in ("runtime", "command") if getattr(config, field)]:
             warnings.append(
@@ -27,8 +34,13 @@ def warnings_of(
                 "Remove it, or build an image with that command"
             )
         return tuple(warnings)
-    signature = read_signature(built.labels)
     warnings += [*_annotation_warnings(name, source), *provider_warnings(name, signature)]
+    if SIGNATURE not in built.labels and has_hidden_definition(source):
+        warnings.append(
+            f"{name} is missing from /openapi.json and the MCP tools: {source.handler} isn't a "
+            "top-level `def` that this Python can read. Make it one, or add `--description` or "
+            "`--parameter`"
+        )
     if config.triggers.schedule:
         warnings += _missing_argument_warnings(name, source, signature)
     if signature.is_typed and not signature.schema and not config.parameters:
@@ -38,6 +50,28 @@ def warnings_of(
             "function's secrets and network. Keep the models in a module of their own"
         )
     return tuple(warnings)
+
+
+def _document_warnings(name: str, declared: Signature, published: Signature) -> Iterator[str]:
+    """Yield what `/openapi.json` and the MCP tools leave out of the handler's signature."""
+    fitted = read_signature(declared.label())
+    limit = f"don't fit into {MAX_LABEL_CHARS} characters"
+    if declared.parameters and fitted.parameters is None:
+        consequence = "" if fitted.doc else ", and it is no MCP tool without a docstring"
+        yield (
+            f"{name}: its parameters {limit}, so they aren't published{consequence}. Shorten their "
+            "defaults and annotations"
+        )
+    elif declared.types and not fitted.types and not declared.is_typed:
+        yield (
+            f"{name}: the classes in its annotations {limit}, so /openapi.json and its MCP tool "
+            "allow any value for them. Use smaller ones"
+        )
+    if omitted := omitted_keywords(published):
+        yield (
+            f"{name}: /openapi.json and its MCP tool leave out what isn't valid in its JSON "
+            f"schema: {', '.join(omitted)}. Correct its annotations"
+        )
 
 
 def _missing_argument_warnings(name: str, source: Source, signature: Signature) -> Iterator[str]:

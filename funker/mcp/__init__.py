@@ -5,6 +5,7 @@ error_codes         adds Funker's error code to tool results and JSON-RPC errors
 tool_schema         describes a function as a tool
 tool_output         describes a typed result, and builds its structured content
 subschemas          visits the schemas within a JSON schema
+schema_repair       removes from a function's schema whatever isn't valid JSON Schema
 docstrings          splits a docstring into the descriptions of a tool and of its parameters
 portable_schema     rewrites a JSON schema in the subset that LLM providers accept
 normalization       applies defaults for `null`, and converts whole numbers to integers

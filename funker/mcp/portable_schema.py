@@ -20,6 +20,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from funker.mcp.schema_repair import is_valid_pattern
 from funker.spec.signature_schema import UNLISTED, Schema
 
 #: OpenAI's limits for a schema in strict mode.
@@ -271,7 +272,7 @@ def _rewrite_scalar(schema: Schema) -> Schema:
     elif format:
         sentences.append(_BYTES_SENTENCE if format == "binary" else f"Format: {format}.")
     pattern = schema.get("pattern", "")
-    if pattern and not _UNPORTABLE_REGEX.search(pattern):
+    if pattern and is_valid_pattern(pattern) and not _UNPORTABLE_REGEX.search(pattern):
         rewritten["pattern"] = pattern
     elif pattern and not pattern.startswith(_DECIMAL_PATTERN):
         sentences.append(f"Matches {pattern}")

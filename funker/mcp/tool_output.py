@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from funker.mcp.portable_schema import resolve
+from funker.mcp.schema_repair import repair
 from funker.mcp.subschemas import map_subschemas
 from funker.protocol.arguments import parse_json
 from funker.spec.signature import Signature
@@ -43,13 +44,10 @@ def tool_output(signature: Signature) -> ToolOutput | None:
         return ToolOutput(_wrapped({"type": "string"}), is_wrapped=True, is_text=True)
     if signature.result_kind not in ("json", "items") or not signature.result_schema:
         return None
-    root = dict(signature.result_schema)
-    try:
-        definitions = {name: _relaxed(schema) for name, schema in root.pop("$defs", {}).items()}
-        schema = _relaxed(root)
-        resolved = resolve(schema, {"$defs": definitions})
-    except (AttributeError, LookupError, TypeError, RecursionError):  # a label can hold anything
-        return None
+    root = repair(signature.result_schema).schema
+    definitions = {name: _relaxed(schema) for name, schema in root.pop("$defs", {}).items()}
+    schema = _relaxed(root)
+    resolved = resolve(schema, {"$defs": definitions})
     shared = {"$defs": definitions} if definitions else {}
     if signature.result_kind == "items":
         return ToolOutput(_wrapped({"type": "array", "items": schema}) | shared, is_wrapped=True)

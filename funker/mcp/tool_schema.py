@@ -12,9 +12,10 @@ from typing import Any
 
 from funker.mcp import docstrings
 from funker.mcp.portable_schema import PortableSchema, portable_schema, resolve
+from funker.mcp.schema_repair import repair
 from funker.mcp.tool_output import tool_output
 from funker.spec.signature import BODY_ANNOTATIONS, Parameter, Signature
-from funker.spec.signature_schema import Schema, of_annotation, of_value
+from funker.spec.signature_schema import Schema, Types, of_annotation, of_value
 
 #: Length limit of a tool's name. Clients add a prefix such as `mcp__funker__`, and LLM providers
 #: allow 64 characters in total.
@@ -52,21 +53,39 @@ def provider_warnings(function: str, signature: Signature) -> list[str]:
     ]
 
 
-def arguments_schema(signature: Signature) -> Schema:
-    """Return the exact schema of a function's arguments. Models get a simplified one."""
+def omitted_keywords(signature: Signature) -> list[str]:
+    """Return the keywords that are left out of a function's schemas, because they are invalid."""
+    schemas = _declared_schema(signature, with_references=False), signature.result_schema
+    return [*dict.fromkeys(keyword for schema in schemas for keyword in repair(schema).omitted)]
+
+
+def arguments_schema(signature: Signature, *, with_references: bool = False) -> Schema:
+    """Return the exact schema of a function's arguments. Models get a simplified one.
+
+    `with_references` puts the classes of a handler without pydantic's schema into `$defs`, too.
+    """
+    schema = repair(_declared_schema(signature, with_references=with_references)).schema
+    return resolve(schema, schema)
+
+
+def _declared_schema(signature: Signature, *, with_references: bool) -> Schema:
     if signature.schema:
-        schema = dict(signature.schema)
-        if signature.takes_more:  # pydantic omits the keyword if `**kwargs` takes any value
-            schema.setdefault("additionalProperties", True)
-        return resolve(schema, schema)
-    parameters = signature.parameters or ()
+        # pydantic omits the keyword if `**kwargs` takes any value.
+        return {
+            **({"additionalProperties": True} if signature.takes_more else {}),
+            **signature.schema,
+        }
+    references = {name: {"$ref": f"#/$defs/{name}"} for name in signature.types}
+    types = references if with_references else signature.types
+    parameters = {parameter.name: parameter for parameter in signature.parameters or ()}
     return {
         "type": "object",
         "properties": {
-            parameter.name: _parameter_schema(parameter, signature) for parameter in parameters
+            name: _parameter_schema(parameter, types) for name, parameter in parameters.items()
         },
-        "required": [parameter.name for parameter in parameters if parameter.required],
+        "required": [name for name, parameter in parameters.items() if parameter.required],
         "additionalProperties": signature.parameters is None or signature.takes_more,
+        "$defs": signature.types if with_references else {},
     }
 
 
@@ -75,9 +94,9 @@ def is_file(parameter: Parameter) -> bool:
     return _OPTIONAL.sub(r"\1", parameter.type) in BODY_ANNOTATIONS
 
 
-def _parameter_schema(parameter: Parameter, signature: Signature) -> Schema:
+def _parameter_schema(parameter: Parameter, types: Types) -> Schema:
     if parameter.type:
-        schema = of_annotation(parameter.type, signature.types)
+        schema = of_annotation(parameter.type, types)
     elif type(parameter.default) is int:  # `scale=1` may well take 1.5
         schema = {"anyOf": [{"type": "integer"}, {"type": "number"}]}
     elif isinstance(parameter.default, dict):
@@ -91,14 +110,14 @@ def _parameter_schema(parameter: Parameter, signature: Signature) -> Schema:
 
 def _input_schema(signature: Signature) -> PortableSchema:
     descriptions = docstrings.parameter_descriptions(signature.doc)
+    schema = arguments_schema(signature)
+    properties = {
+        name: {**field, "description": descriptions[name]} if descriptions.get(name) else field
+        for name, field in schema.get("properties", {}).items()
+    }
     try:
-        schema = arguments_schema(signature)
-        properties = {
-            name: {**field, "description": descriptions[name]} if descriptions.get(name) else field
-            for name, field in schema.get("properties", {}).items()
-        }
-        return portable_schema({**schema, "properties": properties})
-    except (AttributeError, LookupError, TypeError, RecursionError):
-        # A label or `json_schema_extra` can hold anything, which must not hide the other tools.
-        problem = "its schema isn't valid JSON Schema, so models see no parameters. Correct it"
+        rewritten, problems = portable_schema({**schema, "properties": properties})
+    except (AttributeError, LookupError, TypeError, RecursionError):  # must not hide other tools
+        problem = "its schema can't be rewritten, so models see no parameters. Simplify it"
         return PortableSchema({"type": "object", "properties": {}}, [problem])
+    return PortableSchema(repair(rewritten).schema, problems)  # inlining has made it deeper

@@ -7,6 +7,7 @@ definitions. Changing the label restarts no replicas.
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -17,8 +18,11 @@ MAX_DOC_CHARS = 4000
 #: To fit, a label loses most of its docstring first, then its result, then its types, and then its
 #: parameters.
 MAX_LABEL_CHARS = 8192
-#: Length to which the docstring is truncated if the label is too long.
-_SHORT_DOC_CHARS = 1000
+#: Lengths to which the docstring is truncated if the label is too long. The second is for scripts
+#: of which JSON needs up to 12 characters for each.
+_SHORT_DOC_CHARS = (1000, 200)
+#: The deepest nesting of JSON that is published. Some clients' parsers stop at 128 levels.
+_MAX_JSON_DEPTH = 64
 #: Annotations with which a handler receives the body as a file object.
 FILE_ANNOTATIONS = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
 #: Annotations with which a handler receives the raw body, as bytes or a file object.
@@ -68,16 +72,15 @@ class Signature(NamedTuple):
         if not self.doc and self.parameters is None:
             return {}
         full = self._replace(doc=self.doc[:MAX_DOC_CHARS])
-        short = self._replace(doc=self.doc[:_SHORT_DOC_CHARS])
-        no_result = short._replace(result_schema={})
+        short, shorter = (self._replace(doc=self.doc[:chars]) for chars in _SHORT_DOC_CHARS)
+        no_result = shorter._replace(result_schema={})
         untyped = no_result._replace(types={}, schema={})
-        for candidate in (full, short, no_result, untyped, untyped._replace(parameters=None)):
-            if (
-                len(text := json.dumps(candidate.to_json(), separators=(",", ":")))
-                <= MAX_LABEL_CHARS
-            ):
-                return {LABEL: text}
-        return {}
+        only_doc = untyped._replace(parameters=None)  # always fits
+        texts = (
+            json.dumps(strict_json(candidate.to_json()), separators=(",", ":"))
+            for candidate in (full, short, shorter, no_result, untyped, only_doc)
+        )
+        return {LABEL: next(text for text in texts if len(text) <= MAX_LABEL_CHARS)}
 
     def to_json(self) -> dict[str, Any]:
         parameters = self.parameters
@@ -96,15 +99,36 @@ class Signature(NamedTuple):
         return {**fields, "parameters": serialized}
 
 
+def strict_json(value: Any, depth: int = 0) -> Any:
+    """Return a JSON value that every parser accepts.
+
+    `?` replaces an unpaired surrogate. None replaces NaN, a number beyond the range of floats, and
+    whatever is nested too deeply.
+    """
+    if isinstance(value, str):
+        return value.encode(errors="replace").decode()
+    if isinstance(value, int | float):
+        return value if abs(value) <= sys.float_info.max else None
+    if depth >= _MAX_JSON_DEPTH:
+        return None
+    if isinstance(value, Mapping):
+        return {strict_json(key): strict_json(item, depth + 1) for key, item in value.items()}
+    return [strict_json(item, depth + 1) for item in value] if isinstance(value, list) else value
+
+
+def _parameter(name: object, type: object = "", **fields: Any) -> Parameter:
+    return Parameter(str(name), str(type), **fields)
+
+
 def read(labels: Mapping[str, str]) -> Signature:
     try:
-        fields = json.loads(labels.get(LABEL, "{}"))
+        fields = strict_json(json.loads(labels.get(LABEL, "{}")))
         parameters = fields.get("parameters")
         return Signature(
             str(fields.get("doc", "")),
             None
             if parameters is None
-            else tuple(Parameter(**parameter) for parameter in parameters),
+            else tuple(_parameter(**parameter) for parameter in parameters),
             bool(fields.get("takes_body")),
             {name: dict(schema) for name, schema in fields.get("types", {}).items()},
             bool(fields.get("takes_more")),
@@ -114,5 +138,6 @@ def read(labels: Mapping[str, str]) -> Signature:
             str(fields.get("result_kind", "")),
             dict(fields.get("result_schema", {})),
         )
-    except (ValueError, TypeError, AttributeError):  # edited by hand, or from a later release
+    except (ValueError, TypeError, AttributeError, RecursionError):
+        # The label was edited by hand, or is from a later release.
         return Signature()

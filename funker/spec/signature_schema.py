@@ -260,8 +260,12 @@ def _constant(node: ast.expr | None) -> Any:
 
 
 def _is_literal(node: ast.expr) -> bool:
-    inner = node.operand if isinstance(node, ast.UnaryOp) else node
-    return isinstance(inner, ast.Constant) and isinstance(inner.value, str | int | float | None)
+    match node:
+        case ast.Constant(str() | int() | float() | None):
+            return True
+        case ast.UnaryOp(ast.USub() | ast.UAdd(), ast.Constant(value)):
+            return type(value) in (int, float)
+    return False
 
 
 def _enum_of(nodes: Sequence[ast.expr]) -> Schema:

@@ -56,6 +56,16 @@ def declares_result(source: Source) -> bool:
     return function is not None and has_typed_result(function, _module(source))
 
 
+def has_hidden_definition(source: Source) -> bool:
+    """Whether a Python handler, other than one from Lambda, has no `def` that can be read."""
+    if source.runtime != "python" or _handler(source) is not None:
+        return False
+    names = (
+        node for node in ast.walk(_module(source)) if isinstance(node, ast.Name | ast.Attribute)
+    )
+    return not any(map(_is_lambda_adapter, names))
+
+
 def _reads_raw_stdin(source: Source | None, config: FunctionConfig) -> bool:
     """Whether the function is a program that gets each body unchanged."""
     is_program = source is None or source.runtime == "exec"
@@ -125,7 +135,7 @@ def is_annotated(argument: ast.arg, types: tuple[str, ...]) -> bool:
 
 def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     name = source.handler.partition(":")[2]
-    for node in _module(source).body:
+    for node in reversed(_module(source).body):  # the last definition counts, as with overloads
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == name:
             # The parameters of a Lambda handler, an event and a context, aren't the call's.
             return None if any(map(_is_lambda_adapter, node.decorator_list)) else node

@@ -11,7 +11,12 @@ from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import read_source
 from funker.mcp.normalization import normalize
 from funker.mcp.portable_schema import ANY_VALUE
-from funker.mcp.tool_schema import arguments_schema, provider_warnings, tool_definition
+from funker.mcp.tool_schema import (
+    arguments_schema,
+    omitted_keywords,
+    provider_warnings,
+    tool_definition,
+)
 from funker.mcp.validation import validation_errors
 from funker.spec import FunctionConfig
 from funker.spec.signature import Signature, read
@@ -199,7 +204,9 @@ def test_a_schema_that_a_provider_rejects_gets_a_warning(tmp_path, parameters, w
     assert provider_warnings("f", parsed._replace(tool="off")) == []
 
 
-def test_an_invalid_schema_leaves_a_tool_without_parameters():
+def test_an_invalid_keyword_is_omitted_and_its_parameter_stays():
     parsed = Signature("Doc.", schema={"type": "object", "properties": {"x": {"anyOf": 1}}})
-    assert tool_definition("f", parsed, is_idempotent=False)["inputSchema"]["properties"] == {}
-    assert "isn't valid" in provider_warnings("f", parsed)[0]
+    assert tool_definition("f", parsed, is_idempotent=False)["inputSchema"][
+        "properties"
+    ].keys() == {"x"}
+    assert omitted_keywords(parsed) == ["anyOf: 1"]

@@ -10,12 +10,18 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from funker.mcp.portable_schema import resolve, variants_of
+from funker.mcp.schema_repair import is_valid_pattern
 from funker.mcp.subschemas import map_subschemas
+from funker.mcp.validation import is_allowed, validation_errors
 from funker.spec.signature_schema import UNLISTED, Schema
 
 #: The prefix of a `$ref` to a named schema.
 REFERENCE = "#/components/schemas/"
 _BYTES_IN_JSON = "Text, or bytes as a data URL: data:image/png;base64,…"
+_UNION_KEYWORDS = ("anyOf", "type")
+#: The constraints on a scalar that `validation_errors` doesn't check.
+_UNCHECKED_KEYWORDS = ("$ref", "allOf", "not", "if", "format", "multipleOf")
 
 
 class Components:
@@ -42,12 +48,12 @@ class Components:
             for name, identity in identities.items()
         }
         added = {
-            names[name]: {**_converted(definition, names), "title": names[name]}
+            names[name]: {**_converted(definition, names, used), "title": names[name]}
             for name, definition in used.items()
         }
         self.schemas |= added
         self._names |= {identity: names[name] for name, identity in identities.items()}
-        return _converted(schema, names)
+        return _converted(schema, names, used)
 
     def _free_name(self, name: str, function: str, suffix: str) -> str:
         name = re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)
@@ -67,7 +73,7 @@ def _comparable(name: str) -> str:
 
 
 def _closure(schema: Schema, definitions: Mapping[str, Schema]) -> dict[str, Schema]:
-    """Return the definitions that a schema refers to, directly or not. Raises `KeyError`."""
+    """Return the definitions that a schema refers to, directly or not."""
     found: dict[str, Schema] = {}
     pending = [schema]
     while pending:
@@ -91,16 +97,21 @@ def _name_in(reference: str) -> str:
     return reference.rpartition("/")[2]
 
 
-def _converted(schema: Schema, names: Mapping[str, str]) -> Schema:
+def _converted(
+    schema: Schema, names: Mapping[str, str], definitions: Mapping[str, Schema]
+) -> Schema:
     """Return a schema for JSON bodies, in a form that generators support."""
-    converted = map_subschemas(schema, lambda child: _converted(child, names))
+    converted = map_subschemas(schema, lambda child: _converted(child, names, definitions))
     for keyword in ("$defs", "title", UNLISTED):  # generators would name a class after the title
         converted.pop(keyword, None)
     if "$ref" in schema:
         converted["$ref"] = REFERENCE + names[_name_in(schema["$ref"])]
     if mapping := schema.get("discriminator", {}).get("mapping"):
         del converted["discriminator"]
-        if all(isinstance(target, str) for target in mapping.values()):  # else a nested union
+        # A nested union is no reference.
+        if all(
+            isinstance(target, str) and _name_in(target) in names for target in mapping.values()
+        ):
             targets = {tag: REFERENCE + names[_name_in(to)] for tag, to in mapping.items()}
             converted["discriminator"] = {**schema["discriminator"], "mapping": targets}
     if schema.get("format") == "binary":  # that would mean a file, which JSON can't hold
@@ -111,7 +122,26 @@ def _converted(schema: Schema, names: Mapping[str, str]) -> Schema:
         converted["anyOf"] = [{"enum": [v for v in values if type(v) is kind]} for kind in types]
     if schema.get("type") == "array" and "prefixItems" not in schema:
         converted.setdefault("items", {})
-    # A client would send these defaults, so a handler couldn't tell that they were omitted.
-    if isinstance(schema.get("default"), dict | list | None):
+    if not is_valid_pattern(schema.get("pattern", "")):
+        sentence = f"Matches {converted.pop('pattern')}"
+        converted["description"] = f"{converted.get('description', '')} {sentence}".strip()
+    default = schema.get("default")
+    # A client would send an object, array or null, so a handler couldn't tell that it was omitted.
+    if isinstance(default, dict | list | None) or not _allows(schema, default, definitions):
         converted.pop("default", None)
     return converted
+
+
+def _allows(schema: Schema, scalar: object, definitions: Mapping[str, Schema]) -> bool:
+    """Whether a schema is known to allow a value. Validators reject any other as its default."""
+    root = {"$defs": definitions}
+    schema = resolve(schema, root)
+    shared = {keyword: value for keyword, value in schema.items() if keyword not in _UNION_KEYWORDS}
+    options = [resolve(variant, root) | shared for variant in variants_of(schema)] or [schema]
+    return "oneOf" not in schema and any(
+        option.keys().isdisjoint(_UNCHECKED_KEYWORDS)
+        and not variants_of(option)
+        and is_allowed(scalar, option)
+        and not any(validation_errors(scalar, option))
+        for option in options
+    )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
@@ -48,12 +47,10 @@ def document(functions: Iterable[Function]) -> dict[str, Any]:
 def _path_item(function: Function, components: Components) -> dict[str, Any]:
     signature = signatures.read({signatures.LABEL: function.label})
     try:
-        # A response can't have NaN or an unpaired surrogate.
-        json.dumps(signature.to_json(), allow_nan=False, ensure_ascii=False).encode()
         item = path_item(function.name, signature, components)
-    except (AttributeError, LookupError, TypeError, ValueError, RecursionError):
-        # A label or `json_schema_extra` can hold anything, which must not hide the other functions.
-        item = path_item(function.name, signatures.Signature(), components)
+    except (AttributeError, LookupError, TypeError, RecursionError):  # must not hide the others
+        unknown = signatures.Signature("Funker can't read this function's schema.")
+        item = path_item(function.name, unknown, components)
     if function.is_public:
         return {method: {**operation, "security": []} for method, operation in item.items()}
     return item

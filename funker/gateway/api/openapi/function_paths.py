@@ -9,6 +9,7 @@ from funker.gateway.api.openapi.components import Components
 from funker.gateway.api.openapi.platform_paths import ANY_REQUEST, ANY_RESPONSE, ERROR_CONTENT, FILE
 from funker.mcp import docstrings
 from funker.mcp.portable_schema import resolve, variants_of
+from funker.mcp.schema_repair import repair
 from funker.mcp.tool_schema import arguments_schema
 from funker.protocol.messages import BYTES, JSON
 from funker.spec.signature import Signature
@@ -47,7 +48,7 @@ def path_item(function: str, signature: Signature, components: Components) -> di
 
 
 def _responses(function: str, signature: Signature, components: Components) -> dict[str, Any]:
-    result = dict(signature.result_schema)
+    result = repair(signature.result_schema).schema
     schema = components.add(result, result.get("$defs", {}), function=function, suffix="Output")
     content = {
         "json": {JSON: {"schema": schema}},
@@ -73,8 +74,7 @@ class _Arguments:
         self._signature = signature
         self._components = components
         # An approximate schema has its classes inline. As references, they get their names.
-        references = {name: {"$ref": f"#/$defs/{name}"} for name in signature.types}
-        schema = {"$defs": signature.types} | arguments_schema(signature._replace(types=references))
+        schema: Schema = {"$defs": {}, **arguments_schema(signature, with_references=True)}
         descriptions = docstrings.parameter_descriptions(signature.doc)
         self._fields: dict[str, Schema] = {
             name: {**field, "description": descriptions[name]} if descriptions.get(name) else field

@@ -113,4 +113,4 @@ def test_operation_ids_are_unique_after_normalization():
 def test_an_invalid_label_hides_no_function(field):
     label = json.dumps({"parameters": [], "schema": {"properties": {"a": field}}})
     paths, _ = described(Function("f", label, is_public=False))
-    assert body_of(paths["f"]) == {}
+    assert body_of(paths["f"]) == {"properties": {"a": {}}}
