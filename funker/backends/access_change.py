@@ -47,7 +47,9 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
     """
     before = backend.access(spec.name)
     if before is None:
-        return run()
+        deployment = run()
+        warnings = propagation.wait_for_version(backend, spec, is_new=True)
+        return replace(deployment, warnings=(*deployment.warnings, *warnings))
     change = _AccessChange(backend, spec, before)
     try:
         change.narrow()
@@ -60,7 +62,7 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
     except KeyboardInterrupt:
         change.undo(0.0)
         raise
-    return replace(deployment, warnings=(*deployment.warnings, *change.finish(deployment)))
+    return replace(deployment, warnings=(*deployment.warnings, *change.finish()))
 
 
 def require_enforceable(backend: AccessManager, spec: FunctionSpec) -> None:
@@ -152,7 +154,7 @@ class _AccessChange:
         self._prepared = latest.prepared_for(self._upcoming)
         return self._prepared
 
-    def finish(self, deployment: Deployment) -> list[str]:
+    def finish(self) -> list[str]:
         """Widen the access to that of the new version, and wait for the router. Return warnings."""
         widens = bool(self._upcoming.beyond(self._prepared.current))
         try:
@@ -161,10 +163,7 @@ class _AccessChange:
                 return [f"{self._name} gets {options} once its old replicas have stopped"]
         except BackendError as error:  # the version is deployed all the same
             return [f"{self._name} keeps its narrower access for now: {error.message}"]
-        has_waited_for_replicas = deployment.restarted and deployment.replicas
-        if widens or (deployment.outcome == "updated" and not has_waited_for_replicas):
-            return propagation.wait_for_version(self._backend, self._spec)
-        return []
+        return propagation.wait_for_version(self._backend, self._spec, is_new=False)
 
     def undo(self, timeout_s: float) -> list[Grant]:
         """Restore the access after a failure. Return what it allows beyond the new version's."""

@@ -235,6 +235,10 @@ class ControllerFailed(BackendError):
         self.output_tail = output_tail
 
 
+class ControllerStalled(BackendError):
+    """Raised when the local controller runs, but doesn't respond. Functions may still serve."""
+
+
 class NodesNotReady(BackendError):
     """Raised when the controller is up, but some nodes can't start their part of it.
 

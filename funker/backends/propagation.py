@@ -67,24 +67,28 @@ def require_reconciler(backend: AccessManager, *, timeout_s: float) -> None:
     )
 
 
-def wait_for_version(backend: AccessManager, spec: FunctionSpec) -> list[str]:
-    """Wait until the router has a deployed spec. Return a warning if the reconciler is down."""
+def wait_for_version(backend: AccessManager, spec: FunctionSpec, *, is_new: bool) -> list[str]:
+    """Wait until the router has a deployed spec. Return a warning if it doesn't confirm that."""
     number = version_number_of(spec.labels)
 
     def has_version(status: RouterStatus) -> bool:
         function = status.functions.get(spec.name)
-        if function is None or (function.version or 0) < number:
+        # The version is 0 if the controller's release doesn't report it.
+        if function is None or function.version is None or 0 < function.version < number:
             return False
         is_restricted = Access.of(spec).beyond(Access.from_json(function.http or {}))
-        return not is_restricted or canary_of(spec.name) in status.functions
+        return is_new or not is_restricted or canary_of(spec.name) in status.functions
 
     try:
         wait_for_router(backend, has_version, timeout_s=CATALOGUE_OVERDUE_S)
     except ReconcilerDown as error:
-        settings = f"the old settings of {spec.name}, including who may call it,"
-        return [f"{error.message}, so {settings} still apply. `funker up` restarts it"]
-    except FunkerError:
-        pass  # without a working router, there is nothing to wait for
+        effect = f"the old settings of {spec.name}, including who may call it, still apply"
+        if is_new:
+            effect = f"{spec.name} can't be called yet"
+        return [f"{error.message}, so {effect}. `funker up` restarts it"]
+    except FunkerError as error:
+        if backend.has_controller():
+            return [f"the router hasn't confirmed this version of {spec.name}: {error.message}"]
     return []
 
 

@@ -15,7 +15,8 @@ from funker.util.elision import elide_middle
 
 #: The command succeeded, or the call returned a result.
 OK = 0
-#: The function failed: it raised an error, crashed, or can't be loaded. Includes failed builds.
+#: The function failed: it raised an error, responded with a status of 5xx, crashed, or can't be
+#: loaded. Includes failed builds.
 FUNCTION_FAILED = 1
 #: The command line is invalid. Nothing was done.
 USAGE = 2

@@ -61,13 +61,16 @@ def run(argv: Sequence[str]) -> int:
         result = command(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
     except (KeyboardInterrupt, typer.Abort):
         return exit_codes.INTERRUPTED
-    except (BrokenPipeError, SystemExit) as error:
-        # Typer converts a BrokenPipeError into SystemExit.
-        if not isinstance(error.__context__ or error, BrokenPipeError):
-            raise
-        # The reader closed the pipe, as in `funker ls | head -1`.
-        output.discard_stdout()
+    except output.ReaderGone:  # as in `funker logs -f | head -1`
         return exit_codes.OK
+    except SystemExit as error:
+        # Typer converts a BrokenPipeError into SystemExit.
+        if not isinstance(cause := error.__context__, BrokenPipeError):
+            raise
+        if {"-h", "--help"} & {*argv} or not argv:  # typer prints help itself
+            output.discard(sys.stdout)
+            return exit_codes.OK
+        return _report_bug(cause, debug=debug)
     except typer.TyperException as error:
         if type(error).__name__ == "NoArgsIsHelpError":  # typer has no public name for it
             output.data(f"{error.format_message()}\n")
@@ -90,10 +93,7 @@ def run(argv: Sequence[str]) -> int:
     except Exception as error:  # noqa: BLE001  # last resort: report a bug in one line too
         if usage_error := as_usage_error(error, given):
             return _report_error(usage_error, error, debug=debug, code=exit_codes.USAGE)
-        bug = FunkerError(
-            f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
-        )
-        return _report_error(bug, error, debug=debug, code=exit_codes.INFRASTRUCTURE_ERROR)
+        return _report_bug(error, debug=debug)
     return result if isinstance(result, int) else exit_codes.OK
 
 
@@ -142,6 +142,13 @@ def _command_name(argv: Sequence[str]) -> str:
         elif not arg.startswith("-"):
             return arg
     return ""
+
+
+def _report_bug(error: Exception, *, debug: bool) -> int:
+    bug = FunkerError(
+        f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
+    )
+    return _report_error(bug, error, debug=debug, code=exit_codes.INFRASTRUCTURE_ERROR)
 
 
 def _report_error(error: FunkerError, cause: Exception, *, debug: bool, code: int) -> int:

@@ -2,6 +2,10 @@
 
 The first half of the module formats data for `-o`, and the second half writes it. Colours and
 spinners are used only on terminals.
+
+If the reader of a pipe has gone, as in `funker rm a b | head -1`, the output is discarded, so that
+the command finishes its work and its exit code is true. A write with `needs_reader` raises
+`ReaderGone` instead. That is for endless output, and for output that must not be lost.
 """
 
 from __future__ import annotations
@@ -179,20 +183,36 @@ def without_hidden(message: str) -> str:
     return mask_values(message, _hidden_values)
 
 
-def data(text: str) -> None:
+class ReaderGone(Exception):
+    """Raised when output with `needs_reader` goes to a pipe that its reader has closed."""
+
+
+def data(text: str, *, needs_reader: bool = False) -> None:
     """Write text to stdout and flush, since another program may be waiting for it.
 
     Characters that stdout can't encode, such as surrogates in file names, are backslash-escaped.
     In JSON, this preserves the meaning of surrogates.
     """
     encoding = sys.stdout.encoding or "utf-8"
-    sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
-    sys.stdout.flush()
+    with _writing(sys.stdout, needs_reader=needs_reader):
+        sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
 
 
-def discard_stdout() -> None:
-    """Redirect stdout to /dev/null after a write error, discarding any buffered output."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+@contextlib.contextmanager
+def _writing(stream: TextIO, *, needs_reader: bool) -> Iterator[None]:
+    """Flush the stream after the block, and handle a pipe without a reader."""
+    try:
+        yield
+        stream.flush()
+    except BrokenPipeError as error:
+        discard(stream)
+        if needs_reader:
+            raise ReaderGone from error
+
+
+def discard(stream: TextIO) -> None:
+    """Redirect the stream to /dev/null after a write error, discarding any buffered output."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def coloured(text: str, colour: str, stream: TextIO) -> str:
@@ -202,15 +222,16 @@ def coloured(text: str, colour: str, stream: TextIO) -> str:
     return f"\x1b[{colour}m{text}\x1b[0m"
 
 
-def data_bytes(body: bytes) -> None:
-    sys.stdout.flush()
-    sys.stdout.buffer.write(body)
-    sys.stdout.buffer.flush()
+def data_bytes(body: bytes, *, needs_reader: bool = False) -> None:
+    with _writing(sys.stdout, needs_reader=needs_reader):
+        sys.stdout.flush()
+        sys.stdout.buffer.write(body)
 
 
-def note(text: str) -> None:
+def note(text: str, *, needs_reader: bool = False) -> None:
     """Print an informational line to stderr."""
-    print(text, file=sys.stderr, flush=True)
+    with _writing(sys.stderr, needs_reader=needs_reader):
+        print(text, file=sys.stderr)
 
 
 def warn(text: str) -> None:

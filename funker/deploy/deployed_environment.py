@@ -71,13 +71,19 @@ def contents_of(backend: Backend, functions: Functions) -> set[str]:
     return {file.source for spec in specs for file in (*spec.secrets, *spec.configs)}
 
 
-def cancel_jobs(backend: Backend, functions: Functions) -> None:
-    """Cancel previews' waiting jobs, which would otherwise run in a later preview of that name."""
+def cancel_jobs(backend: Backend, functions: Functions) -> list[str]:
+    """Cancel previews' waiting jobs, and return a warning if that fails."""
     names = [name for name, spec in functions.items() if is_preview(spec.labels)]
     if not names:
-        return
-    with contextlib.suppress(FunkerError), backend.controller() as controller:
-        controller.run(jobs_admin_api.cancel_waiting(names).call(deadline=_CANCEL_TIMEOUT_S))
+        return []
+    request = jobs_admin_api.cancel_waiting(names)
+    try:
+        with backend.controller() as controller:
+            request.result(controller.run(request.call(deadline=_CANCEL_TIMEOUT_S)))
+    except FunkerError as error:
+        effect = "the waiting jobs aren't cancelled, and may run in a later preview of this name"
+        return [f"{effect}: {error.message}"]
+    return []
 
 
 def count_unfinished_jobs(backend: Backend, names: Collection[str]) -> dict[str, int]:
@@ -103,7 +109,7 @@ def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()
         with contextlib.suppress(FunctionNotFound):  # removed concurrently
             backend.remove(name, wait=False)
     pending_deploys.forget(backend, {name: spec.labels for name, spec in to_remove.items()})
-    cancel_jobs(backend, to_remove)
+    warnings += cancel_jobs(backend, to_remove)
     if contents:
         backend.prune_contents(contents)
     return warnings

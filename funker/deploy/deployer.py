@@ -48,7 +48,13 @@ from funker.spec.parse.build_options import SECRETS_FIELD, parse_build_secret
 from funker.spec.reserved_names import check_function_name
 from funker.spec.rollout import canary_id
 from funker.spec.signature import LABEL as SIGNATURE
-from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, find_rolled_back, is_same
+from funker.spec.versions import (
+    NO_DEPLOY_INFO,
+    DeployInfo,
+    find_rolled_back,
+    is_same,
+    version_number_of,
+)
 
 F = TypeVar("F", Secret, Config)
 
@@ -348,6 +354,8 @@ class Deployer:
         if before is None:
             return Change(name, "create", diff_specs(None, after), warnings=warnings)
         changes = diff_specs(before, after)
+        if before.scale and self.backend.find(name).pinned:  # a deploy resumes autoscaling
+            changes += (Difference("pinned", before=True, after=False),)
         if not changes:
             return Change(name, "unchanged", warnings=warnings)
         try:
@@ -579,6 +587,7 @@ def _serving(backend: Backend) -> dict[str, DeployedFunction]:
         for function in backend.functions()
         if (live := status.get(function.name)) is not None
         and (live.free or live.busy or not function.wanted)
+        and (live.version or 0) >= version_number_of(function.labels)
         and not (live.failing or function.pinned or function.updating)
         and RESTRICTED_ACCESS not in function.labels
     }

@@ -13,12 +13,18 @@ from dataclasses import dataclass
 
 from funker.admin import jobs_admin_api
 from funker.backends.base import Backend, Controller
-from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
+from funker.backends.errors import (
+    ControllerFailed,
+    MissingResource,
+    NameTaken,
+    NoController,
+    NodeUnavailable,
+)
 from funker.client.jobs import build_jobs_call
 from funker.client.jobs_api import JobStatus
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
-from funker.protocol.errors import RouterUnavailable
+from funker.protocol.errors import FunkerError, RouterUnavailable
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
@@ -176,8 +182,12 @@ def remove_key(backend: Backend, name: str) -> None:
     backend.remove_key(name)
     try:
         _wait_for_router(backend, key, is_known=False)
-    except NoController:
-        return  # without a router, the key is useless
+    except NodeUnavailable as error:
+        report_warning(f"the router may still accept the key {name}: {error.message}")
+    except FunkerError as error:
+        if backend.has_controller():  # without a router, the key is useless
+            error.add_hint(f"The key {name} is removed, but the router may still accept it.")
+            raise
 
 
 def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:

@@ -1,7 +1,7 @@
 """Smoke tests (`checks`): calls that a new version must pass before it gets traffic.
 
 x=1 y=2 => 3      arguments as for `funker call`, and the expected result: JSON if it parses
-name=Ada          any result passes
+name=Ada          any result passes, unless it has an HTTP status of 400 or above
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ def check(
                     hint=hint,
                     traceback=getattr(error, "traceback", ""),
                 ) from None
+            if not expected and result.http and (status := result.http["status"]) >= 400:
+                raise DeployFailed(f"{function}: the check `{text}` got status {status}", hint=hint)
             actual = decode_value(result.content_type, result.body or b"")
             if expected and actual != expected[0]:
                 raise DeployFailed(

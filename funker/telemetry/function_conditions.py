@@ -28,6 +28,9 @@ LEVELS = ("bad", "slow", "note")
 QUEUE_WAIT_THRESHOLD_S = 1.0
 #: A component or activity counts as down after this long. A controller restart takes up to 20 s.
 DOWN_THRESHOLD_S = 30.0
+#: A function isn't `ok` after this long without a ready replica. A one-shot replica is replaced
+#: sooner.
+NO_REPLICA_THRESHOLD_S = 5.0
 #: A function is reported as unused after this long without calls.
 UNUSED_THRESHOLD_S = 3600.0
 #: How long the call history is kept. Beyond it, "never called" can't be established.
@@ -396,10 +399,23 @@ def _check_kept_awake(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("note", "awake", f"In its awake hours: {hours}")
 
 
+def _lacks_ready_replica(state: FunctionStatus) -> bool:
+    """Whether all replicas are silent, or none has been at the router for a while."""
+    if state.adopted or state.routed is False or not state.wanted:
+        return False
+    if state.replicas:
+        return all(replica.state in ("suspect", "refused") for replica in state.replicas)
+    return (state.without_replica_s or 0.0) >= NO_REPLICA_THRESHOLD_S
+
+
 def _check_no_replicas(state: FunctionStatus) -> Iterator[Condition]:
-    if state.running or state.free or state.busy:  # the router may see replicas before the backend
+    if (state.running or state.recent.calls) and _lacks_ready_replica(state):
+        yield Condition("note", "starting", "No replica is ready")
+    elif (
+        state.running or state.free or state.busy
+    ):  # the router may see replicas before the backend
         return
-    if state.wanted == 0:
+    elif state.wanted == 0:
         if not is_stopped(state):
             waker = _WAKERS.get((state.adopted or {}).get("kind", "function"))
             yield Condition("note", "asleep", f"Asleep. {waker}" if waker else "Asleep")

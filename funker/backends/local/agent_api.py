@@ -43,7 +43,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from funker.backends.errors import NoController
+from funker.backends.errors import ControllerStalled, NoController
 from funker.backends.local.state import StateDirectory
 
 #: The largest request contains a function's spec, with all its environment variables.
@@ -63,7 +63,10 @@ Status = dict[str, Any]
 
 
 def send_request(state: StateDirectory, do: str, **fields: Any) -> Status:
-    """Send one request to the agent, and return its status. Raises `NoController`."""
+    """Send one request to the agent, and return its status.
+
+    Raises `NoController` if no agent runs, and `ControllerStalled` if it doesn't respond in time.
+    """
     request = json.dumps({"do": do, **fields}).encode() + b"\n"
     try:
         with socket.socket(socket.AF_UNIX) as sock:
@@ -73,6 +76,11 @@ def send_request(state: StateDirectory, do: str, **fields: Any) -> Status:
             with sock.makefile("rb") as reader:
                 line = reader.readline()
         status: Status = json.loads(line)
+    except (TimeoutError, BlockingIOError) as error:  # the latter: its listen backlog is full
+        raise ControllerStalled(
+            f"the local controller for {state.root} isn't responding",
+            hint="`funker up --backend local` restarts it.",
+        ) from error
     except (OSError, ValueError) as error:
         raise NoController(
             f"no local controller is up for {state.root}",
@@ -208,7 +216,7 @@ class _Connection:
 def next_status(state: StateDirectory, generation: int, *, timeout_s: float = math.inf) -> Status:
     """Long-poll for a status newer than `generation`. On timeout, return the unchanged status.
 
-    Raises `NoController`.
+    Raises like `send_request`.
     """
     seconds = min(timeout_s, _LONG_POLL_S)
     return send_request(state, "wait", of="generation", since=generation, seconds=seconds)

@@ -22,7 +22,7 @@ from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NoController, NoPolicy, Removed, Unsupported
 from funker.backends.hold_store import HoldStore
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.local import agent_api, function_secrets, logs
+from funker.backends.local import agent_api, function_secrets, is_running, logs
 from funker.backends.local.backup import files as backup_files
 from funker.backends.local.control_plane import (
     lifecycle,
@@ -52,6 +52,7 @@ from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backup.restore_state import require_complete
 from funker.names.lookup import resolve_name
+from funker.progress_log import report_warning
 from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
@@ -295,7 +296,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         """Set the replica count. With `wait`, block until the new replicas are ready.
 
         Surplus replicas may still finish a call. Raises `FunctionNotFound`, `StateUnusable`, or
-        `DeployFailed` if replicas don't become ready.
+        the errors of `wait_for_replicas`.
         """
         from funker.backends.local.rollout import wait_for_replicas
 
@@ -305,10 +306,11 @@ class Local(StoreBackend, RolloutStore, HoldStore):
             return replace(record.scaled(replicas), pinned=record.spec.scale is not None)
 
         update_record(self._state, name, scaled)
-        notify_agent(self._state)
-        if wait:
-            with contextlib.suppress(NoController):
-                wait_for_replicas(self._state, self._record(name))
+        notify_agent(self._state, retry=name)  # an earlier failure says nothing about new replicas
+        if wait and self.has_controller():
+            wait_for_replicas(self._state, self._record(name))
+        elif wait and replicas:
+            report_warning(f"no controller is up, so {name} has no replicas until `funker up`")
 
     def unpin(self, name: str) -> None:
 
@@ -365,7 +367,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         return old_replicas(record, agent_api.send_request(self._state, "status"))
 
     def has_controller(self) -> bool:
-        return lifecycle.agent_status(self._state) is not None
+        return is_running({"FUNKER_STATE_DIR": str(self._state.root)})
 
     # Secrets and configs
 
@@ -473,7 +475,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
 
     def down(self) -> list[str]:
         """Stop the controller and all replicas. Busy replicas finish their calls first."""
-        changes = lifecycle.down(self._state)
+        changes = lifecycle.kill_stalled_agent(self._state) + lifecycle.down(self._state)
         count = len(self._state.records()) if changes else 0
         if count:
             summary = "1 function stays" if count == 1 else f"{count} functions stay"
@@ -481,8 +483,15 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         return changes
 
     def init_keys(self) -> list[str]:
-        """Do nothing: the controller creates keys at startup."""
-        return []
+        """Create the keys before the first start. Later, the controller replaces missing ones."""
+        from funker.backends.local.controller_keys import ensure_keys
+
+        if self._state.router_key.exists():
+            return []
+        self._state.create()
+        with self._state.acquire_agent_lock():
+            ensure_keys(self._state)
+        return [f"created the controller's keys in {self._state.root}"]
 
     def client_key(self) -> str:
         agent_api.send_request(self._state, "status")

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from funker.backends.errors import NoController, Removed
+from funker.backends.errors import ControllerStalled, NoController, Removed
 from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
@@ -121,7 +121,7 @@ class LocalFleet:
             agent_api.send_request(
                 self._state, "wait", of="edition", since=self._edition, seconds=seconds
             )
-        except NoController:  # the agent is exiting, and this process will follow
+        except (NoController, ControllerStalled):  # if the agent exits, this process will follow
             remaining_s = seconds - (time.monotonic() - started)
             time.sleep(min(max(remaining_s, 0.0), _RETRY_DELAY_S))
 
@@ -166,7 +166,7 @@ def notify_agent(state: StateDirectory, *, retry: str = "") -> None:
 
     The agent restarts failed replicas of the function `retry` without delay.
     """
-    with contextlib.suppress(NoController):
+    with contextlib.suppress(NoController, ControllerStalled):  # the agent also polls the files
         agent_api.send_request(state, "look", retry=retry)
 
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from funker.backends.errors import DeployFailed, NoController, Unverified
+from funker.backends.errors import ControllerStalled, DeployFailed, NoController, Unverified
 from funker.backends.local import agent_api, logs
 from funker.backends.local.state import StateDirectory
 from funker.progress_log import report_progress
@@ -41,13 +41,13 @@ def run_preflight(
             state, "try", spec=spec.model_dump(mode="json"), **request_fields
         )
         _wait_until_stable(state, spec.name, id, status, stable_s)
-    except NoController as error:
+    except (NoController, ControllerStalled) as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
     except DeployFailed as error:
         error.output_tail = logs.tail(state.logs, spec.name, logs.ERROR_TAIL_LINES, since=started)
         raise
     finally:
-        with contextlib.suppress(NoController):
+        with contextlib.suppress(NoController, ControllerStalled):
             agent_api.send_request(state, "end_trial", id=id)
 
 

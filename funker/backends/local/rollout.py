@@ -263,7 +263,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         function_status = status["functions"].get(name)
         if function_status is None or function_status["revision"] != record.revision:
             continue
-        if function_status["failure"]:
+        if function_status["failure"] and record.spec.replicas:
             raise DeployFailed(
                 f"{name}: {function_status['failure']['message']}",
                 traceback=function_status["failure"]["traceback"],

@@ -115,32 +115,31 @@ def call(
             try:
                 call_message = new_call()
                 if stream:
-                    replica = results.print_stream(
+                    response = results.print_stream(
                         connection, call_message, output_format, body=request_body.chunks
                     )
                 else:
                     outcome = connection.begin(call_message, body=request_body.chunks)
                     assert isinstance(outcome, Result | Error)  # streaming wasn't requested
-                    result = result_of(outcome)
-                    replica = result.replica
+                    response = result = result_of(outcome)
             except CallError as error:
                 if verbose and error.id:
                     output.note(f"call {error.id} of {full_name}")
                 raise
             if verbose:
-                output.note(
-                    f"call {call_message.id} of {full_name}, served by {replica or 'a replica'}"
-                )
+                replica = response.replica or "a replica"
+                output.note(f"call {call_message.id} of {full_name}, served by {replica}")
             if result is not None:
                 results.print_result(result.body or b"", result.content_type, output_format)
+            results.check_status(response, full_name)
             return
         request_body.require_single_message()
-        samples = _run_load_test(
-            lambda cancel: result_of(connection.run(new_call(), cancel=cancel)),
-            repeat,
-            concurrency,
-            output_format,
-        )
+
+        def call_once(cancel: threading.Event) -> None:
+            outcome = connection.run(new_call(), cancel=cancel)
+            results.check_status(result_of(outcome), full_name, warns=False)
+
+        samples = _run_load_test(call_once, repeat, concurrency, output_format)
     raise typer.Exit(_exit_code(samples))
 
 

@@ -205,7 +205,7 @@ def deploy(
             )
         code = deploy_all(deployer, functions, orphans, output_format, left_out=selection.left_out)
         if deployer.canaries:
-            code = watch_canaries(backend, deployer.canaries, weight)
+            code = watch_canaries(backend, deployer.canaries, weight) or code
         if not code:
             _print_project_summary(project, _endpoints(backend, functions))
         raise typer.Exit(code)

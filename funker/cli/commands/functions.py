@@ -231,7 +231,8 @@ def remove(
                 output.fail(error)
                 code = code or error.exit_code
     pending_deploys.forget(backend, removed)
-    deployed_environment.cancel_jobs(backend, environment_functions)
+    for warning in deployed_environment.cancel_jobs(backend, environment_functions):
+        output.warn(warning)
     if contents:
         backend.prune_contents(contents)
     raise typer.Exit(code)
@@ -287,6 +288,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
     failing = (status.failing or "").splitlines()
     live_warnings = (
         _NO_ROUTER_WARNING if state.is_unreachable else "",
+        *(f"its status is {each.says}" for each in state.conditions if each.kind == "unknown"),
         f"the function can't serve calls: {failing[0]}" if failing else "",
         state.problem if state.problem not in warnings else "",
         state.wake_problem,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -185,9 +186,11 @@ def create(
 
 def _print_key(text: str, *, hint: str) -> None:
     try:
-        output.data(text)
-    except OSError as error:  # includes a broken pipe, which other commands ignore
-        output.discard_stdout()
+        output.data(text, needs_reader=True)
+    except output.ReaderGone:
+        raise FunkerError("can't write the key: the pipe is closed", hint=hint) from None
+    except OSError as error:
+        output.discard(sys.stdout)
         raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
 
 

@@ -100,7 +100,7 @@ def logs(
     streams = [backend.logs(each, follow=follow, tail=last, since=start) for each in names]
     for line in _merged(streams, follow=follow):
         if json:
-            output.data(as_object(line))
+            output.data(as_object(line), needs_reader=True)
             continue
         print_line(line, one_line(line, timestamps=timestamps))
 
@@ -248,11 +248,11 @@ def as_object(line: LogLine) -> str:
 
 
 def print_line(line: LogLine, text: str) -> None:
-    """Print the text to the stream that the replica wrote the line to: stdout or stderr."""
+    """Print the text to the stream that the replica wrote the line to. Raises `ReaderGone`."""
     if line.stream == "stderr":
-        output.note(text)
+        output.note(text, needs_reader=True)
     else:
-        output.data(f"{text}\n")
+        output.data(f"{text}\n", needs_reader=True)
 
 
 def one_line(line: LogLine, *, timestamps: bool) -> str:

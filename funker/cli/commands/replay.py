@@ -14,7 +14,7 @@ from funker.cli.commands.jobs.group import send_request
 from funker.cli.foreground import group
 from funker.cli.foreground.function import Foreground
 from funker.cli.output import Format
-from funker.cli.views.results import print_result
+from funker.cli.views.results import check_status, print_result
 from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
@@ -61,6 +61,7 @@ def replay(
         with function.backend.transport(function.name) as transport:
             result = result_of(transport.run(call.replace(http=job["http"])))
     print_result(result.body or b"", result.content_type, output_format)
+    check_status(result, job["function"])
 
 
 def config_of(

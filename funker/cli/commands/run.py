@@ -19,7 +19,7 @@ from funker.cli.output import Format
 from funker.cli.projects import reject_environment_as_variable
 from funker.cli.selection import Request, select_functions
 from funker.cli.session import NO_GATEWAY, HttpAddress
-from funker.cli.views.results import print_result
+from funker.cli.views.results import check_status, print_result
 
 if TYPE_CHECKING:
     from funker.backends.models import LogLine
@@ -173,3 +173,4 @@ def _call(function: Foreground, request_body: Payload) -> None:
     with function.backend.transport(function.name) as transport:
         result = invoke(transport, function.name, request_body.body, request_body.content_type)
     print_result(result.body or b"", result.content_type, Format.TABLE)
+    check_status(result, function.name)

@@ -229,7 +229,7 @@ class _LogFollower(threading.Thread):
         try:
             for line in self._lines:
                 self._show(line)
-        except BrokenPipeError:
+        except output.ReaderGone:
             return  # stdout was closed, but the function keeps serving
         except FunkerError as error:
             output.warn(f"the log ends here: {error.message}")

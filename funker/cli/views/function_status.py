@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 #: Timeout for the query to the job service, in seconds.
 _JOB_SERVICE_TIMEOUT_S = 5.0
+#: The status of a function with `is_unreachable`.
+UNREACHABLE = "unreachable: no router"
 
 
 class LiveStatus(NamedTuple):
@@ -95,7 +97,7 @@ class LiveStatus(NamedTuple):
         function = self.function
         notes = [condition.local_message for condition in self.conditions]
         if self.is_unreachable:
-            notes = ["unreachable: no router"]
+            notes = [UNREACHABLE]
         if weight := weight_of(function.labels):
             notes.insert(
                 0, f"gets {weight:.0%} of the calls of {function_of_canary(function.name)}"
@@ -157,8 +159,37 @@ def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> Sta
         _runtimes_without_replicas(backend, functions, status),
     )
     if is_router_unknown:
-        states = [state._replace(is_unreachable=False) for state in states]
+        states = [
+            _as_unknown(state._replace(is_unreachable=False), "no live status") for state in states
+        ]
+    elif status is not None:
+        has_job_counts = function_conditions is not None
+        states = [
+            _unless_unreported(state, controller_conditions, has_job_counts=has_job_counts)
+            for state in states
+        ]
     return StatusReport(status, controller_conditions, _with_incomplete_deploys(backend, states))
+
+
+def _unless_unreported(
+    state: LiveStatus, controller_conditions: Sequence[ControllerCondition], *, has_job_counts: bool
+) -> LiveStatus:
+    """Mark a function's status as unknown if a component hasn't reported on it."""
+    if any(condition.kind == "reconciler" for condition in controller_conditions):
+        # Only the reconciler wakes a function.
+        conditions = [condition for condition in state.conditions if condition.kind != "asleep"]
+        return _as_unknown(state._replace(conditions=conditions), "the reconciler isn't responding")
+    if state.status is None and state.function.needs_router:
+        return _as_unknown(state, "the router doesn't know it yet")
+    if not has_job_counts:
+        return _as_unknown(state, "the job service isn't responding")
+    return state
+
+
+def _as_unknown(state: LiveStatus, reason: str) -> LiveStatus:
+    """Replace `ok`, which is the absence of conditions."""
+    unknown = Condition("note", "unknown", f"unknown: {reason}")
+    return state._replace(conditions=state.conditions or [unknown])
 
 
 def _runtimes_without_replicas(
@@ -203,23 +234,23 @@ def live_statuses(
 ) -> list[LiveStatus]:
     """Return the live state of each function.
 
-    `conditions` comes from the job service; if None, they are computed here. `runtimes` maps
-    function names to the runtime versions of their images.
+    `conditions` comes from the job service, and may be seconds old. For a function that has none
+    there, they are computed here. `runtimes` maps function names to the runtime versions of their
+    images.
     """
     from funker.images.runtime import is_outdated
 
     statuses = status.functions if status else {}
-    if conditions is None:
-        states = {
-            function.name: _status_with_fallback(function, statuses.get(function.name))
-            for function in functions
-        }
-        conditions = diagnose_functions(states, reports=status.facts if status else ())
+    states = {
+        function.name: _status_with_fallback(function, statuses.get(function.name))
+        for function in functions
+    }
+    diagnosed = diagnose_functions(states, reports=status.facts if status else ())
     return [
         LiveStatus(
             function,
             state := statuses.get(function.name),
-            conditions.get(function.name, ()),
+            (conditions or {}).get(function.name) or diagnosed[function.name],
             not function.adopted
             and is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
             is_unreachable=status is None and function.needs_router,
@@ -253,7 +284,7 @@ def _fetch_conditions(
     try:
         overview = request.result(controller.run(request.call(deadline=_JOB_SERVICE_TIMEOUT_S)))
     except FunkerError as error:
-        output.warn(f"functions aren't compared with their baselines: {error.message}")
+        output.warn(f"failed jobs and slow functions aren't shown: {error.message}")
         return None
     for function in overview["functions"]:
         state = status.functions.get(function["name"])

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from funker.cli.output import age
-from funker.cli.views.function_status import LiveStatus
+from funker.cli.views.function_status import UNREACHABLE, LiveStatus
 from funker.spec.environments import EnvironmentLabel, read
 
 #: `funker ls` warns about environments that expire within this many seconds.
 EXPIRY_WARNING_S = 2 * 86_400
+#: The kinds of informational conditions with which a preview is neither `ok` nor `asleep`.
+_NOTABLE_KINDS = ("errors", "stopped", "starting", "unknown")
 
 
 def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]]:
@@ -24,12 +26,14 @@ def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]
                 f"{state.function.name}: {condition.says}"
                 for state in states
                 for condition in state.conditions
-                if condition.level in ("bad", "slow")
+                if condition.level in ("bad", "slow") or condition.kind in _NOTABLE_KINDS
             ]
             if any(
                 condition.kind == "incomplete" for state in states for condition in state.conditions
             ):
                 notes.append("incomplete")
+            if any(state.is_unreachable for state in states):
+                notes = [UNREACHABLE]
             notes = notes or ["ok" if desired else "asleep"]
             if environment.expires:
                 notes.append(f"expires in {age(max(environment.expires - now, 0))}")

@@ -11,10 +11,28 @@ from funker.cli import output
 from funker.cli.call_body import as_value, for_pipe, for_terminal
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data, as_json, as_yaml
+from funker.protocol.call_record import SERVER_ERROR
+from funker.protocol.errors import FunctionError
 
 if TYPE_CHECKING:
     from funker.client.transport.base import Transport
-    from funker.protocol.messages import Call
+    from funker.protocol.messages import Call, Part, Result
+
+
+class ServerError(FunctionError):
+    """Raised for a response with a status of 500 or above, which counts as a failed call."""
+
+    code = SERVER_ERROR
+
+
+def check_status(response: Result | Part, function: str, *, warns: bool = True) -> None:
+    """Raise `ServerError` for an HTTP status of 5xx, and warn of a status of 4xx."""
+    status = response.http["status"] if response.http else 200
+    message = f"{function} responded with status {status}"
+    if status >= 500:
+        raise ServerError(message, id=response.id, replica=response.replica)
+    if status >= 400 and warns:
+        output.warn(message)
 
 
 def print_result(body: bytes, content_type: str, output_format: Format) -> None:
@@ -30,8 +48,8 @@ def print_result(body: bytes, content_type: str, output_format: Format) -> None:
 
 def print_stream(
     transport: Transport, call: Call, output_format: Format, *, body: Iterable[bytes] | None = None
-) -> str:
-    """Make a streaming call and print each chunk as it arrives. Return the replica's name.
+) -> Result | Part:
+    """Make a streaming call and print each chunk as it arrives. Return the first message.
 
     Text and bytes are printed unchanged, and other values one per line. `body` is the streamed
     request body of a call with `upload`. Raises `CallError`.
@@ -50,13 +68,14 @@ def print_stream(
                 _print_chunk(value, output_format, is_item=True)
         else:
             print_result(result.body or b"", result.content_type, output_format)
-        return result.replica
+        return result
     if output_format is Format.TABLE and not response.head.items and not sys.stdout.isatty():
         # Don't decode, since later chunks may not be text.
         reader = ChunkReader()
         for data in response:
-            output.data_bytes(b"".join([piece for piece, _ in reader.fragments(data)]))
-        return response.head.replica
+            pieces = [piece for piece, _ in reader.fragments(data)]
+            output.data_bytes(b"".join(pieces), needs_reader=True)
+        return response.head
     decoder = ChunkDecoder(response.head)
     chunk = None
     try:
@@ -67,7 +86,7 @@ def print_stream(
     finally:
         if isinstance(chunk, str) and not chunk.endswith("\n") and sys.stdout.isatty():
             output.data("\n")
-    return response.head.replica
+    return response.head
 
 
 def _print_chunk(chunk: Any, output_format: Format, *, is_item: bool) -> None:
@@ -77,10 +96,10 @@ def _print_chunk(chunk: Any, output_format: Format, *, is_item: bool) -> None:
                 "the response is binary",
                 hint="Leave out -o, and redirect the output to a file.",
             )
-        output.data_bytes(chunk)
+        output.data_bytes(chunk, needs_reader=True)
     elif output_format is Format.YAML:
-        output.data(f"---\n{as_yaml(chunk)}")
+        output.data(f"---\n{as_yaml(chunk)}", needs_reader=True)
     elif output_format is Format.TABLE and not is_item:
-        output.data(chunk)
+        output.data(chunk, needs_reader=True)
     else:
-        output.data(as_json(chunk, indent=None))
+        output.data(as_json(chunk, indent=None), needs_reader=True)

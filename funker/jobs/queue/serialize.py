@@ -55,7 +55,10 @@ def input_preview(job: Job) -> str:
 
 
 def _activity(job: Job) -> str:
-    """Return a human-readable description of what an unfinished job is doing, or ""."""
+    """Return a human-readable description of what a job is doing, or of its error status."""
+    if job.state == State.DONE and job.answer_http:
+        status = json.loads(job.answer_http)["status"]
+        return f"responded with status {status}" if status >= 400 else ""
     if job.state == State.WAITING:
         if job.is_held:
             return f"waits for its turn in {job.share}"

@@ -31,6 +31,7 @@ DRAINING = [{"replica": "add.1", "leaving": True}]
 DEPLOYED = Deployment(
     name="add", outcome="updated", image="", replicas=1, network="", restarted=True
 )
+UNCONFIRMED = "the router hasn't confirmed this version of add"
 STILL_PUBLIC = "add is still open: it is public, so anyone can call it without a token."
 
 
@@ -78,7 +79,7 @@ class Backend:
         return self.stale_access if is_stale else self.state.current
 
     def query(self, _):
-        function = {"http": self.enforced.to_json(), "replicas": self.listed}
+        function = {"http": self.enforced.to_json(), "replicas": self.listed, "version": 1}
         return {"functions": {"add": function}, "snapshot_age_s": self.report_age_s}
 
     def start_with(self, access):
@@ -210,19 +211,13 @@ def test_a_deploy_that_widens_access_returns_once_the_router_applies_it(backend)
 
 
 @pytest.mark.parametrize(
-    ("fields", "waits"),
-    [
-        ({}, False),
-        ({"restarted": False}, True),
-        ({"replicas": 0}, True),
-        ({"restarted": False, "outcome": "unchanged"}, False),
-    ],
+    "fields", [{}, {"restarted": False}, {"replicas": 0}, {"outcome": "unchanged"}], ids=str
 )
-def test_an_update_that_waits_for_no_replica_waits_for_the_router(backend, fields, waits):
+def test_each_update_waits_for_the_router(backend, fields):
     backend.start_with(PUBLIC)
     backend.stale_access, backend.router_catches_up_at = PRIVATE, 2
     deploy(backend, PUBLIC, lambda: replace(DEPLOYED, **fields))
-    assert backend.now == (2 if waits else 0)
+    assert backend.now == 2
 
 
 # Narrowing
@@ -258,7 +253,8 @@ def test_no_confirmation_is_needed_if_nothing_is_served_or_nothing_narrows(
 ):
     backend.start_with(old)
     backend.is_controller_started, backend.router_starts_at = has_controller, float("inf")
-    assert (deploy(backend, PRIVATE), backend.now) == (DEPLOYED, 0)
+    warnings = (f"{UNCONFIRMED}: no router",) if has_controller else ()
+    assert (deploy(backend, PRIVATE), backend.now) == (replace(DEPLOYED, warnings=warnings), 0)
 
 
 def test_a_version_is_not_written_if_another_command_has_widened_the_access_again():
@@ -351,13 +347,23 @@ def test_a_restriction_that_another_deploy_has_just_replaced_is_not_released(bac
 def test_a_new_function_needs_no_confirmation(backend):
     backend.router_starts_at = float("inf")
     access_change.require_enforceable(backend, version(PRIVATE))
-    assert (deploy(backend, PRIVATE, lambda: DEPLOYED), backend.now) == (DEPLOYED, 0)
+    deployed = deploy(backend, PRIVATE, lambda: DEPLOYED)
+    assert (deployed, backend.now) == (
+        replace(DEPLOYED, warnings=(f"{UNCONFIRMED}: no router",)),
+        0,
+    )
 
 
 def test_a_function_that_the_router_does_not_serve_over_http_counts_as_closed(backend):
     backend.start_with(PUBLIC)
     backend.query = lambda _: {"functions": {}}
-    assert (deploy(backend, Access(hides_errors=True)), backend.now) == (DEPLOYED, 0)
+
+    def run():
+        assert backend.now == 0
+        return backend.write(Access(hides_errors=True))
+
+    (warning,) = deploy(backend, Access(hides_errors=True), run).warnings
+    assert warning.startswith(UNCONFIRMED)
 
 
 def test_a_deploy_says_what_it_waits_for(backend):

@@ -129,13 +129,12 @@ def test_keys_and_files_are_unchanged_if_the_token_cannot_be_printed(
     def state():
         return fake_backend.keys(), {file.name: file.read_text() for file in directory.iterdir()}
 
-    def fail(_):
-        raise BrokenPipeError
+    def fail(*_, **__):
+        raise output.ReaderGone
 
     run_cli("keys", "create", "shop", "--call", "add", "--token")
     before = state()
     monkeypatch.setattr(output, "data", fail)
-    monkeypatch.setattr(output, "discard_stdout", lambda: None)
     assert run_cli("keys", "create", *words, "--token")[0] != OK
     assert state() == before
 

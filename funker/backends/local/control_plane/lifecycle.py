@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
 from typing import IO
 
-from funker.backends.errors import BackendError, ControllerFailed, NoController
+from funker.backends.errors import BackendError, ControllerFailed, ControllerStalled, NoController
 from funker.backends.local import agent_api, orphans
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.control_plane.requirements import check_requirements
@@ -113,11 +113,21 @@ def needs_restart(status: agent_api.Status, old: UpOptions, new: UpOptions) -> b
 
 
 def agent_status(state: StateDirectory) -> agent_api.Status | None:
-    """Return the agent's status, or None if no agent runs."""
+    """Return the agent's status, or None if no agent runs. Raises `ControllerStalled`."""
     try:
         return agent_api.send_request(state, "status")
     except NoController:
         return None
+
+
+def kill_stalled_agent(state: StateDirectory) -> list[str]:
+    """Kill the agent if it doesn't respond. Return a line if it was killed."""
+    try:
+        agent_status(state)
+    except ControllerStalled:
+        stopped = _stop_agent(state, _lock_holder_pid(state), signal.SIGKILL)
+        return [f"{stopped}, which wasn't responding"]
+    return []
 
 
 def _stop_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
@@ -262,7 +272,7 @@ def down(state: StateDirectory) -> list[str]:
 
 def begin_shutdown(state: StateDirectory) -> None:
     """Start the agent's shutdown, so that a following `down` kills the replicas immediately."""
-    with contextlib.suppress(NoController, ProcessLookupError):
+    with contextlib.suppress(NoController, ControllerStalled, ProcessLookupError):
         status = agent_api.send_request(state, "status")
         os.kill(status["pid"], signal.SIGTERM)
         while not agent_api.send_request(state, "status")["leaving"]:
@@ -321,7 +331,7 @@ def _log_tail(state: StateDirectory) -> str:
 def _other_is_up(state: StateDirectory) -> bool:
     """Whether a concurrent `up` has started an agent. Waits for that agent's first response."""
     while True:
-        with contextlib.suppress(NoController):
+        with contextlib.suppress(NoController, ControllerStalled):
             agent_api.send_request(state, "status")
             return True
         try:

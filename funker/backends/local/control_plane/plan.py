@@ -22,12 +22,16 @@ class Plan:
     #: Names the files of the secrets, so that their content reaches no process's environment.
     new: UpOptions
 
+    def restarts(self, status: Status, *, has_new_store: bool) -> bool:
+        """Whether the running agent is replaced, with all processes of the controller."""
+        return has_new_store or needs_restart(status, self.saved, self.new)
+
     def describe(self, status: Status | None, *, has_new_store: bool) -> Iterator[str]:
         """Yield the steps. `status` is the running agent's."""
         yield from self.options.describe(self.new.variables)
         if status is None:
             yield "start the local controller"
-        elif has_new_store or needs_restart(status, self.saved, self.new):
+        elif self.restarts(status, has_new_store=has_new_store):
             yield "restart the local controller"
         address = (status.get("http") or {}).get("address", "") if status else ""
         if self.new.address != address:

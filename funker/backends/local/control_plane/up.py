@@ -9,8 +9,8 @@ from pathlib import Path
 from funker.backends.controller_config import parse_config
 from funker.backends.controller_plan import OptionsPlan
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
-from funker.backends.errors import BackendError, Unsupported
-from funker.backends.local.control_plane import lifecycle, saved_settings
+from funker.backends.errors import BackendError, ControllerStalled, Unsupported
+from funker.backends.local.control_plane import lifecycle, saved_settings, stalled_processes
 from funker.backends.local.control_plane.job_store import LocalJobStores
 from funker.backends.local.control_plane.plan import Plan, plan_up
 from funker.backends.local.control_plane.requirements import check_requirements
@@ -34,7 +34,10 @@ def prepare(
     """Return the plan, and change nothing. Raises `FunkerError` for options that can't work."""
     check_requirements()
     refuse_swarm_settings(overrides)
-    saved = saved_settings.read(state, lifecycle.agent_status(state))
+    try:
+        saved = saved_settings.read(state, lifecycle.agent_status(state))
+    except ControllerStalled:  # `apply` replaces it
+        saved = saved_settings.read(state, None)
     config = parse_config(
         "local", saved=saved.variables, environ=environ, overrides=overrides, reset=reset
     )
@@ -48,7 +51,15 @@ def prepare(
 
 def describe(state: StateDirectory, environ: Mapping[str, str], plan: Plan) -> list[str]:
     stores = LocalJobStores(state, environ, plan.saved, plan.new)
-    return [*plan.describe(lifecycle.agent_status(state), has_new_store=stores.has_new_store())]
+    try:
+        status = lifecycle.agent_status(state)
+    except ControllerStalled:
+        status = None
+    steps = [*plan.describe(status, has_new_store=stores.has_new_store())]
+    if status and not plan.restarts(status, has_new_store=stores.has_new_store()):
+        stalled = stalled_processes.find(state, status)
+        steps += [f"restart the process {name}, which isn't responding" for name in stalled]
+    return steps
 
 
 def apply(state: StateDirectory, environ: Mapping[str, str], plan: Plan) -> list[str]:
@@ -56,6 +67,10 @@ def apply(state: StateDirectory, environ: Mapping[str, str], plan: Plan) -> list
     lines = [*_test_backups(state, plan), *_test_urls(plan.options)]
     _store_secrets(state, plan.options)
     stores = LocalJobStores(state, environ, plan.saved, plan.new)
+    lines += lifecycle.kill_stalled_agent(state)
+    status = lifecycle.agent_status(state)
+    if status and not plan.restarts(status, has_new_store=stores.has_new_store()):
+        lines += stalled_processes.restart(state, status)
     lines += stores.up(move_jobs=plan.options.config.move_jobs)
     _remove_unused_secrets(state, plan.options)
     return lines

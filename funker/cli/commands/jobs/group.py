@@ -303,6 +303,8 @@ def result(
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
     print_result(body, content_type, output_format)
+    if detail := send_request(ctx, router, jobs_api.status(job.id)).get("says"):
+        output.warn(f"the job {detail}")
 
 
 @app.command()
@@ -340,6 +342,10 @@ def cancel(
     else:
         request = jobs_api.cancel(resolve_job_id(ctx, router, id), children=children)
         reply = send_request(ctx, router, request)
+        if reply["state"] in ("waiting", "running"):
+            output.warn(f"the job hasn't stopped yet; `funker jobs inspect {id}` shows its state")
+        elif reply["state"] != "cancelled":
+            output.warn(f"the job wasn't cancelled, because it is already {reply['state']}")
     if children:
         output.note(f"Cancelled child jobs: {reply.get('cancelled_children', 0)}.")
     output.data(render_one(reply, output_format, key="cancelled" if id is None else "state"))

@@ -8,8 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import options, output
+from funker.cli.canary_watch import canaries_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import Session, backend_of
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S
+from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -58,6 +61,21 @@ def scale(
             )
         output.data(f"{function.name}\n")
         output.note(_summary(function, count))
+    if stopped := [function.name for function, count in targets if count == 0]:
+        for canary in canaries_of(stopped, backend.functions()):
+            output.warn(f"{canary} still gets calls; `funker rm {canary}` removes it")
+    if any(count is None for _, count in targets):
+        _warn_unless_autoscaler_runs(backend)
+
+
+def _warn_unless_autoscaler_runs(backend: Backend) -> None:
+    from funker.backends import propagation
+
+    try:
+        if propagation.router_status(backend).report_age_s > CATALOGUE_OVERDUE_S:
+            raise propagation.ReconcilerDown
+    except FunkerError as error:
+        output.warn(f"autoscaling may not work until `funker up`: {error.message}")
 
 
 def restart(
