@@ -3,6 +3,9 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { parse } from "./format.js";
 import { key } from "./auth.js";
 
+// A response is overdue after this long. A stalled gateway keeps the connection open, so no request fails.
+const OVERDUE_MS = 10_000;
+
 export class ApiError extends Error {
   constructor(status, { message, hint }) {
     super(message || `The gateway responded with status ${status}.`);
@@ -58,6 +61,13 @@ export function prefetch(builtin, fields) {
   prefetched.set(JSON.stringify([builtin, fields]), result);
 }
 
+// The queries whose last result is on screen, although their latest request has failed or is overdue.
+const staleQueries = new Set();
+function setStale(query, isStale) {
+  staleQueries[isStale ? "add" : "delete"](query);
+  dispatchEvent(new CustomEvent("stale", { detail: staleQueries.size > 0 }));
+}
+
 // Calls a built-in function, and polls every `intervalS` seconds while the tab is visible. To avoid flicker,
 // the last `value` stays after an `error`, unless the error is a 404 or belongs to a different query.
 export function useQuery(builtin, fields, intervalS = 0) {
@@ -66,18 +76,26 @@ export function useQuery(builtin, fields, intervalS = 0) {
   const reloadRef = useRef();
   useEffect(() => {
     const controller = new AbortController();
-    let timer;
+    let timer, hasValue = false;
+    const markStale = () => hasValue && !controller.signal.aborted && setStale(controller, true);
     const load = async () => {
       clearTimeout(timer);
       if (!key.get()) return; // after a sign-out, Preact runs the cleanup only after the next paint
+      const overdueTimer = setTimeout(markStale, OVERDUE_MS);
       try {
         const pending = prefetched.get(queryKey);
         prefetched.delete(queryKey);
         const value = await (pending ?? callBuiltin(builtin, fields, controller.signal));
         setState({ queryKey, value });
+        hasValue = true;
+        setStale(controller, false);
       } catch (error) {
         if (controller.signal.aborted) return;
+        hasValue &&= error.status !== 404;
+        setStale(controller, hasValue);
         setState((old) => (old.queryKey === queryKey && error.status !== 404 ? { ...old, error } : { queryKey, error }));
+      } finally {
+        clearTimeout(overdueTimer);
       }
       if (intervalS) timer = setTimeout(poll, intervalS * 1000);
     };
@@ -87,6 +105,7 @@ export function useQuery(builtin, fields, intervalS = 0) {
     document.addEventListener("visibilitychange", poll);
     return () => {
       controller.abort();
+      setStale(controller, false);
       clearTimeout(timer);
       document.removeEventListener("visibilitychange", poll);
     };

@@ -67,17 +67,21 @@ function skip(event) {
 
 function useConnection() {
   const [isUp, setUp] = useState(true);
+  const [isStale, setStale] = useState(false);
   useEffect(() => {
     const onConnected = () => setUp(true);
     const onDisconnected = () => setUp(false);
+    const onStale = ({ detail }) => setStale(detail);
+    addEventListener("stale", onStale);
     addEventListener("connected", onConnected);
     addEventListener("cut-off", onDisconnected);
     return () => {
+      removeEventListener("stale", onStale);
       removeEventListener("connected", onConnected);
       removeEventListener("cut-off", onDisconnected);
     };
   }, []);
-  return isUp;
+  return isUp && !isStale;
 }
 
 function TopBar({ me, page, signOut, openPalette }) {

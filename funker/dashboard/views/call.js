@@ -28,7 +28,7 @@ function Call({ id, me }) {
   return html`
     <div class="head">
       <div>
-        <h1><a href="#/function/${call.function}">${call.function}</a> ${isError ? "failed after" : "succeeded in"} ${duration(call.took_ms)}</h1>
+        <h1><a href="#/function/${call.function}">${call.function}</a> ${isError ? "failed after" : call.status >= 400 ? `responded with ${call.status} in` : "succeeded in"} ${duration(call.took_ms)}</h1>
         ${call.method && html`<p class="request"><b class="status ${call.status >= 500 ? "failing" : ""}">${call.status ?? "–"}</b> <code>${call.method} ${call.path}</code></p>`}
         <p class="soft">${details(call).filter(Boolean).join(" · ")}${job && me.may.jobs && html` · <a href="#/job/${job}">its job</a>`} · <${Copy} text=${call.id} /></p>
       </div>

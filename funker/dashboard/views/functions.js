@@ -17,6 +17,8 @@ const has = (fn, kind) => fn.troubles.some((condition) => condition.kind === kin
 const hasFailed = (fn) => has(fn, "errors");
 const isExposed = ({ http }) => Boolean(http?.public || http?.open_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
+// The kinds of conditions in which a function needs no attention, but isn't OK either.
+const NOT_SERVING = [["stopped", "stopped"], ["starting", "not ready"]];
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {
@@ -88,7 +90,7 @@ function collapsePreviews(all, setFilter) {
   const lines = [...groups].map(([name, functions]) => {
     const sum = (field) => functions.reduce((total, fn) => total + fn[field], 0);
     const unhealthy = functions.filter(isUnhealthy), { expires } = functions[0];
-    const says = `${sum("wanted") ? "Preview" : "Preview, asleep"}${expires ? `. Expires ${until(expires)}` : ""}`;
+    const says = `${sum("wanted") ? "Preview" : functions.some((fn) => has(fn, "stopped")) ? "Preview, stopped" : "Preview, asleep"}${expires ? `. Expires ${until(expires)}` : ""}`;
     const troubles = unhealthy.map((fn) => ({ level: fn.level, cause: fn.name, says: `${fn.troubles[0].says}: ${fn.name}` }));
     return {
       ...Object.fromEntries(["rate", "calls", "errors", "running", "wanted"].map((field) => [field, sum(field)])),
@@ -104,6 +106,10 @@ function headline(all) {
   const noun = all.every(isApp) ? "app" : "function";
   const total = count(all.length, noun, noun === "function" && all.some(isApp) ? "apps and functions" : undefined);
   if (!unhealthy && failed) return all.length === 1 ? `Your ${noun} had failed calls` : `${failed} of ${total} had failed calls`;
+  for (const [kind, state] of NOT_SERVING) {
+    const number = all.filter((fn) => has(fn, kind)).length;
+    if (!unhealthy && number) return all.length === 1 ? `Your ${noun} is ${state}` : `${number} of ${total} ${number === 1 ? "is" : "are"} ${state}`;
+  }
   if (!unhealthy) return all.length === 1 ? `Your ${noun} is OK` : `All ${total} are OK`;
   return `${unhealthy} of ${total} ${unhealthy === 1 ? "needs" : "need"} attention`;
 }

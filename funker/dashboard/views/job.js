@@ -57,7 +57,11 @@ function Step({ step, job, reload }) {
   const acceptsSignal = isUnknown || (state === "waiting" && kind === "wait" && !isJobFinished);
   const label = failure?.has_run ? "has run" : step.may_have_run ? "may have run" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
   const detail = failure?.message ?? step.omitted ?? (state === "waiting" && until ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
-  const action = () => callBuiltin("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) }).then(reload);
+  const action = async () => {
+    const { is_new } = await callBuiltin("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) });
+    if (!is_new) throw new Error("Ignored, because another signal came first");
+    await reload();
+  };
   return html`
     <li>
       <b>${name}</b>

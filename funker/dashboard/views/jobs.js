@@ -59,7 +59,19 @@ export function JobsPage({ query, me }) {
     </section>`;
 }
 
-const retry = (ids, reload) => () => callBuiltin("jobs", { do: "retry", ids }).then(reload);
+// The page may be seconds old, so these actions report what the job service has done.
+const retry = (ids, reload) => async () => {
+  const { retried } = await callBuiltin("jobs", { do: "retry", ids });
+  await reload();
+  return retried ? "Retrying" : "Already retried";
+};
+
+const cancel = (id, reload) => async () => {
+  const { state, ended_at } = await callBuiltin("jobs", { do: "cancel", id });
+  await reload();
+  if (state === "cancelled") return "Cancelled";
+  return ended_at ? "It had already ended" : "It hasn’t stopped yet";
+};
 
 function Failure({ group, reload }) {
   const { ids, error } = group, number = ids.length;
@@ -72,7 +84,7 @@ function Failure({ group, reload }) {
       </div>
       <a class="button" href="#/function/${group.function}">View ${group.function}</a>
       <${Confirm} text=${number > 1 ? `Retry all ${number}` : "Retry"} confirmText="Retry"
-        prompt="Run ${count(number, "job")} again?" done="Retrying" action=${retry(ids, reload)} />
+        prompt="Run ${count(number, "job")} again?" action=${retry(ids, reload)} />
     </li>`;
 }
 
@@ -86,7 +98,7 @@ function Schedule({ schedule, reload }) {
       ${schedule.says ? html`<a class="slow" href="#/function/${schedule.function}">${schedule.says}</a>`
         : html`<span>${!schedule.next_at ? "never again" : next < Date.now() / 1000 + 60 ? `runs ${until(next)}` : `next ${date(next)}`}</span>`}
       <span class=${lastRunFailed ? "bad" : "soft"}>${schedule.last_id ? html`<a href="#/job/${schedule.last_id}">${last}</a>` : "hasn’t run yet"}</span>
-      ${schedule.may_run && html`<${Confirm} text="Run now" prompt="Run ${schedule.function} now?" done="Started" action=${() => callBuiltin("jobs", { do: "submit", function: schedule.function }).then(reload)} />`}
+      ${schedule.may_run && html`<${Confirm} text="Run now" prompt="Run ${schedule.function} now?" done="Submitted" action=${() => callBuiltin("jobs", { do: "submit", function: schedule.function }).then(reload)} />`}
     </li>`;
 }
 
@@ -104,7 +116,7 @@ function Job({ job, reload }) {
 
 // The button that retries a failed job, or cancels an unfinished one.
 export function JobAction({ job, reload, plain }) {
-  if (hasFailed(job)) return html`<${Confirm} plain=${plain} text="Retry" prompt="Run it again?" done="Retrying" action=${retry([job.id], reload)} />`;
+  if (hasFailed(job)) return html`<${Confirm} plain=${plain} text="Retry" prompt="Run it again?" action=${retry([job.id], reload)} />`;
   if (job.ended_at) return html`<span></span>`;
-  return html`<${Confirm} plain=${plain} text="Cancel" confirmText="Cancel it" prompt="Cancel this job?" done="Cancelled" action=${() => callBuiltin("jobs", { do: "cancel", id: job.id }).then(reload)} />`;
+  return html`<${Confirm} plain=${plain} text="Cancel" confirmText="Cancel it" prompt="Cancel this job?" action=${cancel(job.id, reload)} />`;
 }
