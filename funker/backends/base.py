@@ -421,7 +421,7 @@ class ControllerManager(Protocol):
         """
 
     def nodes(self) -> list[NodeReport]:
-        """Return what runs on each node, sorted by node name."""
+        """Return what runs on each node, and whether large packets reach it, sorted by name."""
 
     def jobs_problem(self) -> BackendError | None:
         """Return why jobs aren't running although the controller is up, or None if they are."""

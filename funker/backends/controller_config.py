@@ -65,6 +65,16 @@ class ControllerConfig:
     #: FUNKER_STORE, or None if that is unset.
     store_url: str | None = field(default=None, repr=False)
 
+    @property
+    def mtu(self) -> int:
+        """The MTU of new networks, or 0 for that of the swarm's other overlay networks."""
+        return int(self.settings.get("FUNKER_MTU", 0))
+
+    @property
+    def required_mtu(self) -> int:
+        """The MTU that an option demands of existing networks, too, or else 0."""
+        return self.mtu if "FUNKER_MTU" in self.given else 0
+
 
 def parse_config(
     backend: Backend,

@@ -131,6 +131,11 @@ _ROWS = (
     ControllerSetting("FUNKER_SUBNET", "subnet", "text",
         "The subnet of the `funker` network, if `up` creates it.",
         group="Network and access", metavar="CIDR", only="swarm", read_by="both"),
+    ControllerSetting("FUNKER_MTU", "mtu", "count",
+        "The MTU of the links between the nodes, for Funker's networks. Changing it stops all "
+        "services on them for a moment. Default: that of the swarm's other overlay networks.",
+        group="Network and access", metavar="BYTES", minimum=576, maximum=65535, only="swarm",
+        read_by="option"),
     ControllerSetting("FUNKER_PUBLISH", "publish", "count",
         "Publish the router on this port of its node. 0 disables this.",
         group="Network and access", metavar="PORT", minimum=0, maximum=65535, default="0",

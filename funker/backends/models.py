@@ -381,6 +381,8 @@ class LogLine:
 
 #: What the loss of the only node takes down.
 EVERYTHING = "everything"
+#: What happens to large packets between two nodes. With `no reply`, small ones are lost, too.
+PacketStatus = Literal["ok", "lost", "no reply", "untested"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -400,3 +402,7 @@ class NodeReport:
     lacks: tuple[str, ...] = ()
     #: What would be unavailable for as long as the node is down, such as `the registry`.
     takes_down: tuple[str, ...] = (EVERYTHING,)
+    #: The result of a test between the command's node and this one. None for the command's node.
+    large_packets: PacketStatus | None = None
+    #: What that test has found, with the remedy, or why it has failed.
+    network_problem: str = ""

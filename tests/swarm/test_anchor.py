@@ -16,12 +16,14 @@ from funker.backends.errors import NoController
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
 from funker.backends.swarm.relay import process as relay_process
-from funker.backends.swarm.services.components import ANCHOR_LABEL
+from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.client.transport.base import invoke
 from funker.images import builder
 from funker.protocol.errors import PayloadTooLarge, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import BYTES, MAX_BODY
 from funker.spec import FunctionSpec
+
+ANCHOR_LABEL = f"{COMPONENT_LABEL}=anchor"
 
 Names = Callable[..., str]
 

@@ -260,9 +260,16 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         proxy_update.add_options(self._engine, service, arguments=arguments, variables=variables)
 
     def nodes(self) -> list[NodeReport]:
+        from funker.backends.swarm.mtu.findings import with_findings
+        from funker.backends.swarm.mtu.probe import probe
+
         with self._engine.errors():
             api = self._engine.api
-            return node_reports(api.nodes(), api.services(), api.tasks())
+            nodes, tasks, info = api.nodes(), api.tasks(), api.info()
+            reports = node_reports(nodes, api.services(), tasks)
+            others = [node for node in nodes if node["ID"] != info["Swarm"]["NodeID"]]
+            results = probe(self._engine, others, tasks)
+        return with_findings(reports, results, local_node=info["Name"])
 
     def inspect(self, name: str) -> dict[str, object]:
         service = self._services.function_or_adopted(name)

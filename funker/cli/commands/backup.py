@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
@@ -144,6 +145,16 @@ def restore(
             help="Give the `funker` network another subnet than before. Swarm only.",
         ),
     ] = None,
+    mtu: Annotated[
+        int | None,
+        typer.Option(
+            envvar="FUNKER_MTU",
+            metavar="BYTES",
+            min=CONTROLLER_SETTINGS["FUNKER_MTU"].minimum,
+            max=CONTROLLER_SETTINGS["FUNKER_MTU"].maximum,
+            help="Give the networks another MTU than before, as for `funker up`. Swarm only.",
+        ),
+    ] = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -164,6 +175,7 @@ def restore(
         "FUNKER_IMAGE": image,
         "FUNKER_BASE": base,
         "FUNKER_SUBNET": subnet,
+        "FUNKER_MTU": str(mtu or ""),
     }
     # An override also takes precedence over FUNKER_PAUSED in the user's shell.
     overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}

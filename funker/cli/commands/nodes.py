@@ -13,6 +13,7 @@ from funker.cli.session import backend_of
 _COLUMNS = {
     **columns_of("name", "state", "role", "functions", "controller"),
     "MISSING": "lacks",
+    "LARGE PACKETS": "large_packets",
     "ITS LOSS TAKES DOWN": "takes_down",
 }
 
@@ -20,10 +21,12 @@ _COLUMNS = {
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """List the nodes, with their functions and problems.
 
-    The last column shows what would be unavailable for as long as a node is down.
+    The last column shows what would be unavailable for as long as a node is down. LARGE PACKETS
+    shows whether the MTU of Funker's networks fits the link from this node to each other one.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
-    items = [asdict(report) for report in backend_of(ctx).nodes()]
+    reports = backend_of(ctx).nodes()
+    items = [asdict(report) for report in reports]
     if output_format is Format.TABLE:
         for item in items:
             counts = item["functions"].items()
@@ -33,4 +36,10 @@ def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json 
             )
             for column in ("controller", "lacks", "takes_down"):
                 item[column] = ", ".join(item[column]) or None
-    output.data(output.render(items, output_format, columns=_COLUMNS))
+    columns = dict(_COLUMNS)
+    if len(reports) < 2:
+        del columns["LARGE PACKETS"]
+    output.data(output.render(items, output_format, columns=columns))
+    for problem in dict.fromkeys(report.network_problem for report in reports):
+        if problem:
+            output.warn(problem)

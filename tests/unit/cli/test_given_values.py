@@ -68,7 +68,8 @@ def parsed(monkeypatch: pytest.MonkeyPatch) -> dict[Any, dict[str, Any]]:
 
 
 def two_values(option) -> tuple[str, str]:
-    choices = option.type_descriptor.choices if option.type_descriptor.is_choice else ("1", "2")
+    numbers = ("1280", "1400") if flag_of(option) == "--mtu" else ("1", "2")
+    choices = option.type_descriptor.choices if option.type_descriptor.is_choice else numbers
     texts = [str(choice) for choice in choices]
     return texts[0], texts[-1]
 

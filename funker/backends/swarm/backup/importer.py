@@ -23,10 +23,17 @@ from funker.backends.swarm.control_plane import builtin_registry, jobs_node, sav
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import ServiceSpec
+from funker.backends.swarm.engine.objects import Network, ServiceSpec
 from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.availability import require_active
-from funker.backends.swarm.services.network import NETWORK, ensure_network, parse_subnet
+from funker.backends.swarm.services.network import (
+    NETWORK,
+    REGISTRY_NETWORK,
+    choose_mtu,
+    create_overlay,
+    ensure_network,
+    parse_subnet,
+)
 from funker.backends.swarm.services.service_reader import container_of, is_function
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backup.archive_format import parse
@@ -39,8 +46,6 @@ _CLEANUP_HINT = (
     "Restore onto a new swarm. To reuse this one, remove its functions and keys, and run "
     "`funker down`. Then remove Funker's remaining secrets, configs and volumes with `docker`."
 )
-#: The option in which an overlay network has the VXLAN ID that its swarm has allocated.
-_VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 
 def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
@@ -57,7 +62,7 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         local_node = engine.api.inspect_node(local_node_id)
         subnets = {
             NETWORK: overrides.get("FUNKER_SUBNET"),
-            builtin_registry.NETWORK: os.environ.get("FUNKER_REGISTRY_SUBNET"),
+            REGISTRY_NETWORK: os.environ.get("FUNKER_REGISTRY_SUBNET"),
         }
         for subnet in subnets.values():
             parse_subnet(subnet)
@@ -66,7 +71,8 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         records.write_marker(engine, RestoreMarker(archive=digest))
         for node in engine.api.nodes():  # on a reused swarm, no reconciler has verified the labels
             node_images.keep_only(engine, node, [])
-        _create_networks(engine, state.networks.values(), subnets)
+        networks = [cast(Network, network) for network in state.networks.values()]
+        _create_networks(engine, networks, subnets, int(overrides.get("FUNKER_MTU", 0)))
         _import_members(engine, state, members)
         image_ids = image_files.loaded_ids(engine, state.images)
         relocation = Relocation(state, engine.api.nodes(), local_node, image_ids)
@@ -139,7 +145,7 @@ def _kept_objects(engine: Engine, state: SwarmState) -> list[str]:
 
 
 def _create_networks(
-    engine: Engine, networks: Iterable[Mapping[str, Any]], subnets: Mapping[str, str | None]
+    engine: Engine, networks: Iterable[Network], subnets: Mapping[str, str | None], mtu: int
 ) -> None:
     """Create the missing overlay networks with their options, such as `encrypted`.
 
@@ -149,23 +155,15 @@ def _create_networks(
     existing = _network_ids(engine)
     for network in sorted(networks, key=lambda network: network["Name"] not in subnets):
         name = network["Name"]
-        options = dict(network.get("Options") or {})
-        options.pop(_VXLAN_OPTION, None)
         if name in subnets:
             pools = (network.get("IPAM") or {}).get("Config") or [{}]
             subnet = subnets[name] or pools[0].get("Subnet")
-            ensure_network(engine, name=name, subnet=subnet, options=options)
+            ensure_network(engine, name=name, subnet=subnet, mtu=mtu, like=network)
         elif name not in existing and network.get("Driver") == "overlay":
             report_progress(f"creating the network {name}")
-            engine.api.create_network(
-                name,
-                driver="overlay",
-                scope="swarm",
-                options=options,
-                attachable=network.get("Attachable"),
-                internal=network.get("Internal"),
-                labels=network.get("Labels"),
-            )
+            without_subnet = network.copy()
+            without_subnet.pop("IPAM", None)
+            create_overlay(engine, without_subnet, choose_mtu(mtu, engine.api.networks(), network))
 
 
 def _import_members(engine: Engine, state: SwarmState, members: Iterator[Member]) -> None:

@@ -16,6 +16,7 @@ from typing import Any, cast
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
+from funker.backends.swarm.services.network import DEFAULT_MTU
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
 from funker.notifications import stored_state
@@ -86,6 +87,8 @@ class Relocation:
         """Return the settings for `funker up`, with the pause."""
         settings = {name: self._with_new_ids(text) for name, text in self._state.settings.items()}
         settings.pop("FUNKER_DOCKER_SOCKET", None)
+        if int(settings.get("FUNKER_MTU", 0)) > DEFAULT_MTU:  # these links may lack jumbo frames
+            del settings["FUNKER_MTU"]
         settings.pop("FUNKER_REGISTRY_PLACEMENT", None)  # its data is restored on this node
         for name in ("FUNKER_PLACEMENT", "FUNKER_JOBS_PLACEMENT", "FUNKER_CADDY_PLACEMENT"):
             placement: TaskTemplate = {"Placement": {"Constraints": [settings.get(name, "")]}}

@@ -12,6 +12,7 @@ component_update   updates one service, one replica at a time
 update_progress    derives the progress of that update from tasks
 node_hold          pins a service to its nodes during its update
 readiness          readiness checks of the controller's components
+mtu_change         recreates Funker's networks with another MTU
 proxy_networks     attaches the gateway to the networks of reverse proxies
 builtin_registry   an image registry for swarms that have none
 registry_auth      the reconciler's credentials for private registries

@@ -19,6 +19,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import (
+    REGISTRY_NETWORK,
     STACK,
     ensure_network,
     retry_without_removed_networks,
@@ -28,8 +29,6 @@ from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress
 
-#: The registry's own overlay network.
-NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
 COMPONENTS = ("registry", "registry-door")
 
@@ -76,7 +75,11 @@ def _deploy(engine: Engine, images: ImageProvider) -> list[str]:
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
         network = ensure_network(
-            engine, subnet=compose.subnet(stack), removed_networks=removed_networks, name=NETWORK
+            engine,
+            subnet=compose.subnet(stack),
+            removed_networks=removed_networks,
+            name=REGISTRY_NETWORK,
+            mtu=images.config.mtu,
         )
         resource_ids = compose.ResourceIds(networks={"registry": network}, secrets={})
         return update.apply(compose.service_specs(stack, STACK, resource_ids), {})

@@ -24,6 +24,7 @@ from funker.backends.swarm.services.service_reader import desired_replicas, vari
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     TaskWatch,
+    addresses_on,
     error_of,
     is_wanted,
     state_of,
@@ -107,12 +108,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     }.get(component)
     if not port:
         return True
-    addresses = [
-        address.partition("/")[0]
-        for attachment in task.get("NetworksAttachments") or ()
-        if attachment["Network"]["Spec"]["Name"] == NETWORK
-        for address in attachment["Addresses"]
-    ]
+    addresses = addresses_on(task, NETWORK)
     try:
         components.run_in_anchor(engine, "python3", "-c", _PROBE, *addresses[:1], port, component)
     except BackendError:
@@ -282,7 +278,8 @@ def _wait_for_pulls(engine: Engine, service: Service) -> None:
         if elapsed_s > PULL_TIMEOUT_S:
             raise ControllerFailed(
                 f"the image of {name} is still being pulled on {nodes} after {PULL_TIMEOUT_S:g}s",
-                hint="The pull goes on, so `funker up` can be repeated later. Or drain the node.",
+                hint="The pull goes on, so `funker up` can be repeated later. `funker nodes` "
+                "shows whether a wrong MTU has stalled it.",
             )
         if nodes and nodes != reported:
             reported = nodes

@@ -12,10 +12,9 @@ from typing import Any
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.store import SETTINGS_LABEL, SwarmStore
 
-#: Marks the configs with saved settings. The value is the version of the format.
-LABEL = "funker.memory"
+LABEL = SETTINGS_LABEL
 _FORMAT_VERSION = 1
 #: The field in which a restore leaves an operator's changes of the gateway, until `up` creates it.
 RESTORED_GATEWAY = "gateway"

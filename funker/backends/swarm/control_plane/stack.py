@@ -19,6 +19,7 @@ from funker.backends.swarm.control_plane import (
     builtin_registry,
     compose,
     current_settings,
+    mtu_change,
     node_hold,
     proxy_networks,
     saved_settings,
@@ -31,6 +32,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
+    REGISTRY_NETWORK,
     STACK,
     STACK_LABEL,
     find_network,
@@ -56,6 +58,7 @@ def down(engine: Engine) -> list[str]:
     engine.require_manager()
     services = Services(engine)
     with engine.errors():
+        mtu_change.finish(engine)  # or the functions would stay stopped
         existing = engine.api.services()
     registry_users = builtin_registry.dependent_services(existing)
     all_services = components.services(engine)
@@ -97,7 +100,7 @@ def down(engine: Engine) -> list[str]:
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
             lines.append(f"the registry stays: {_abbreviate(registry_users)} may need its images")
-        for name in (NETWORK, *([] if registry_users else [builtin_registry.NETWORK])):
+        for name in (NETWORK, *([] if registry_users else [REGISTRY_NETWORK])):
             removed_lines, kept_lines = _remove_network(engine, name)
             lines += [*removed_lines, *(kept_lines if to_remove else [])]
         if not secrets.secret_ids(engine):

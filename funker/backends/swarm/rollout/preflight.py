@@ -22,7 +22,7 @@ from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import ensure_network
+from funker.backends.swarm.services.references import ensure_function_network
 from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
@@ -52,7 +52,7 @@ def run_preflight(
     report_progress(f"{name}: starting a preflight replica, which gets no calls")
     spec = preflight_spec(desired_spec, secrets.token_hex(2))
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
-        _attach(spec, ensure_network(engine, subnet=None))
+        _attach(spec, ensure_function_network(engine, subnet=None))
     with running(engine, spec) as service:
         watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=1)
 

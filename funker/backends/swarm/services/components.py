@@ -20,8 +20,6 @@ from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
-#: The label filter for anchor containers, which keep the overlay network present on a node.
-ANCHOR_LABEL = f"{COMPONENT_LABEL}=anchor"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 BUILTIN_REGISTRY = "127.0.0.1:5000"
 
@@ -113,8 +111,12 @@ def _host(engine: Engine, node: Node) -> str:
 
 
 def anchors(engine: Engine) -> list[dict[str, Any]]:
-    """Return this node's running anchor containers, newest first."""
-    filters = {"label": ANCHOR_LABEL, "status": "running"}
+    return containers(engine, "anchor")
+
+
+def containers(engine: Engine, component: str) -> list[dict[str, Any]]:
+    """Return this node's running containers of a component, newest first."""
+    filters = {"label": f"{COMPONENT_LABEL}={component}", "status": "running"}
     running: list[dict[str, Any]] = engine.api.containers(filters=filters)
     return sorted(running, key=lambda container: -int(container["Created"]))
 
@@ -142,18 +144,23 @@ def raise_no_anchor(engine: Engine) -> NoReturn:
 def run_in_anchor(engine: Engine, *command: str) -> bytes:
     """Run a command in this node's anchor, and return its stdout. Raises `NoController`."""
     with engine.errors():
-        if not (containers := anchors(engine)):
+        if not (running := anchors(engine)):
             raise_no_anchor(engine)
-    return run_in(engine, containers[0]["Id"], command, place="the anchor")
+    return run_in(engine, running[0]["Id"], command, place="the anchor")
 
 
-def run_in(engine: Engine, container_id: str, command: Sequence[str], *, place: str) -> bytes:
-    """Run a command in a container of this node, and return its stdout. `place` is for errors."""
+def run_in(
+    engine: Engine, container_id: str, command: Sequence[str], *, place: str, name: str = ""
+) -> bytes:
+    """Run a command in a container of this node, and return its stdout.
+
+    `place` is for errors, and so is the `name` of a command that is too long to quote.
+    """
     with engine.errors():
         process = engine.api.exec_create(container_id, list(command))
         stdout, stderr = engine.api.exec_start(process["Id"], demux=True)
         code = engine.api.exec_inspect(process["Id"])["ExitCode"]
     if code != 0:
         error = (stderr or b"").decode(errors="replace").strip()
-        raise BackendError(f"{' '.join(command)} failed in {place}: {error}")
+        raise BackendError(f"{name or ' '.join(command)} failed in {place}: {error}")
     return bytes(stdout or b"")

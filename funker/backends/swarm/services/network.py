@@ -3,17 +3,19 @@
 The first deploy or the controller's stack creates it. It is attachable, so standalone containers
 can join. The subnet is large because every replica start allocates an address, and the previous one
 is only released a little later.
+
+Docker doesn't derive an overlay's MTU from the links between the nodes. If it is too large, small
+packets pass and large ones are lost. So a new network takes the MTU of the swarm's other overlays.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TypeVar
 
 import docker.errors
-from docker.types import IPAMConfig, IPAMPool
 
 from funker.backends.errors import NetworkUnusable, SubnetClash
 from funker.backends.swarm.engine.client import Engine
@@ -23,6 +25,8 @@ from funker.progress_log import report_progress
 from funker.spec import SpecError
 
 NETWORK = "funker"
+#: The network between the built-in registry and its proxies.
+REGISTRY_NETWORK = "funker-registry"
 #: Lies outside Docker's default address pools, which start at 10.0.0.0 and 172.17.0.0.
 DEFAULT_SUBNET = "10.213.0.0/16"
 #: The name of the controller's stack. The network carries this stack's label, so the stack adopts
@@ -31,6 +35,11 @@ STACK = "funker"
 
 #: Docker's label for the name of the stack that a resource belongs to.
 STACK_LABEL = "com.docker.stack.namespace"
+#: The driver's option with the MTU of the links between the nodes. Docker subtracts its headers.
+MTU_OPTION = "com.docker.network.driver.mtu"
+DEFAULT_MTU = 1500
+#: The option in which an overlay network has the VXLAN ID that its swarm has allocated.
+_VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 #: Alternative subnets to suggest when the requested one overlaps with another.
 _CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
 
@@ -90,11 +99,13 @@ def ensure_network(
     subnet: str | None,
     removed_networks: Collection[str] = (),
     name: str = NETWORK,
-    options: Mapping[str, str] = {},
+    mtu: int = 0,
+    like: Network | None = None,
 ) -> str:
     """Return the ID of the network with this `name`, creating the network if necessary.
 
-    Networks whose ID is in `removed_networks` are ignored. `options` are for the overlay driver.
+    Networks whose ID is in `removed_networks` are ignored. `mtu` is as for `choose_mtu`. A new
+    network has the options and labels of `like`.
     """
     requested = parse_subnet(subnet)
     with engine.errors():
@@ -106,7 +117,49 @@ def ensure_network(
         taken = [*_subnets(networks), *_addresses_of_nodes(engine)]
         _check_free(name, requested, taken)
         report_progress(f"creating the network {name} ({requested})")
-        return _create(engine, name, requested, options)
+        like = like or {"Labels": {STACK_LABEL: STACK}}
+        mtu = choose_mtu(mtu, networks, like)
+        return _create(engine, {**like, "Name": name, "Attachable": True}, requested, mtu)
+
+
+def mtu_of(network: Network) -> int:
+    text = (network.get("Options") or {}).get(MTU_OPTION, "")
+    return int(text) if text.isdecimal() and int(text) else DEFAULT_MTU
+
+
+def choose_mtu(given: int, existing: Sequence[Network], like: Network) -> int:
+    """Return the MTU for a new network, or 0 for the engine's default. Pure.
+
+    Unless one is `given`, it is the smallest of the swarm's overlays and of an archived network.
+    """
+    models = [network for network in existing if network.get("Driver") == "overlay"]
+    if MTU_OPTION in (like.get("Options") or {}):
+        models.append(like)
+    smallest = min(map(mtu_of, models), default=DEFAULT_MTU)
+    return given or (0 if smallest == DEFAULT_MTU else smallest)
+
+
+def create_overlay(engine: Engine, like: Network, mtu: int) -> str:
+    """Create a network like one that the API has described, and return its ID.
+
+    An `mtu` of 0 is the engine's default. Raises Docker's errors.
+    """
+    options = {
+        name: value
+        for name, value in (like.get("Options") or {}).items()
+        if name not in (_VXLAN_OPTION, MTU_OPTION)
+    }
+    created = engine.api.create_network(
+        like["Name"],
+        driver="overlay",
+        scope="swarm",
+        options=options | ({MTU_OPTION: str(mtu)} if mtu else {}),
+        attachable=like.get("Attachable"),
+        internal=like.get("Internal"),
+        labels=like.get("Labels"),
+        ipam=like.get("IPAM"),
+    )
+    return str(created["Id"])
 
 
 def find_network(networks: Sequence[Network], name: str) -> Network | None:
@@ -176,20 +229,10 @@ def _require_attachable(network: Network) -> str:
     )
 
 
-def _create(
-    engine: Engine, name: str, subnet: ipaddress.IPv4Network, options: Mapping[str, str]
-) -> str:
+def _create(engine: Engine, like: Network, subnet: ipaddress.IPv4Network, mtu: int) -> str:
+    name = like["Name"]
     try:
-        created = engine.api.create_network(
-            name,
-            driver="overlay",
-            attachable=True,
-            scope="swarm",
-            options=dict(options),
-            labels={STACK_LABEL: STACK},
-            ipam=IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet))]),
-        )
-        return str(created["Id"])
+        return create_overlay(engine, {**like, "IPAM": {"Config": [{"Subnet": str(subnet)}]}}, mtu)
     except docker.errors.APIError as exc:
         message = str(exc.explanation)
         if "already exists" in message or "name conflicts" in message:  # another deploy was faster

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -27,7 +28,7 @@ from funker.backends.swarm.services.network import NETWORK, ensure_network, find
 from funker.backends.swarm.services.service_reader import constraints_of, container_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
-from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.store import SETTINGS_LABEL, SwarmStore
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Secret
@@ -214,6 +215,16 @@ def has_client_key(engine: Engine) -> bool:
     return any(secret["Spec"]["Name"] == CLIENT_SECRET for secret in candidates)
 
 
+def ensure_function_network(
+    engine: Engine, *, subnet: str | None, removed_networks: Collection[str] = ()
+) -> str:
+    """Like `ensure_network`, with the MTU of the last `funker up`, which outlives `funker down`."""
+    configs = SwarmStore(engine).items("config", SETTINGS_LABEL)
+    settings = json.loads(configs[0].content).get("settings", {}) if configs else {}
+    mtu = int(settings.get("FUNKER_MTU", 0))
+    return ensure_network(engine, subnet=subnet, removed_networks=removed_networks, mtu=mtu)
+
+
 def _networks(
     engine: Engine,
     spec: FunctionSpec,
@@ -221,7 +232,9 @@ def _networks(
     subnet: str | None,
     removed_networks: Collection[str],
 ) -> dict[str, str]:
-    funker_network = ensure_network(engine, subnet=subnet, removed_networks=removed_networks)
+    funker_network = ensure_function_network(
+        engine, subnet=subnet, removed_networks=removed_networks
+    )
     return {
         NETWORK: funker_network,
         **_user_networks(engine, spec, removed_networks=removed_networks),

@@ -16,6 +16,9 @@ from funker.backends.swarm.engine.objects import DataObject
 from funker.backends.swarm.services.service_reader import mounted_names, unix_time
 from funker.spec.content import Kind
 
+#: Marks the configs of `control_plane.saved_settings`. The value is the version of their format.
+SETTINGS_LABEL = "funker.memory"
+
 _CONFLICT = 409
 #: The end of the name of the service through which a backup reads all secrets, for a few seconds.
 _BACKUP_SERVICE_SUFFIX = "-backup-secrets"

@@ -19,6 +19,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.services.service_reader import networks_of
 
 API = "1.51"
 CREATED = "2026-01-31T12:00:00.123456789Z"
@@ -47,8 +48,10 @@ class FakeSwarm:
         self.services: dict[str, dict[str, Any]] = {}
         self.configs: dict[str, dict[str, Any]] = {}
         self.nodes: list[dict[str, Any]] = copy.deepcopy(NODES)
-        #: Objects that clients can only read. The images are by ID.
         self.networks: list[dict[str, Any]] = []
+        #: Whether a container that is no task keeps the networks from being removed.
+        self.are_networks_in_use = False
+        #: Objects that clients can only read. The images are by ID.
         self.secrets: list[dict[str, Any]] = []
         self.images: dict[str, dict[str, Any]] = {}
         #: What clients have created and removed, in order. A created service is JSON.
@@ -89,9 +92,20 @@ class FakeSwarm:
                 return {"ApiVersion": API}
             case "GET", ["info"]:
                 manager = {"LocalNodeState": "active", "ControlAvailable": True}
-                return {"Swarm": {"NodeID": NODES[0]["ID"], **manager}, "LoggingDriver": "local"}
+                swarm = {"NodeID": NODES[0]["ID"], **manager}
+                return {"Name": "one", "Swarm": swarm, "LoggingDriver": "local"}
             case "GET", ["networks"]:
                 return self.networks
+            case "POST", ["networks", "create"]:
+                self.networks.append({"Id": f"network-{next(self._numbers)}", **body})
+                return self.networks[-1]
+            case "DELETE", ["networks", identity]:
+                if self.are_networks_in_use or any(
+                    identity in networks_of(item["Spec"]) for item in self.services.values()
+                ):
+                    return HTTPStatus.BAD_REQUEST
+                self.networks = [network for network in self.networks if network["Id"] != identity]
+                return b""
             case "GET", ["secrets"]:
                 return [item for item in self.secrets if _matches_filters(item, filters)]
             case "GET", ["images", identity, "json"]:
@@ -122,6 +136,7 @@ class FakeSwarm:
                 return b""
             case "GET", ["tasks"]:
                 services = [self._find(name) for name in filters.get("service", ())]
+                services = services if filters else [*self.services.values()]
                 if None in services:
                     return None
                 return [task for item in services if item for task in self._tasks(item)]
@@ -172,6 +187,11 @@ class FakeSwarm:
                 "CreatedAt": CREATED,
                 "DesiredState": "running",
                 "Spec": spec["TaskTemplate"],
+                "Version": {"Index": 1},
+                "NetworksAttachments": [
+                    {"Network": {"Spec": {"Name": name}}, "Addresses": [f"10.0.0.{slot}/24"]}
+                    for name in networks_of(spec)
+                ],
                 "Status": {"State": state, "Err": problem, "Timestamp": CREATED},
             }
 

@@ -152,7 +152,9 @@ def _ensure_network(
     """Return the network's ID, and a line if it is new."""
     before = {network["Id"] for network in engine.api.networks()}
     subnet = compose.subnet(plan.stack)
-    network_id = ensure_network(engine, subnet=subnet, removed_networks=removed_networks)
+    network_id = ensure_network(
+        engine, subnet=subnet, removed_networks=removed_networks, mtu=plan.options.config.mtu
+    )
     if network_id not in before:
         return network_id, [f"created the network {NETWORK}"]
     if required := plan.options.config.required_subnet:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from funker.backends.controller_config import parse_config
@@ -16,6 +17,7 @@ from funker.backends.controller_plan import OptionsPlan
 from funker.backends.errors import BackendError, NodesNotReady
 from funker.backends.swarm.control_plane import (
     builtin_registry,
+    mtu_change,
     node_hold,
     registry_auth,
     rolling_update,
@@ -43,15 +45,21 @@ def up(
     A running controller gets a rolling update, which is rolled back on failure.
     """
     with engine.errors():
+        lines = mtu_change.finish(engine)  # before the settings are read from stopped services
         state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
+        # Before any pull, which a wrong MTU would stall.
+        if change := mtu_change.plan(engine, options.config.required_mtu):
+            lines += mtu_change.apply(engine, change)
+            state = replace(
+                state, services=components.services(engine), networks=engine.api.networks()
+            )
     with _failing_nodes_named(engine), engine.errors():
         node_hold.release(engine)
         job_store_worker.remove_leftover(engine)
         images = ImageProvider(engine, options.config, state.services)
-        lines = []
         # The registry comes first, because the plan needs the digest of the image in it.
         if "FUNKER_WITH_REGISTRY" in options.config.settings:
-            lines = builtin_registry.up(engine, images)
+            lines += builtin_registry.up(engine, images)
         desired = plan.plan_stack(options, state, images.for_stack())
         lines += apply.apply(engine, desired)
     for address in components.addresses(engine, "gateway") if lines else ():
@@ -88,7 +96,11 @@ def dry_run(
         desired = plan.plan_stack(options, state, lookup.for_stack())
         rolling_update.check_schedulable(engine, desired.specs, state.services)
         failing = node_agents.warn_of_failures(engine)
-    steps = [*lookup.steps, *desired.describe(registry)]
+        change = mtu_change.unfinished(engine) or mtu_change.plan(
+            engine, options.config.required_mtu
+        )
+    steps = [mtu_change.describe(change)] if change else []
+    steps += [*lookup.steps, *desired.describe(registry)]
     steps += [f"wait for {agent.name} on {agent.node}, which is failing" for agent in failing]
     if steps and desired.warning:
         report_warning(f"after this command: {desired.warning}")

@@ -15,7 +15,7 @@ from tests.unit.backends.swarm.control_plane.test_current_settings import a_spec
 IMAGE = "FUNKER_REGISTRY_IMAGE"
 #: The settings that aren't read from the services, by where a restore gets them.
 ELSEWHERE = {
-    "the archive's networks": ["FUNKER_SUBNET", "FUNKER_REGISTRY_SUBNET"],
+    "the archive's networks": ["FUNKER_SUBNET", "FUNKER_REGISTRY_SUBNET", "FUNKER_MTU"],
     "the archive's gateway": ["FUNKER_PROXY_NETWORK"],
     "the archive's controller_image": ["FUNKER_IMAGE"],
     "the new node": ["FUNKER_DOCKER_SOCKET", "FUNKER_REGISTRY_PLACEMENT"],

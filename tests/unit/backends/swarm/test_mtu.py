@@ -1,0 +1,207 @@
+"""The MTU of new networks, the test of large packets, and the change of existing networks."""
+
+import contextlib
+import copy
+
+import pytest
+
+from funker import packaged
+from funker.backends.errors import BackendError, NetworkUnusable
+from funker.backends.swarm.backend import Swarm
+from funker.backends.swarm.backup import importer
+from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings
+from funker.backends.swarm.mtu import echo, probe
+from funker.backends.swarm.services.network import MTU_OPTION
+from funker.backends.swarm.services.references import ensure_function_network
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+
+
+def overlay(name, mtu=None, **options):
+    options |= {MTU_OPTION: str(mtu)} if mtu else {}
+    return {"Id": name, "Name": name, "Driver": "overlay", "Scope": "swarm", "Options": options}
+
+
+def service(name, *networks, component="", mode=None, **container):
+    container |= {"Image": "a@b", "Labels": {"funker.control": component}}
+    attachments = [{"Target": network, "Aliases": [name]} for network in networks]
+    return {
+        "Name": name,
+        "Labels": {},
+        "TaskTemplate": {"ContainerSpec": container, "Networks": attachments},
+        "Mode": mode or {"Replicated": {"Replicas": 1}},
+    }
+
+
+@pytest.fixture
+def swarm():
+    with contextlib.closing(FakeSwarm()) as swarm:
+        yield swarm
+
+
+def mtus(swarm):
+    return {network["Name"]: network["Options"].get(MTU_OPTION) for network in swarm.networks}
+
+
+@pytest.mark.parametrize(
+    ("others", "saved", "expected"),
+    [
+        ([None], None, None),
+        ([None, 1400, 1280], None, "1280"),
+        ([None, 9000], None, None),
+        ([9000], None, "9000"),
+        ([1280], "1500", "1500"),
+        ([None], "1300", "1300"),
+    ],
+)
+def test_a_new_network_takes_the_given_mtu_or_that_of_the_overlays(swarm, others, saved, expected):
+    swarm.networks += [overlay(f"other{number}", mtu) for number, mtu in enumerate(others)]
+    swarm.networks.append({**overlay("bridge", 600), "Driver": "bridge"})
+    saved_settings.save(swarm.engine, {"settings": {"FUNKER_MTU": saved} if saved else {}})
+    ensure_function_network(swarm.engine, subnet=None)
+    assert mtus(swarm)["funker"] == expected
+
+
+@pytest.mark.parametrize(
+    ("archived", "ingress", "given", "expected"),
+    [
+        (1280, None, 0, "1280"),
+        (None, 1280, 0, "1280"),
+        (9000, None, 0, None),
+        (1280, 900, 1400, "1400"),
+    ],
+)
+def test_restored_networks_fit_both_swarms_and_stay_encrypted(
+    swarm, archived, ingress, given, expected
+):
+    swarm.networks.append(overlay("ingress", ingress))
+    names = ["proxy", "funker", "funker-registry"]
+    networks = [overlay(name, archived, encrypted="") for name in names]
+    networks[2]["IPAM"] = {"Config": [{"Subnet": "10.9.0.0/20"}]}
+    importer._create_networks(swarm.engine, networks, dict.fromkeys(names[1:]), given)
+    assert [mtus(swarm)[name] for name in names] == [expected] * 3
+    assert all("encrypted" in network["Options"] for network in swarm.networks[1:])
+    assert swarm.networks[2]["IPAM"] == networks[2]["IPAM"]
+
+
+@pytest.mark.parametrize("file", ["compose.yaml", "compose.registry.yaml"])
+def test_the_stack_files_take_the_mtu(file):
+    (network,) = compose.load([packaged.text(file)], {"FUNKER_MTU": "1280"})["networks"].values()
+    assert network["driver_opts"] == {MTU_OPTION: "1280"}
+
+
+@pytest.mark.parametrize("lost_round", [None, 0, 1, 2])
+@pytest.mark.parametrize(
+    ("limit", "mtu"), [(0, 1450), (1230, 1450), (1449, 1450), (1450, 1450), (1450, 8950)]
+)
+def test_the_largest_packet_is_found_although_a_round_is_lost(limit, mtu, lost_round):
+    rounds = iter(range(99))
+
+    def exchange(sizes):
+        return [] if next(rounds) == lost_round else [size for size in sizes if size <= limit]
+
+    assert echo.largest_packet(exchange, mtu) == limit
+
+
+NO_ICMP = BackendError("can't send ICMP echo requests")
+
+
+@pytest.mark.parametrize(
+    ("anchor", "door", "status", "problem"),
+    [
+        (1450, 1450, "ok", ""),
+        (1230, 1450, "lost", "between one and two on funker, so"),
+        (1300, 1230, "lost", "`funker up --mtu 1280`"),
+        (NO_ICMP, 1230, "lost", "`funker up --mtu 1280`"),
+        (0, 1450, "no reply", "UDP port 4789"),
+        (1450, NO_ICMP, "untested", "weren't tested between one and two on funker-registry: can't"),
+        (1450, None, "untested", ""),
+    ],
+)
+def test_a_node_is_only_ok_if_large_packets_have_passed_on_both_networks(
+    swarm, monkeypatch, anchor, door, status, problem
+):
+    def send(_engine, component, addresses):
+        if isinstance(largest := anchor if component == "anchor" else door, Exception):
+            raise largest
+        return {address: [largest, 1450] for address in addresses}
+
+    monkeypatch.setattr(probe, "_send", send)
+    swarm.networks += [overlay("funker"), overlay("funker-registry")]
+    networks = ["funker"] if door is None else ["funker", "funker-registry"]
+    swarm.add(service("agent", *networks, mode={"Global": {}}))
+    local, other = Swarm(swarm.engine).nodes()
+    assert (local.large_packets, other.large_packets) == (None, status)
+    assert problem in other.network_problem
+    assert bool(problem) == bool(other.network_problem)
+
+
+@pytest.fixture
+def in_use(swarm, monkeypatch):
+    monkeypatch.setattr(mtu_change, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(mtu_change, "_SWARM_TIMEOUT_S", 0.0)
+    swarm.networks += [overlay("funker", encrypted=""), overlay("edge")]
+    swarm.add(service("db", "edge", "funker", Mounts=[{"Source": "data"}]))
+    swarm.add(service("anchor", "funker", mode={"Global": {}}))
+    swarm.add(service("reconciler", "funker", component="reconciler"))
+    swarm.add(service("wiki", "edge"))
+    return swarm
+
+
+def specs(swarm):
+    """Return the specs with the networks' names, and without empty placements."""
+    names = {network["Id"]: network["Name"] for network in swarm.networks}
+    result = [copy.deepcopy(item["Spec"]) for item in swarm.services.values()]
+    for spec in result:
+        template = spec["TaskTemplate"]
+        template["Placement"] = template.get("Placement", {}).get("Constraints", [])
+        for attachment in template["Networks"]:
+            attachment["Target"] = names[attachment["Target"]]
+    return result
+
+
+@pytest.mark.parametrize("interrupted_write", range(10))
+def test_a_change_restores_all_services_wherever_it_is_interrupted(
+    in_use, monkeypatch, interrupted_write
+):
+    before, engine = specs(in_use), in_use.engine
+    writes = iter(range(99))
+
+    def interrupting(write):
+        def call(*arguments):
+            if next(writes) == interrupted_write:
+                raise KeyboardInterrupt
+            return write(*arguments)
+
+        return call
+
+    for name in ("_change", "_remove", "create_overlay"):
+        monkeypatch.setattr(mtu_change, name, interrupting(getattr(mtu_change, name)))
+    with contextlib.suppress(KeyboardInterrupt):
+        mtu_change.apply(engine, mtu_change.plan(engine, 1280))
+    mtu_change.finish(engine)
+    assert specs(in_use) == before
+    assert [network["Options"] for network in in_use.networks] == [
+        {},
+        {"encrypted": "", MTU_OPTION: "1280"},
+    ]
+    assert (mtu_change.unfinished(engine), mtu_change.plan(engine, 1280)) == (None, None)
+
+
+def test_the_reconciler_stops_first_and_a_service_with_data_returns_to_its_node(in_use):
+    services = mtu_change.plan(in_use.engine, 1280)["services"]
+    holds = [(record["name"], record["hold"]) for record in services]
+    assert holds == [("reconciler", []), ("db", ["node.id!=node-2"]), ("anchor", [])]
+
+
+def test_the_services_start_again_if_the_network_can_t_be_removed(in_use):
+    before = specs(in_use)
+    in_use.are_networks_in_use = True
+    with pytest.raises(NetworkUnusable, match="the network funker can't be recreated"):
+        mtu_change.apply(in_use.engine, mtu_change.plan(in_use.engine, 1280))
+    assert (specs(in_use), mtu_change.unfinished(in_use.engine)) == (before, None)
+
+
+def test_a_job_that_would_run_again_prevents_the_change(in_use):
+    in_use.add(service("migration", "funker", mode={"GlobalJob": {}}))
+    with pytest.raises(NetworkUnusable, match="while these use the network: migration"):
+        mtu_change.plan(in_use.engine, 1280)
