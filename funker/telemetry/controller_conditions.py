@@ -8,19 +8,33 @@ router by getting no reply.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from funker.protocol.status import HealthReport, RouterStatus
 from funker.telemetry import disk_space
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 
+#: `engine` appears only in notifications.
+Kind = Literal[
+    "router",
+    "reconciler",
+    "gateway",
+    "jobs",
+    "store",
+    "backup",
+    "paused",
+    "node",
+    "disk",
+    "registry",
+    "pull",
+    "engine",
+]
+
 
 class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
-    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `backup`, `paused`, `node`, `disk`,
-    #: `registry` or `pull`.
-    kind: str
+    kind: Kind
     #: The status message.
     says: str
     #: A hint on how to fix the failure.
@@ -78,7 +92,7 @@ _DISK_REMEDIES = {
 
 
 def _check_heartbeat(
-    component: str, age_s: float | None, status: RouterStatus
+    component: Kind, age_s: float | None, status: RouterStatus
 ) -> Iterator[ControllerCondition]:
     """Yield a condition if the component hasn't reported for `DOWN_THRESHOLD_S`.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, Self
+from typing import Any, Literal, NamedTuple, Self
 
 from funker.protocol.status import START_FAILURE_PREFIX, FunctionStatus, HealthReport
 from funker.telemetry.latency_regression import (
@@ -53,19 +53,42 @@ _WAKERS = {
     "companion": "It wakes with the services that need it",
 }
 
+Kind = Literal[
+    "start",
+    "crash",
+    "unhealthy",
+    "circle",  # a deadlock
+    "errors",
+    "schedule",
+    "due",
+    "jobs",
+    "waiting",  # calls
+    "backlog",  # due jobs
+    "held",  # jobs behind a concurrency key
+    "uncounted",  # the number of waiting jobs is unknown
+    "unpushed",  # a failed push has pinned it to one node
+    "slow",
+    "recovering",
+    "rollback",
+    "answers",  # jobs wait for a signal
+    "quiet",  # no calls
+    "warning",  # what limits an adopted service
+    "awake",  # what keeps it from sleeping
+    "incomplete",  # a project's deploy hasn't finished
+    "unknown",  # a component of the controller doesn't report
+    # For a function that has no ready replica, and no failure:
+    "stopped",
+    "asleep",
+    "starting",
+]
+
 
 class Condition(NamedTuple):
     """One condition of a function. The field names and the values of `kind` appear in JSON."""
 
     #: One of `LEVELS`.
     level: str
-    #: `start`, `crash`, `unhealthy`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`,
-    #: `waiting` (calls), `backlog` (due jobs), `held` (jobs behind a concurrency key), `uncounted`,
-    #: `unpushed` (a failed push has pinned it to one node), `slow`, `recovering`,
-    #: `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), `warning` (what limits an
-    #: adopted service), `awake` (what keeps it from sleeping), or for a healthy function without
-    #: replicas `stopped`, `asleep` or `starting`.
-    kind: str
+    kind: Kind
     #: The status message.
     says: str
     #: The function that causes the condition. Empty if it is this function.

@@ -18,7 +18,7 @@ const hasFailed = (fn) => has(fn, "errors");
 const isExposed = ({ http }) => Boolean(http?.public || http?.open_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
 // The kinds of conditions in which a function needs no attention, but isn't OK either.
-const NOT_SERVING = [["stopped", "stopped"], ["starting", "not ready"]];
+const NOT_OK = [["stopped", "stopped"], ["starting", "not ready"], ["uncounted", "in an unknown state"]];
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {
@@ -106,7 +106,7 @@ function headline(all) {
   const noun = all.every(isApp) ? "app" : "function";
   const total = count(all.length, noun, noun === "function" && all.some(isApp) ? "apps and functions" : undefined);
   if (!unhealthy && failed) return all.length === 1 ? `Your ${noun} had failed calls` : `${failed} of ${total} had failed calls`;
-  for (const [kind, state] of NOT_SERVING) {
+  for (const [kind, state] of NOT_OK) {
     const number = all.filter((fn) => has(fn, kind)).length;
     if (!unhealthy && number) return all.length === 1 ? `Your ${noun} is ${state}` : `${number} of ${total} ${number === 1 ? "is" : "are"} ${state}`;
   }

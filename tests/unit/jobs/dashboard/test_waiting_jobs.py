@@ -3,11 +3,16 @@
 import asyncio
 import threading
 from contextlib import closing
+from types import SimpleNamespace
 
 import sqlalchemy as sa
 
 from funker.jobs.dashboard import waiting_jobs
+from funker.jobs.dashboard.baselines import Baselines
+from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.waiting_jobs import WaitingJobCounter, count_waiting
+from funker.jobs.db.database import BadStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 from funker.protocol.status import WaitingJobs
 from tests.due_jobs import due_jobs
@@ -81,3 +86,21 @@ async def test_the_counts_are_unknown_while_the_store_hangs_or_fails(store, monk
     with store.transaction() as connection:
         connection.exec_driver_sql("ALTER TABLE jobs RENAME TO gone")
     assert await counter.read() is None
+
+
+def test_the_overview_says_that_the_count_is_unknown_while_the_store_fails(store, monkeypatch):
+    async def query(_):
+        return {"functions": {"add": {"wanted": 1, "running": 1}}}
+
+    def kinds():
+        baselines = Baselines(RollupStore(store))
+        router = SimpleNamespace(query=query)
+        overview = Overview(SimpleNamespace(store=store), baselines, router, lambda: False)
+        return [condition.kind for condition in asyncio.run(overview.read()).conditions["add"]]
+
+    def fail(*_):
+        raise BadStore("disk I/O error")
+
+    assert kinds() == []
+    monkeypatch.setattr(waiting_jobs, "count_waiting", fail)
+    assert kinds() == ["uncounted"]
