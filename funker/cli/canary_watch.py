@@ -161,4 +161,5 @@ def _format_metrics(functions: dict[str, FunctionStatus], name: str) -> str:
     status = functions.get(name, FunctionStatus())
     recent = status.recent
     median = milliseconds(None if recent.median_s is None else recent.median_s * 1000)
-    return f"{recent.calls} calls, {recent.errors} failed, p50 {median}"
+    refused = f", {recent.client_errors} got a 4xx status" if recent.client_errors else ""
+    return f"{recent.calls} calls, {recent.errors} failed{refused}, p50 {median}"

@@ -37,7 +37,7 @@ from funker.project.reader import DesiredFunction, Project
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
-from funker.spec.access import Access, effects_of
+from funker.spec.access import Access, effects_of, options_of
 from funker.spec.canary import as_canary, is_canary
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
@@ -266,6 +266,8 @@ class Deployer:
         release = needs_release(spec, expected.spec)
         if uses_canary := bool(checks) or gets_traffic:
             require_enforceable(self.backend, spec)
+            for warning in self._canary_warnings(spec):
+                report_warning(warning)
             self.backend.deploy(as_canary(spec, 0.0), release=release)
             release = False
         try:
@@ -284,6 +286,17 @@ class Deployer:
         if checks or self._is_canary(canary_name):  # the canary has been promoted
             self._remove_canary(canary_name)
         return deployment
+
+    def _canary_warnings(self, spec: FunctionSpec) -> tuple[str, ...]:
+        """Return a warning if the spec's canary would narrow the function's access."""
+        state = self.backend.access(spec.name) if self.canary_weight else None
+        if state is None or not (closed := state.own.beyond(Access.of(spec))):
+            return ()
+        warning = (
+            f"the canary has narrower access, without {options_of(closed)}. Once it starts, that "
+            f"closes {spec.name} for all visitors, and not only for {self.canary_weight:.0%}"
+        )
+        return (warning,)
 
     def _remove_canary(self, name: str) -> None:
         with contextlib.suppress(FunctionNotFound):  # the reconciler may have removed it
@@ -362,6 +375,7 @@ class Deployer:
             self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack as error:
             return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
+        warnings += self._canary_warnings(spec)
         obstacle = "a dry run doesn't store its new secrets and configs" if new_contents else ""
         with progress_prefix(name):
             warnings += check_replays(

@@ -59,6 +59,9 @@ class CallRecord(NamedTuple):
     path: str | None = None
     #: The status of the response. None if the client disconnected before it began.
     status: int | None = None
+    #: The portion of `run_ms` after the response began, which doesn't count as latency. None unless
+    #: the response was streamed.
+    stream_ms: int | None = None
 
     @property
     def took_ms(self) -> int:

@@ -27,7 +27,7 @@ RETRYABLE_IF_UNSTARTED = frozenset({"init_failed"}) | TRANSIENT_ERRORS
 #: Total attempts of an idempotent call whose replicas are lost, unless the policy allows more.
 REPLICA_LOST_MAX_ATTEMPTS = 3
 #: Policy fields that are left out of the JSON when zero or false. Only canaries have a `share`.
-_OMITTED_IF_UNSET = ("share", "record", "workflow")
+_OMITTED_IF_UNSET = ("share", "wakes", "record", "workflow")
 #: Upper bound of the delay between two attempts.
 BACKOFF_MAX_S = 60.0
 
@@ -45,6 +45,8 @@ class CallPolicy(NamedTuple):
     record: bool = False
     #: Whether a job that crashes before its first step resumes. Only the job service reads this.
     workflow: bool = False
+    #: For a canary, whether a queued call would start a replica if it has none.
+    wakes: bool = False
 
     def retry_delay(
         self, error: Error, *, id: str, attempt: int, idempotent: bool = False
@@ -85,6 +87,7 @@ class CallPolicy(NamedTuple):
             and (type(policy.share) in (int, float) and 0 <= policy.share <= 1)
             and type(policy.record) is bool
             and type(policy.workflow) is bool
+            and type(policy.wakes) is bool
         )
         if not is_valid:
             raise ValueError(f"calls: {fields!r}")

@@ -71,6 +71,8 @@ class RecentCalls(_NestedStatus):
     calls: int = 0
     #: Number of failed calls.
     errors: int = 0
+    #: Number of HTTP responses with a 4xx status.
+    client_errors: int = 0
     #: The first line of the most recent error message.
     error: str = ""
     #: The method and path pattern with the most errors. Empty if no HTTP request has failed.
@@ -201,9 +203,13 @@ class FunctionStatus:
     leased: int = 0
     #: Number of finished calls that failed.
     errors: int = 0
-    #: Failures caused by the function itself: handler errors and HTTP 5xx responses. Excludes lost
-    #: nodes.
+    #: Failures caused by the function itself: handler errors, and HTTP responses that have a 5xx
+    #: status or break off. Excludes calls that the router has lost with their node.
     faults: int = 0
+    #: Number of calls that got a 4xx status, or would have over HTTP.
+    client_errors: int = 0
+    #: Number of other calls without a response of the function: their caller gave up, for example.
+    unanswered: int = 0
     recent: RecentCalls = field(default_factory=RecentCalls)
     #: The autoscaler's report on the replica count. None if the function isn't autoscaled.
     scaling: Mapping[str, Any] | None = None

@@ -528,6 +528,7 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
     limit = function.spec.max_body
     weight = weight_of(function.labels) if gets_share else 0.0
     scale = function.spec.scale
+    wakes = weight and scale is not None and not (function.pinned or function.placement_problem)
     return {
         "names": list(function.names),
         "running": function.running,
@@ -545,7 +546,8 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         "calls": function.spec.calls.model_dump(exclude={"record"})
         | ({"record": True} if function.records_payloads else {})
         | ({"max_body": limit} if limit else {})
-        | ({"share": weight} if weight else {}),
+        | ({"share": weight} if weight else {})
+        | ({"wakes": True} if wakes else {}),
     }
 
 

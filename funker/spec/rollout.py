@@ -102,6 +102,9 @@ class RolloutRecord:
     new: CallCount = field(default_factory=CallCount)
     old: CallCount = field(default_factory=CallCount)
     router_epoch: str = ""
+    #: For a canary: the same calls, with client errors in place of failures.
+    new_4xx: CallCount = field(default_factory=CallCount)
+    old_4xx: CallCount = field(default_factory=CallCount)
     #: For a stack: the id of the version to roll back to, and that of the last one seen working.
     fallback: str = ""
     last_good: str = ""
@@ -154,6 +157,8 @@ class RolloutRecord:
         values["access"] = Access.from_json(dict(stored["access"]))
         values["new"] = CallCount(*stored["new"])
         values["old"] = CallCount(*stored["old"])
+        for name in ("new_4xx", "old_4xx"):  # missing up to release 0.2.0-5
+            values[name] = CallCount(*stored.get(name, ()))
         return cls(**values)
 
 

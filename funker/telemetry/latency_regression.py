@@ -143,13 +143,22 @@ def compare_latency(
 
 def is_failing(errors: int, calls: int, baseline_rate: float = 0.0) -> bool:
     """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
-    if errors < MIN_ERRORS:
+    return errors >= MIN_ERRORS and _lowest_rate(errors, calls) > max(MAX_ERROR_RATE, baseline_rate)
+
+
+def has_higher_rate(calls: int, errors: int, other_calls: int, other_errors: int) -> bool:
+    """Whether an error rate is significantly above another, allowing for chance in both."""
+    if calls < MIN_SAMPLES or not other_calls:
         return False
-    # The lower bound of the Wilson score interval.
-    rate = errors / calls
+    return is_failing(errors, calls, 1 - _lowest_rate(other_calls - other_errors, other_calls))
+
+
+def _lowest_rate(count: int, calls: int) -> float:
+    """Return the lower bound of the Wilson score interval."""
+    rate = count / calls
     z2 = FAILING_Z_SCORE**2 / calls
     spread = FAILING_Z_SCORE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
-    return (rate + z2 / 2 - spread) / (1 + z2) > max(MAX_ERROR_RATE, baseline_rate)
+    return (rate + z2 / 2 - spread) / (1 + z2)
 
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:

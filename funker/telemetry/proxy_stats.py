@@ -51,10 +51,12 @@ class RequestRecord(NamedTuple):
     method: str = ""
     #: The path as the app sees it, without the query.
     path: str = ""
+    #: The part of `took_ms` after the response began.
+    stream_ms: int = 0
 
 
-#: The status, duration in milliseconds, method and path pattern of requests that are only counted.
-CounterKey = tuple[int, int, str, str]
+#: The status, `took_ms`, method, path pattern and `stream_ms` of requests that are only counted.
+CounterKey = tuple[int, int, str, str, int]
 
 
 class ProxyStats:
@@ -67,10 +69,12 @@ class ProxyStats:
     def __bool__(self) -> bool:
         return bool(self.counts or self.records)
 
-    def count(self, status: int, took_ms: int, method: str = "", path: str = "") -> None:
-        key = status, took_ms, method, path_pattern(path)
+    def count(
+        self, status: int, took_ms: int, method: str = "", path: str = "", stream_ms: int = 0
+    ) -> None:
+        key = status, took_ms, method, path_pattern(path), stream_ms
         if key not in self.counts and len(self.counts) >= MAX_ENDPOINT_COUNTERS:
-            key = status, took_ms, "", ""
+            key = status, took_ms, "", "", stream_ms
         self.counts[key] = self.counts.get(key, 0) + 1
 
     def all(self) -> Iterator[tuple[int, int, int]]:
@@ -80,8 +84,8 @@ class ProxyStats:
 
     def to_json(self) -> bytes:
         counts = [
-            (status, took_ms, number, method, path)
-            for (status, took_ms, method, path), number in self.counts.items()
+            (status, took_ms, number, *rest)
+            for (status, took_ms, *rest), number in self.counts.items()
         ]
         records = [
             record._replace(message=clip(record.message, MAX_MESSAGE_LENGTH))
@@ -93,20 +97,20 @@ class ProxyStats:
     def from_json(cls, body: bytes) -> ProxyStats:
         """Parse the body of a SERVED message. Raises `ProtocolError`.
 
-        Up to release 0.2.0-3, gateways send shorter arrays.
+        Up to release 0.2.0-5, gateways send shorter arrays.
         """
         stats = cls()
         try:
             fields = json.loads(body)
-            for status, took_ms, number, *endpoint in fields["counts"]:
-                key = _count(status), _count(took_ms), *_method_and_path(endpoint)
+            for status, took_ms, number, *rest in fields["counts"]:
+                key = _count(status), _count(took_ms), *_endpoint_and_stream_ms(rest)
                 stats.counts[key] = _count(number)
             for id, status, took_ms, code, message, *rest in fields["receipts"]:
                 texts = (str(text)[:MAX_MESSAGE_LENGTH] for text in (id, code, message))
                 id, code, message = texts
                 record = RequestRecord(id, _count(status), _count(took_ms), code, message)
                 body_size, response_size, waited_ms = map(_count, [*rest, 0, 0, 0][:3])
-                method, path = _method_and_path(rest[3:])
+                method, path, stream_ms = _endpoint_and_stream_ms(rest[3:])
                 stats.records.append(
                     record._replace(
                         body_size=body_size,
@@ -114,6 +118,7 @@ class ProxyStats:
                         waited_ms=waited_ms,
                         method=method,
                         path=path,
+                        stream_ms=stream_ms,
                     )
                 )
         except (ValueError, KeyError, TypeError, RecursionError) as error:
@@ -121,9 +126,10 @@ class ProxyStats:
         return stats
 
 
-def _method_and_path(values: Sequence[object]) -> tuple[str, str]:
+def _endpoint_and_stream_ms(values: Sequence[object]) -> tuple[str, str, int]:
     method, path = values[:2] or ("", "")
-    return str(method)[:MAX_PATH_CHARS], str(path)[:MAX_PATH_CHARS]
+    stream_ms = _count(values[2]) if len(values) > 2 else 0
+    return str(method)[:MAX_PATH_CHARS], str(path)[:MAX_PATH_CHARS], stream_ms
 
 
 def _count(value: object) -> int:

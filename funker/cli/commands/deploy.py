@@ -115,8 +115,8 @@ def deploy(
         typer.Option(
             metavar="SHARE",
             help="Canary deploy: send this fraction of calls to the new version, such as 10%. It "
-            "is promoted if it does well, and rolled back if its error rate is higher than "
-            "the current version's.",
+            "is promoted if it does well, and removed if its share of errors or of 4xx responses "
+            "is higher than the current version's.",
             rich_help_panel="Rollout",
         ),
     ] = None,

@@ -45,7 +45,7 @@ FunctionMetrics = Mapping[str, Any]
 
 #: By metric name: the key in `FunctionMetrics`, and the help text.
 _HISTOGRAMS = {
-    "funker_call_seconds": ("runs", "Time from dispatching a call to a replica until its outcome"),
+    "funker_call_seconds": ("runs", "Time from dispatching a call to a replica until it responds"),
     "funker_queue_seconds": ("queued", "Time that a call waits for a replica"),
     "funker_recycle_seconds": ("recycled", "From a replica's outcome to its successor's start"),
 }

@@ -51,6 +51,8 @@ CANCELLED = "cancelled"
 CONTINUE_DELAY_S = 1.0
 #: The status with which a server demands an upgrade to the protocol in its `Upgrade` header.
 UPGRADE_REQUIRED = 426
+#: Most responses end this soon after their headers, and so need no look at their content type.
+_MIN_STREAM_S = 0.001
 _EVENT_STREAM = b"text/event-stream"
 _USER_HEADER = b"x-forwarded-user"
 _COLD_START_HINT = (
@@ -100,6 +102,8 @@ class ProxyRequest(RequestHandler):
         self._is_chunked = b"transfer-encoding" in request.client_headers
         self._response_size = 0
         self._status = 0
+        # When the response's headers arrived, and the first bytes of its body. 0 until then.
+        self._head_at = self._body_at = 0.0
         # Whether the complete request has been sent upstream.
         self._is_request_sent = False
         # Whether the response has ended or the client has disconnected.
@@ -295,6 +299,7 @@ class ProxyRequest(RequestHandler):
         if service_worker.is_script_request(request):
             script_headers = service_worker.response_headers(status, forwarded)
         self._status = status
+        self._head_at = time.monotonic()
         self._lease.upstream.pending.pop(self._lease, None)
         forwarded = finalize_headers(script_headers or forwarded, request, time.time_ns())
         self._write_buffer.append(self._incoming.begin_response(status, forwarded, reason))
@@ -316,6 +321,7 @@ class ProxyRequest(RequestHandler):
             self._write_buffer.append(self._serializer.interim(status, reason, headers))
 
     def on_chunk(self, data: bytes) -> None:
+        self._body_at = self._body_at or time.monotonic()
         self._response_size += len(data)
         self._reset_timeout()
         self._write_buffer.append(self._serializer.chunk(data))
@@ -403,11 +409,26 @@ class ProxyRequest(RequestHandler):
 
         With `stop-first`, all other requests would wait until it ends. Its client reconnects.
         """
-        content_type = dict(self._incoming.response_headers).get(b"content-type", b"")
-        if self._lease is None or not (self.is_tunnel or content_type.startswith(_EVENT_STREAM)):
+        if self._lease is None or not self._is_open_ended():
             return False
         replicas = self._cache.function_for(self.request.target).status.replicas
         return any(status.leaving and status.replica == self._lease.replica for status in replicas)
+
+    def _is_open_ended(self) -> bool:
+        """Whether the response is a WebSocket or an event stream."""
+        content_type = dict(self._incoming.response_headers).get(b"content-type", b"")
+        return self.is_tunnel or content_type.startswith(_EVENT_STREAM)
+
+    def _stream_ms(self, now: float) -> int:
+        """Return the milliseconds since the response began, which don't count as latency.
+
+        Some servers send their headers before they do the work, so a response begins with its
+        body. A WebSocket or an event stream may be silent for hours, and begins with its headers.
+        """
+        if not self._head_at or now - self._head_at < _MIN_STREAM_S:
+            return 0
+        began_at = self._head_at if self._is_open_ended() else self._body_at or now
+        return round((now - began_at) * 1000)
 
     def on_disconnect(self) -> None:
         self._is_finished = True
@@ -499,13 +520,16 @@ class ProxyRequest(RequestHandler):
                 self._trace.end(self._status, took_ms, code, message)
             request = self.request
             path = request.function_path[:MAX_PATH_CHARS] or "/"
+            stream_ms = self._stream_ms(now)
             has_failed = bool(code) or self._status >= 500
             if lease.wants_record(has_failed=has_failed, took_ms=took_ms, waited_ms=waited_ms):
                 outcome = request.request_id, self._status, took_ms, code, message
                 sizes = self._incoming.size, self._response_size
-                lease.add_record(RequestRecord(*outcome, *sizes, waited_ms, request.method, path))
+                lease.add_record(
+                    RequestRecord(*outcome, *sizes, waited_ms, request.method, path, stream_ms)
+                )
             else:
-                lease.stats.count(self._status, took_ms, request.method, path)
+                lease.stats.count(self._status, took_ms, request.method, path, stream_ms)
             upstream.idle_since = now
             is_clean = self._is_request_sent and self._serializer.is_started and not code
             is_reusable = (

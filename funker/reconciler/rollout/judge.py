@@ -1,8 +1,8 @@
 """Decides what becomes of a new version. Pure: a record and an observation give the next record.
 
-- **A canary** is aborted if its error rate is more than twice that of the current version, with
-  statistical significance. While there is too little data to compare, it is neither promoted nor
-  aborted, unless all of its calls fail or its deadline passes.
+- **A canary** is aborted if its share of failures (5xx) or of client errors (4xx) is significantly
+  above that of the current version. While there is too little data to compare, it is neither
+  promoted nor aborted, unless all of its calls fail or its deadline passes.
 - **A deployed version** has passed a preflight. It is rolled back during its watch period if it
   crash-loops, or if its handler stops loading. The period starts when its replicas have replaced
   the old ones, which the deploy itself supervises. Automatic rollbacks are never watched.
@@ -27,7 +27,7 @@ from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, is_canary, wei
 from funker.spec.rollout import CallCount, RolloutRecord, canary_id, version_id
 from funker.spec.versions import version_from_labels, version_number_of
 from funker.telemetry.function_conditions import one_line
-from funker.telemetry.latency_regression import fails_more, is_failing
+from funker.telemetry.latency_regression import fails_more, has_higher_rate, is_failing
 
 #: Seconds for which a handler that has loaded before may fail to load. Replicas retry after 5 s.
 RELOAD_GRACE_S = 15.0
@@ -111,11 +111,15 @@ def _judge_canary(
         )
     was_reset = seen.router_epoch != record.router_epoch
     new, old = seen.canary_status, seen.status
+    # Otherwise a version that never responds would be promoted once enough callers have given up.
+    new_calls, old_calls = new.calls - new.unanswered, old.calls - old.unanswered
     record = replace(
         record,
         previous=version_number_of(seen.function.labels),
-        new=record.new.updated(new.calls, new.faults, was_reset=was_reset),
-        old=record.old.updated(old.calls, old.faults, was_reset=was_reset),
+        new=record.new.updated(new_calls, new.faults, was_reset=was_reset),
+        old=record.old.updated(old_calls, old.faults, was_reset=was_reset),
+        new_4xx=record.new_4xx.updated(new_calls, new.client_errors, was_reset=was_reset),
+        old_4xx=record.old_4xx.updated(old_calls, old.client_errors, was_reset=was_reset),
         router_epoch=seen.router_epoch,
     )
     if new.crash_loop:
@@ -127,19 +131,39 @@ def _compare(record: RolloutRecord, now: float) -> RolloutRecord:
     new, old = record.new, record.old
     is_overdue = now >= record.deadline
     never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.error_rate)
-    is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
-    # Unlike `is_worse`, this can be true while the current version has too few calls to compare.
-    may_be_worse = is_failing(new.errors, new.calls, 2 * old.error_rate)
-    result = f"{new.errors} of {new.calls} calls failed"
-    if is_worse or (may_be_worse and is_overdue):
-        baseline = f"{old.errors} of {old.calls} in the current version"
-        return record.decide("aborting", f"{result}, {baseline}", now)
-    if new.calls >= PROMOTION_CALLS and not may_be_worse:
+    # Failures need less evidence than client errors, which every public site has.
+    fails_often = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
+    if fails_often or _is_worse(new, old, is_overdue=is_overdue):
+        return record.decide("aborting", _describe(new, old, "failed"), now)
+    new_4xx, old_4xx = record.new_4xx, record.old_4xx
+    if _is_worse(new_4xx, old_4xx, is_overdue=is_overdue):
+        return record.decide("aborting", _describe(new_4xx, old_4xx, "got a 4xx status"), now)
+    # Up to release 0.2.0-5, records lack the second count, so it may have begun later.
+    has_enough_calls = min(new.calls, new_4xx.calls) >= PROMOTION_CALLS
+    if has_enough_calls and not (_may_be_worse(new, old) or _may_be_worse(new_4xx, old_4xx)):
+        result = f"{new.errors} of {new.calls} calls failed"
+        if new_4xx.errors:
+            result += f"; {_describe(new_4xx, old_4xx, 'got a 4xx status')}"
         return record.decide("promoting", result, now)
     if is_overdue:
         reason = f"it had only {new.calls} calls in {CANARY_TIMEOUT_S / 60:.0f} minutes"
         return record.decide("aborting", reason, now)
     return record
+
+
+def _is_worse(new: CallCount, old: CallCount, *, is_overdue: bool) -> bool:
+    is_certain = has_higher_rate(new.calls, new.errors, old.calls, old.errors)
+    return is_certain or (is_overdue and _may_be_worse(new, old))
+
+
+def _may_be_worse(new: CallCount, old: CallCount) -> bool:
+    """Whether the canary is worse if the current version's rate so far is its true one."""
+    return is_failing(new.errors, new.calls, old.error_rate)
+
+
+def _describe(new: CallCount, old: CallCount, result: str) -> str:
+    baseline = f"{old.errors} of {old.calls} in the current version"
+    return f"{new.errors} of {new.calls} calls {result}, {baseline}"
 
 
 # Deployed versions

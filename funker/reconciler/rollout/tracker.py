@@ -197,7 +197,10 @@ def _next_command(
 
 def _has_new_state(record: RolloutRecord, stored: RolloutRecord | None) -> bool:
     """Whether a record differs from the stored one in more than its counts."""
-    return stored is None or replace(record, new=stored.new, old=stored.old) != stored
+    if stored is None:
+        return True
+    record = replace(record, new_4xx=stored.new_4xx, old_4xx=stored.old_4xx)
+    return replace(record, new=stored.new, old=stored.old) != stored
 
 
 def _may_lift_access(seen: Observation) -> bool:

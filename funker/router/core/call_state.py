@@ -587,6 +587,8 @@ class CallStates:
             self._claim_from_other_router(call, replica)
         if call is not None and call.replica == peer:
             self._mark_streaming(call, now)
+            if call.streaming_since is None and frames[0] == b"PART":
+                call.streaming_since = now
         self.on_accept(peer, id, frames, now)
         if call is not None and replica is not None and _grants_lease(call, peer, frames):
             self._leases.record_grant(call)

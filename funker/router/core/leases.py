@@ -104,9 +104,11 @@ class Leases:
             demand.arrived(now, count)
             if status != SWITCHING_PROTOCOLS:
                 demand.service.add(took_ms / 1000, now, count)
-        for (status, took_ms, method, path), count in served.counts.items():
+        for (status, took_ms, method, path, stream_ms), count in served.counts.items():
             code = "" if status else ReplicaLost.code
-            request = RequestRecord("", status, took_ms, code, method=method, path=path)
+            request = RequestRecord(
+                "", status, took_ms, code, method=method, path=path, stream_ms=stream_ms
+            )
             yield CountCalls(_record(lease, request), count)
         for request in served.records:
             yield LogCall(_record(lease, request))
@@ -167,4 +169,5 @@ def _record(lease: _Lease, request: RequestRecord) -> CallRecord:
         method=request.method or None,
         path=request.path or None,
         status=request.status or gateway_status(outcome),
+        stream_ms=request.stream_ms or None,
     )

@@ -7,6 +7,7 @@ import pytest
 from funker.backends.errors import DeployFailed
 from funker.deploy.deployer import Deployer
 from funker.names.canaries import canary_of
+from funker.progress_log import progress_handler
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.canary import as_canary
 from tests.unit.cli.fake_backend import FakeBackend
@@ -47,6 +48,34 @@ def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canar
     with pytest.raises(type(error)):
         Deployer(backend, check=check).deploy_spec(NEW, WITH_CHECKS)
     assert backend.deployed() == {"add": LOCAL}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "weight", "lost"),
+    [
+        ({"public": True}, {}, 0.1, "`--public`"),
+        ({"public_paths": ("/hook",)}, {}, 0.1, "`--public-path /hook`"),
+        ({"public": True}, {"public": True}, 0.1, ""),
+        ({}, {"public": True}, 0.1, ""),
+        ({"public": True}, {}, 0.0, ""),
+    ],
+)
+def test_a_canary_with_narrower_access_warns_before_it_starts(old, new, weight, lost):
+    backend = FakeBackend()
+    backend.deploy(LOCAL.changed(**old))
+    warnings = []
+
+    def warn(text):
+        assert canary_of("add") not in backend.deployed()
+        warnings.append(text)
+
+    with progress_handler(str, warn=warn):
+        Deployer(backend, canary_weight=weight).deploy_spec(NEW.changed(**new), WITH_CHECKS)
+    expected = (
+        f"the canary has narrower access, without {lost}. Once it starts, that closes add for all "
+        "visitors, and not only for 10%"
+    )
+    assert warnings == ([expected] if lost else [])
 
 
 def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhile():

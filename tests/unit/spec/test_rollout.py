@@ -57,12 +57,16 @@ def test_a_record_is_stored_in_the_format_that_earlier_releases_read():
         "access": {},
         "new": [0, 0, -1, -1],
         "old": [0, 0, -1, -1],
+        "new_4xx": [0, 0, -1, -1],
+        "old_4xx": [0, 0, -1, -1],
         **dict.fromkeys(("deadline", "version", "previous", "decided", "failing_since"), 0),
         **dict.fromkeys(("outcome", "reason", "decided_by", "router_epoch"), ""),
         "fallback": "",
         "last_good": "",
         "revision": 0,
     }
+    assert RolloutRecord.from_json(stored) == RECORD
+    del stored["new_4xx"], stored["old_4xx"]  # as up to release 0.2.0-5
     assert RolloutRecord.from_json(stored) == RECORD
 
 

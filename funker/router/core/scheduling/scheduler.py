@@ -158,20 +158,34 @@ class Scheduler:
         return canary if has_run_there and self._replicas.policy(canary).share else ""
 
     def _stable_or_canary(self, function: str, call: OpenCall) -> str:
-        """Choose between the function and its canary, by weight, if the canary has a free replica.
+        """Choose between the function and its canary, by weight, if the canary can take the call.
 
         The choice is a hash of the call id, or of the job id for a job, so all routers agree. A
-        sticky session stays with its replica.
+        sticky session stays with its replica, and other probes go to the function.
         """
-        canary = self._replicas.pools.get(canary_of(function))
-        if canary is None or not canary.free or not canary.policy.share:
+        canary = canary_of(function)
+        share = self._replicas.policy(canary).share
+        if not share or not self._is_free_or_wakes(canary):
             return function
         if affinity := call.message.affinity:
-            for pool in filter(None, (canary, self._replicas.pools.get(function))):
+            for pool in filter(None, map(self._replicas.pools.get, (canary, function))):
                 if any(replica.affinity == affinity for replica in pool.free.values()):
                     return pool.function
+        if call.message.probe:  # a monitor or a deploy asks about the current version
+            return function
         id = call.message.source if ":" in call.message.source else call.id
-        return canary.function if crc32(id.encode()) < canary.policy.share * 2**32 else function
+        return canary if crc32(id.encode()) < share * 2**32 else function
+
+    def _is_free_or_wakes(self, canary: str) -> bool:
+        """Whether a canary has a free replica, or is asleep and a call would wake it.
+
+        Only that one call waits for the start, so a canary that doesn't start delays few calls.
+        """
+        pool = self._replicas.pools.get(canary)
+        if pool is not None and pool.free:
+            return True
+        is_asleep = not (self._replicas.desired_replicas.get(canary) or (pool and pool.queue))
+        return is_asleep and self._replicas.policy(canary).wakes
 
     def requeue(self, call: OpenCall, *, at_head: bool) -> FunctionPool:
         """Queue a call again, before all new calls."""

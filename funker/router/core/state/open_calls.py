@@ -84,6 +84,7 @@ class OpenCall:
         "served_before",
         "size",
         "started_at",
+        "streaming_since",
         "withdrawn",
     )  # fmt: skip
 
@@ -119,6 +120,8 @@ class OpenCall:
         self.sent_at: float | None = None
         #: When the replica accepted the call. None until then. Short calls have no ACCEPT.
         self.started_at: float | None = None
+        #: When the first chunk of a streamed result arrived, or the resend of a caller that has it.
+        self.streaming_since = now if message.seen and not message.upload else None
         #: Whether the call may have started in an earlier attempt, or under a previous router.
         self.may_have_started = message.resend or message.attempt != 1
         #: The error of the previous attempt.

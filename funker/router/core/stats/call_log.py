@@ -109,6 +109,7 @@ def build_record(
             method,
             path,
             status,
+            None if call.streaming_since is None else round((now - call.streaming_since) * 1000),
         )
     )
 
@@ -263,6 +264,8 @@ class CallLog:
             status.calls = totals.calls
             status.errors = totals.errors
             status.faults = totals.faults
+            status.client_errors = totals.client_errors
+            status.unanswered = totals.unanswered
             status.recent = totals.recent(self._minute)
             if status.recent.errors and status.replicas:
                 errors = totals.recent_errors_by_replica(self._minute)

@@ -15,11 +15,13 @@ from funker.protocol.errors import (
     FunctionNotFound,
     FunctionTimeout,
     InitFailed,
+    PayloadTooLarge,
+    ReplicaLost,
+    RouterUnavailable,
 )
 from funker.protocol.status import RecentCalls
 from funker.router.core.state.demand import Histogram
 from funker.telemetry.path_stats import PathStats, endpoint_of
-from funker.telemetry.proxy_stats import SWITCHING_PROTOCOLS
 from funker.telemetry.rollups import (
     COLD_START_KEY,
     MINUTE_S,
@@ -43,11 +45,12 @@ _MAX_ERROR_CHARS = 200
 _FAULTS = frozenset(
     (SERVER_ERROR, FunctionCrashed.code, FunctionError.code, FunctionTimeout.code, InitFailed.code)
 )
+#: Outcomes with which a function refuses a call. Over HTTP, they have a 4xx status.
+_REFUSALS = frozenset((BadRequest.code, PayloadTooLarge.code))
 #: Outcomes that don't count towards the function's error rate.
 _NON_FAILURES = frozenset(("ok", Cancelled.code, BadRequest.code))
-#: Requests with these statuses aren't counted by path. Scanners request thousands of paths that
-#: don't exist, and the duration of a WebSocket isn't a latency.
-_STATUSES_WITHOUT_PATH = (404, SWITCHING_PROTOCOLS)
+#: Requests with this status aren't counted by path: scanners request thousands of missing paths.
+_NOT_FOUND = 404
 
 
 class Totals:
@@ -57,9 +60,13 @@ class Totals:
         self.outcomes: Counter[str] = Counter()
         #: Calls that failed because of the function, with an error or an HTTP 5xx status.
         self.faults = 0
+        #: Calls that got a 4xx status, or that the function refused.
+        self.client_errors = 0
+        #: Other calls without a response of the function: their caller gave up, for example.
+        self.unanswered = 0
         #: Time spent in the queue, in seconds.
         self.queued = Histogram()
-        #: Time spent on a replica, in seconds, by outcome.
+        #: Time spent on a replica until the response began, in seconds, by outcome.
         self.runs: defaultdict[str, Histogram] = defaultdict(Histogram)
         # The current version's counters for this minute and recent minutes, its last error, and the
         # successes since. The reconciler may report a new version late, so calls from an image that
@@ -97,13 +104,19 @@ class Totals:
         outcome = record.outcome
         queue_ms = record.queue_ms or 0
         run_ms = (record.start_ms or 0) + (record.run_ms or 0)
+        if record.stream_ms:  # the client decides how long a WebSocket or a download lasts
+            run_ms = max(0, run_ms - record.stream_ms)
         self.outcomes[outcome] += number
         self.queued.add(queue_ms / 1000, number)
         if record.replica:
             self.runs[outcome].add(run_ms / 1000, number)
         error = None if outcome in _NON_FAILURES else record.message or outcome
-        if outcome in _FAULTS:
+        if outcome != "ok" and _is_fault(record):
             self.faults += number
+        elif outcome in _REFUSALS or 400 <= (record.status or 0) < 500:
+            self.client_errors += number
+        elif outcome != "ok" and not _is_left_by_caller(record):
+            self.unanswered += number
         if outcome != FunctionNotFound.code:  # otherwise the function didn't exist yet
             image = record.image
             if not image or not self._digest or image == self._digest:
@@ -130,7 +143,7 @@ class Totals:
             buckets[bucket_of(queue_ms + run_ms)] += number
             if record.status:
                 minute.statuses[f"{record.status // 100}xx"] += number
-            if record.method and record.path and record.status not in _STATUSES_WITHOUT_PATH:
+            if record.method and record.path and record.status != _NOT_FOUND:
                 minute.paths.add(
                     endpoint_of(record.method, record.path),
                     number,
@@ -222,9 +235,11 @@ class Totals:
     def recent(self, minute: int) -> RecentCalls:
         """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
+        client_errors = 0
         buckets = dict[int, int]()
         paths = PathStats()
         for counts in self._recent_counters(minute):
+            client_errors += counts.statuses["4xx"]
             if counts.errors:
                 errors += counts.errors
                 paths.merge(counts.paths.most_failing())
@@ -238,6 +253,7 @@ class Totals:
         return RecentCalls(
             calls=calls,
             errors=errors,
+            client_errors=client_errors,
             good=min(calls, self._successes_since_error),
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
@@ -268,6 +284,22 @@ class Totals:
     def to_json(self) -> dict[str, object]:
         runs = {outcome: times.to_json() for outcome, times in self.runs.items()}
         return {"outcomes": self.outcomes, "queued": self.queued.to_json(), "runs": runs}
+
+
+def _is_fault(record: CallRecord) -> bool:
+    """Whether a call has failed because of its function."""
+    if record.outcome in _FAULTS:
+        return True
+    if not (record.replica and record.status) or record.outcome == RouterUnavailable.code:
+        return False  # the controller has ended the call
+    # A web server has dropped the connection, or the client has left during a 5xx response.
+    return record.outcome == ReplicaLost.code or record.status >= 500
+
+
+def _is_left_by_caller(record: CallRecord) -> bool:
+    """Whether the caller has ended a response that had begun, as is usual for a stream."""
+    has_begun = bool(record.status) or record.stream_ms is not None
+    return has_begun and record.outcome == Cancelled.code
 
 
 class MinuteCounters:

@@ -13,6 +13,8 @@ from pathlib import Path
 DATA = Path(os.environ["DATA"])
 VERSION = os.environ.get("VERSION", "1")
 SERVER = f"{socket.gethostname()}:{os.getpid()}"
+#: The statuses of the front page, of which the last one repeats. 0 drops the connection.
+FRONT_PAGE = [int(status) for status in os.environ.get("FRONT_PAGE", "").split()]
 
 
 def record_event(event):
@@ -51,7 +53,12 @@ class EchoHandler(BaseHTTPRequestHandler):
             return self.stream()
         if self.path.startswith("/download/"):
             return self.download(int(self.path.rpartition("/")[2]))
-        status = 200
+        if self.path == "/socket":
+            return self.websocket()
+        status = self.front_page_status() if self.path == "/" and FRONT_PAGE else 200
+        if not status:
+            self.close_connection = True
+            return None
         is_sick = (DATA / "database-down").exists() or (DATA / f"sick-{SERVER}").exists()
         if self.path == "/healthz" and is_sick:
             status = 500
@@ -79,6 +86,21 @@ class EchoHandler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
         return None
+
+    def front_page_status(self):
+        status = FRONT_PAGE.pop(0) if len(FRONT_PAGE) > 1 else FRONT_PAGE[0]
+        headers = {name.lower(): value for name, value in self.headers.items()}
+        with (DATA / f"front-page-{VERSION}").open("a") as file:
+            file.write(json.dumps(headers) + "\n")
+        print(f"the front page of version {VERSION} has the status {status}", flush=True)
+        return status
+
+    def websocket(self):
+        self.send_response(101)
+        self.send_header("Connection", "upgrade")
+        self.send_header("Upgrade", "websocket")
+        self.end_headers()
+        self.rfile.read()
 
     def download(self, seconds):
         self.send_response(200)

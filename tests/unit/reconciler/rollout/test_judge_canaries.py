@@ -29,13 +29,13 @@ FUNCTION, CANARY, OTHER_CANARY = (
 )
 
 
-def judged(record, new, old, now=0.0, **fields):
-    """Return the next record, given the router's counts of calls and errors of both versions."""
+def judged(record, new, old, now=0.0, kind="faults", **fields):
+    """Return the next record, given the router's counts of all calls and of those of one `kind`."""
     seen = {
         "function": FUNCTION,
-        "status": FunctionStatus(calls=old[0], faults=old[1]),
+        "status": FunctionStatus(calls=old[0], **{kind: old[1]}),
         "canary": CANARY,
-        "canary_status": FunctionStatus(calls=new[0], faults=new[1]),
+        "canary_status": FunctionStatus(calls=new[0], **{kind: new[1]}),
     }
     return judge(record, Observation(name="add", **seen | fields), now, of_canary=True)
 
@@ -63,6 +63,8 @@ def started():
         ((40, 3), (10, 5), "watching"),  # the present version fails as well
         ((PROMOTION_CALLS, 2), (0, 0), "promoting"),
         ((PROMOTION_CALLS, 3), (100, 50), "promoting"),
+        ((PROMOTION_CALLS, 45), (200, 120), "watching"),  # less than twice the rate, but above it
+        ((200, 180), (200, 120), "aborting"),
         ((PROMOTION_CALLS - 1, 0), (0, 0), "watching"),
     ],
 )
@@ -77,20 +79,57 @@ def test_a_canary_is_promoted_or_aborted_by_its_errors_compared_with_the_current
         assert judged(record, (999, 999), (999, 300)) == record, "a decision is final"
 
 
+@pytest.mark.parametrize(
+    ("new", "old", "phase"),
+    [
+        ((20, 20), (20, 0), "aborting"),
+        ((19, 19), (900, 0), "watching"),  # perhaps one visitor's requests
+        ((100, 30), (100, 0), "aborting"),
+        ((50, 50), (100, 60), "aborting"),  # scanners get 404 from both versions
+        ((50, 50), (0, 0), "watching"),
+        ((50, 50), (2, 0), "watching"),
+        ((50, 10), (50, 2), "watching"),  # perhaps by chance
+        ((50, 50), (50, 50), "promoting"),
+        ((50, 18), (50, 15), "promoting"),
+        ((50, 2), (0, 0), "promoting"),
+        ((50, 0), (50, 50), "promoting"),
+    ],
+)
+def test_a_canary_is_judged_by_its_share_of_4xx_responses_too(new, old, phase):
+    record = judged(started(), new, old, kind="client_errors")
+    assert record.phase == phase
+    comparison = "{1} of {0} calls got a 4xx status, {3} of {2} in the current version"
+    assert (comparison.format(*new, *old) in record.reason) == (phase != "watching" and new[1] > 0)
+    if phase == "watching":
+        assert judged(record, new, old, CANARY_TIMEOUT_S, "client_errors").phase == "aborting"
+
+
+def test_a_canary_whose_callers_all_give_up_is_not_promoted():
+    assert judged(started(), (80, 80), (80, 0), kind="unanswered").phase == "watching"
+
+
+def test_calls_from_before_an_upgrade_do_not_vouch_for_the_share_of_4xx_responses():
+    stored = json.loads(json.dumps(judged(started(), (49, 0), (0, 0)).to_json()))
+    del stored["new_4xx"], stored["old_4xx"]
+    record = judged(RolloutRecord.from_json(stored), (50, 0), (0, 0))
+    assert (record.phase, judged(record, (100, 0), (0, 0)).phase) == ("watching", "promoting")
+
+
+@pytest.mark.parametrize(("kind", "at_least"), [("faults", 38), ("client_errors", 50)])
 @pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
 @pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
-def test_an_equally_good_version_is_promoted(share, failure_rate):
+def test_an_equally_good_version_is_promoted(share, failure_rate, kind, at_least):
     rng = random.Random(1)
 
     def decision():
         record, new, old = None, [0, 0], [0, 0]
-        while (record := judged(record, new, old)).phase == "watching":
+        while (record := judged(record, new, old, kind=kind)).phase == "watching":
             version = new if rng.random() < share else old
             version[0] += 1
             version[1] += rng.random() < failure_rate
         return record.phase
 
-    assert sum(decision() == "promoting" for _ in range(50)) >= 38
+    assert sum(decision() == "promoting" for _ in range(50)) >= at_least
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def report(*records: RequestRecord, **counts: int) -> Served:
     stats = ProxyStats()
     stats.records += records
     for status, number in counts.items():
-        stats.counts[int(status.removeprefix("s")), 20, "GET", "/"] = number
+        stats.counts[int(status.removeprefix("s")), 20, "GET", "/", 0] = number
     return Served(id=ID, body=stats.to_json())
 
 
@@ -86,6 +86,20 @@ def test_a_websocket_s_duration_does_not_count_as_service_time() -> None:
     router = with_granted_lease()
     router.receive(CALLER, report(RequestRecord("socket", SWITCHING_PROTOCOLS, 3_600_000)))
     assert router.status().service_s is None
+
+
+def test_a_stream_occupies_its_slot_to_the_end_and_its_record_says_when_it_began() -> None:
+    router = with_granted_lease()
+    router.receive(CALLER, report(RequestRecord("download", 200, 9000, stream_ms=8990)))
+    record = router.last_record
+    assert (record.run_ms, record.stream_ms, router.status().service_s) == (9000, 8990, 9)
+
+
+def test_the_report_of_a_gateway_without_stream_times_is_read() -> None:
+    body = b'{"counts":[[200,3,2,"GET","/"]],"receipts":[["a",200,7,"","",1,2,0,"GET","/"]]}'
+    stats = ProxyStats.from_json(body)
+    assert stats.counts == {(200, 3, "GET", "/", 0): 2}
+    assert stats.records == [RequestRecord("a", 200, 7, "", "", 1, 2, 0, "GET", "/", 0)]
 
 
 def test_a_report_may_come_after_the_lease() -> None:
@@ -163,7 +177,7 @@ def test_a_report_arrives_as_it_was_sent() -> None:
         RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MAX_MESSAGE_LENGTH, 1, 2)
     )
     read = ProxyStats.from_json(stats.to_json())
-    assert read.counts == {(200, 3, "", ""): 2}
+    assert read.counts == {(200, 3, "", "", 0): 2}
     assert len(read.records[0].message) <= MAX_MESSAGE_LENGTH
     assert read.records[0]._replace(message="") == stats.records[0]._replace(message="")
 

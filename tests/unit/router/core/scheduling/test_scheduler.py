@@ -237,6 +237,25 @@ def test_the_router_retries_the_call_of_a_job_in_the_canary_that_has_begun_it() 
     assert dispatched(router.advance(0.5)) == [(REPLICA_2, ID)]
 
 
+@pytest.mark.parametrize(
+    ("wakes", "desired", "probe", "queued"),
+    [(True, 0, False, 1), (True, 1, False, 0), (True, 0, True, 0), (False, 0, False, 0)],
+)
+def test_one_call_of_its_share_waits_for_a_sleeping_canary(wakes, desired, probe, queued) -> None:
+    router = RouterHarness()
+    policies = {"add--next": CallPolicy(share=0.5, wakes=wakes)}
+    names = {"add": (), "add--next": ()}
+    router.feed(Catalogue(names, desired_replicas={"add--next": desired}, policies=policies))
+    router.attach_caller()
+    router.join_replica(REPLICA_1, slots=40, free=40)
+    assert replicas_for(router, probe=probe) == [REPLICA_1] * (40 - queued)
+    assert len(dispatched(router.join_replica(REPLICA_2, function="add--next"))) == queued
+
+
+def test_a_probe_goes_to_the_current_version() -> None:
+    assert set(replicas_for(with_canary(0.9), probe=True)) == {REPLICA_1}
+
+
 def test_all_attempts_of_a_job_go_to_the_same_version() -> None:
     assert len(set(replicas_for(with_canary(0.5), source=f"job:{ID}"))) == 1
 

@@ -58,6 +58,47 @@ def test_latency_percentiles_are_accurate_to_an_eighth(typical_ms: int) -> None:
     assert recent.p95_s == pytest.approx(times[949] / 1000, rel=0.126, abs=0.0005)
 
 
+@pytest.mark.parametrize(("outcome", "status"), [("ok", 101), ("ok", 200), ("cancelled", 200)])
+def test_a_stream_counts_as_latency_only_until_it_begins(outcome: str, status: int) -> None:
+    totals = Totals()
+    times = {"queue_ms": 1, "run_ms": 60_003, "stream_ms": 60_000}
+    totals.add(CallRecord("a", "add", outcome, "add.one", status=status, **times))
+    assert totals.recent(0).p95_s == 0.004
+    assert totals.runs[outcome].sum == 0.003
+    assert [rollup.run_ms for rollup in totals.take_rollups("add", 0)] == [3]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "fields", "counter"),
+    [
+        ("ok", {}, ""),
+        ("ok", {"status": 302}, ""),
+        ("ok", {"status": 400}, "client_errors"),
+        ("ok", {"status": 499}, "client_errors"),
+        ("bad_request", {}, "client_errors"),  # a `CallerError`, or invalid arguments
+        ("payload_too_large", {"replica": ""}, "client_errors"),
+        ("server_error", {"status": 503}, "faults"),
+        ("function_error", {}, "faults"),
+        ("deadline_exceeded", {"status": 504}, "faults"),
+        ("deadline_exceeded", {"status": 504, "replica": ""}, "unanswered"),  # in the queue
+        ("replica_lost", {"status": 502}, "faults"),  # the server has dropped the connection
+        ("replica_lost", {"status": 200}, "faults"),  # in the middle of the body
+        ("replica_lost", {"status": 502, "replica": ""}, "unanswered"),  # with its node
+        ("router_unavailable", {"status": 503}, "unanswered"),  # the gateway is shutting down
+        ("cancelled", {"status": 500}, "faults"),
+        ("cancelled", {"status": 404}, "client_errors"),
+        ("cancelled", {"status": 200}, ""),
+        ("cancelled", {"stream_ms": 0}, ""),
+        ("cancelled", {}, "unanswered"),
+    ],
+)
+def test_a_call_is_counted_by_what_its_caller_got(outcome: str, fields, counter: str) -> None:
+    totals = Totals()
+    totals.add(CallRecord("a", "add", outcome, **{"replica": "add.one", **fields}), 2)
+    for name in ("faults", "client_errors", "unanswered"):
+        assert getattr(totals, name) == (2 if name == counter else 0), name
+
+
 def test_recent_calls_are_counted_after_the_clock_is_set_back() -> None:
     totals = Totals()
     for _ in range(10):
