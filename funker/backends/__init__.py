@@ -5,6 +5,7 @@ models, errors       the values and exceptions of that interface
 swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
 deployment           the deploy procedure that both backends share
+url_check            requests a web app's URL from its new version
 access_change        narrows a function's access before a deploy, and widens it afterwards
 propagation          waits until the router applies a change
 restarts             rolling restarts after a secret or key changes

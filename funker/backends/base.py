@@ -10,7 +10,6 @@ handle.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol
@@ -31,7 +30,7 @@ from funker.backends.models import (
 from funker.client.transport import base as transport
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
-from funker.protocol.messages import Call, Error, Pong, Result
+from funker.protocol.messages import Pong
 from funker.protocol.status import HealthReport
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState, Grant
@@ -41,6 +40,7 @@ from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
 
 if TYPE_CHECKING:
+    from funker.backends.url_check import UrlCheck
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
     from funker.backup.scheduled.task import Backup, Request
@@ -127,13 +127,14 @@ class FunctionManager(Protocol):
         expected: ExpectedState | None = None,
         permit: Permit = nullcontext,
         release: bool = False,
+        url_check: UrlCheck | None = None,
     ) -> Deployment:
         """Create or update a function, and wait until its replicas are up.
 
         If an update fails, the previous version keeps serving. `about` is stored with the new
-        version. With `release`, the spec's release command runs first. Raises `DeployFailed`,
-        `Unverified`, `AccessNotEnforced`, or `Overtaken` if the function no longer matches
-        `expected` (optimistic concurrency control).
+        version. With `release`, the spec's release command runs first. The version has to pass
+        `url_check`. Raises `DeployFailed`, `Unverified`, `AccessNotEnforced`, or `Overtaken` if the
+        function no longer matches `expected` (optimistic concurrency control).
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
@@ -598,11 +599,8 @@ class Transport(transport.Transport, Protocol):
         """Abandon in-flight calls and close the connection. Idempotent."""
 
 
-class Controller(Protocol):
+class Controller(transport.Transport, Protocol):
     """A connection to the router, for calls and queries (`QUERY`, docs/internals/protocol.md)."""
-
-    def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
-        """See `Transport.run`."""
 
     def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
         """Return the JSON value of the reply. `what` is `status`, `calls`, `call` or `key`.

@@ -15,7 +15,7 @@ import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from funker.backends.errors import (
     BackendError,
@@ -24,6 +24,7 @@ from funker.backends.errors import (
     ReleaseFailed,
     Removed,
     Unverified,
+    UrlCheckFailed,
 )
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment, ExpectedState, Outcome
@@ -42,6 +43,9 @@ from funker.spec.versions import (
     with_version_labels,
 )
 from funker.util.interrupt_guard import interrupt_guard
+
+if TYPE_CHECKING:
+    from funker.backends.url_check import UrlCheck
 
 S = TypeVar("S", bound=FunctionSettings)
 
@@ -153,6 +157,7 @@ def deploy(
     *,
     network: str,
     expected: ExpectedState | None = None,
+    url_check: UrlCheck | None = None,
 ) -> Deployment:
     """Deploy a function and wait until its replicas are up. Raises `BackendError`.
 
@@ -161,9 +166,12 @@ def deploy(
     `init_failed`.
 
     `spec` comes from `assign_version`. `network` is the network on which callers reach the
-    function. The deploy fails if the function no longer matches `expected`.
+    function. The deploy fails if the function no longer matches `expected`. `url_check` is the one
+    that `rollout` has for its preflight.
     """
     _require_unchanged(spec.name, rollout, expected)
+    if url_check:
+        url_check.prepare()
     with _with_startup_hints(spec, is_update=True):  # only updates have a preflight
         written = rollout.write()
     warnings = [*written.warnings]
@@ -172,6 +180,8 @@ def deploy(
         try:
             with _with_startup_hints(spec, is_update=written.outcome == "updated"):
                 rollout.wait()
+            if url_check:
+                url_check.judge_replicas(spec.name)
             is_verified = True
         except Overtaken:
             raise
@@ -262,7 +272,7 @@ def _with_startup_hints(spec: FunctionSpec, *, is_update: bool) -> Iterator[None
     """Add startup hints (options to try) to the error if the replicas fail to start."""
     try:
         yield
-    except (ReleaseFailed, Unverified):
+    except (ReleaseFailed, Unverified, UrlCheckFailed):
         raise
     except DeployFailed as error:
         hint = startup_hints.hint(spec.labels)

@@ -250,6 +250,10 @@ class NodesNotReady(BackendError):
         self.changes = list(changes)
 
 
+class UrlCheckFailed(DeployFailed):
+    """Raised when a web app's URL works in the old version, but not in the new one."""
+
+
 class ReleaseFailed(DeployFailed):
     """Raised when a release command fails or times out. The function is unchanged."""
 

@@ -19,6 +19,7 @@ from funker.backends.errors import NameOfAdoptedService, NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
+from funker.backends.url_check import UrlCheck
 from funker.deploy import pending_deploys
 from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
@@ -227,7 +228,7 @@ class Deployer:
         config: FunctionConfig | None = None,
         about: DeployInfo | None = None,
     ) -> Deployment:
-        """Deploy a spec, with the smoke tests and the replay check of its `config`.
+        """Deploy a spec, with the smoke tests, the replay check and the URL check of its `config`.
 
         Raises like `deploy`.
         """
@@ -236,15 +237,25 @@ class Deployer:
         self._remove_temporary(spec)
         expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
+        url_check = self._url_check(spec) if config and config.url_check else None
         if deployment is None:
             self._require_not_rolled_back(spec, expected)
             # Before the release command, so that a refused version has changed nothing.
             mode = config.replay_check if config else "warn"
             warnings += check_replays(self.backend, spec, expected.spec, mode)
-            deployment = self._roll_out(spec, expected, checks, about or self.about)
+            deployment = self._roll_out(spec, expected, checks, url_check, about or self.about)
+        elif url_check:  # the command prints the URL all the same
+            url_check.judge_replicas(spec.name, may_sleep=True)
+        warnings += tuple(url_check.warnings) if url_check else ()
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
         return replace(deployment, warnings=(*warnings, *deployment.warnings))
+
+    def _url_check(self, spec: FunctionSpec) -> UrlCheck | None:
+        if spec.port is None or not spec.public or spec.health_path:
+            return None
+        url_check = UrlCheck(self.backend, spec, [*self.before.values()])
+        return url_check if url_check.url else None
 
     def _remove_temporary(self, spec: FunctionSpec) -> None:
         """Remove the function that `funker dev` runs under the name of a permanent one.
@@ -258,7 +269,12 @@ class Deployer:
             del self.before[spec.name]
 
     def _roll_out(
-        self, spec: FunctionSpec, expected: ExpectedState, checks: Sequence[str], about: DeployInfo
+        self,
+        spec: FunctionSpec,
+        expected: ExpectedState,
+        checks: Sequence[str],
+        url_check: UrlCheck | None,
+        about: DeployInfo,
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
@@ -268,8 +284,8 @@ class Deployer:
             require_enforceable(self.backend, spec)
             for warning in self._canary_warnings(spec):
                 report_warning(warning)
-            self.backend.deploy(as_canary(spec, 0.0), release=release)
-            release = False
+            self.backend.deploy(as_canary(spec, 0.0), release=release, url_check=url_check)
+            release, url_check = False, None
         try:
             if checks:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
@@ -277,7 +293,12 @@ class Deployer:
             if gets_traffic:
                 return self._start_canary(spec, about)
             deployment = self.backend.deploy(
-                spec, about=about, expected=expected, permit=self.permit, release=release
+                spec,
+                about=about,
+                expected=expected,
+                permit=self.permit,
+                release=release,
+                url_check=url_check,
             )
         except BaseException:
             if uses_canary:

@@ -208,6 +208,6 @@ class KeyDeployer:
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
         spec = build_spec(config, source, self._open_builder())
-        checks = {"checks": config.checks, "replay_check": config.replay_check}
+        checks = {name: getattr(config, name) for name in ("checks", "replay_check", "url_check")}
         # Only operators set the user. The controller reads the image's own from the image.
         return config_from_image(spec).changed(**checks, user=config.user), spec.image_name

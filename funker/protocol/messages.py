@@ -62,6 +62,7 @@ Id = str  # 32 lower-case hexadecimal digits: 128 bits
 Count = int  # 0 … 2**53 - 1, the range that JSON numbers represent exactly in every language
 Integer = int  # a `Count`, or its negative
 Strings = Sequence[str]
+Counts = Sequence[Count]
 Times = Mapping[str, Count]  # milliseconds by phase
 Stamps = Mapping[str, Count]  # PONG stamps by router epoch
 ProcessStats = Mapping[str, Count]  # resource usage of a process, by name
@@ -135,6 +136,9 @@ _VALIDATORS: dict[str, Callable[[object], bool]] = {
     "Id | None": lambda value: value is None or is_id(value),
     "Count": _is_count,
     "Count | None": lambda value: value is None or _is_count(value),
+    "Counts | None": lambda value: (
+        value is None or (type(value) is list and all(map(_is_count, value)))
+    ),
     "Integer": lambda value: type(value) is int and abs(value) < 2**53,
     "Strings": _is_strs,
     "Times": _is_counts,
@@ -593,6 +597,8 @@ class Pong(Message, kind="PONG"):
     health_check: str = ""
     #: How the last process that crashed after becoming ready ended. Empty if none has crashed.
     crash: str = ""
+    #: From a preflight replica with a URL check: its statuses, or none while it runs.
+    url_statuses: Counts | None = None
     protocol: Count = PROTOCOL
 
 

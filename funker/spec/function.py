@@ -470,6 +470,8 @@ class FunctionConfig(FunctionSettings):
     checks: tuple[str, ...] = ()
     #: What a deploy does if the new version may break jobs that are waiting.
     replay_check: ReplayCheck = "warn"
+    #: Whether a deploy requests a public web app's URL from the new version.
+    url_check: bool = True
     #: Metadata for MCP tools and call forms. A deploy stores these three in the signature label.
     tool: Tool = "on"
     description: str = ""

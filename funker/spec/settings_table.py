@@ -186,6 +186,10 @@ _ROWS = (
         "Replay a sample of waiting workflows against a new version, and warn if it breaks them "
         "(default). With `error`, keep the old version unless all of the sample replay.",
         group="Rollout", choices=get_args(ReplayCheck), deployers="set"),
+    Setting("url_check", "switch",
+        "Request a public web app's URL from the new version, and keep the old one if only the "
+        "new one gives status 500. This is the default without --health-path.",
+        group="Rollout", deployers="set"),
 
     Setting("retries", "count",
         "Retry a call up to N times if it didn't run; with --idempotent, after any failure "

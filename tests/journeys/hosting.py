@@ -6,8 +6,10 @@ import os
 import random
 import shutil
 import signal
+import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Protocol
 
@@ -129,6 +131,15 @@ def deploy(hosting: Hosting, app: str, name: str, *options: str) -> Website:
     arguments = hosting.deploy_arguments(source, app, site.ledger)
     platform.funker.ok("deploy", *arguments, "--public", "--http-host", site.host, *options)
     return site
+
+
+def lab_registry() -> str:
+    """Start the registry of the engine's lab, and return its address."""
+    with closing(docker.from_env()) as engine:
+        labels = dict(label.split("=", 1) for label in engine.info()["Labels"])
+    lab = {**os.environ, "FUNKER_LAB_DIR": labels["funker.lab"]}
+    script = Path(__file__).parents[2] / "scripts/lab"
+    return subprocess.check_output([script, "registry"], env=lab, text=True).strip()
 
 
 def until_status(

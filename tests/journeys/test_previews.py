@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
 import sys
@@ -14,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-import docker
 import pytest
 from ruamel.yaml import YAML
 
@@ -26,6 +24,7 @@ from funker.spec import FunctionConfig
 from funker.spec.environments import EnvironmentLabel
 from tests.backend_cases import on_both_backends
 from tests.journeys.conftest import Platform
+from tests.journeys.hosting import lab_registry
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -131,11 +130,7 @@ def empty_shop(platform: Platform) -> Iterator[Shop]:
     shop, options = Shop(platform), ["--remote-deploy", "--preview-host", "preview.example.com"]
     if platform.backend.name == "swarm":
         options += ["--publish", str(free_port())]
-        with closing(docker.from_env()) as engine:
-            labels = dict(label.split("=", 1) for label in engine.info()["Labels"])
-        lab = {**os.environ, "FUNKER_LAB_DIR": labels["funker.lab"]}
-        started = subprocess.check_output([CI.parents[1] / "scripts/lab", "registry"], env=lab)
-        shop.registry = started.decode().strip()
+        shop.registry = lab_registry()
     platform.funker.ok("up", *options)
     (platform.sources / "funker.yaml").write_text(PROJECT)
     platform.write("", "web", app_py=WEB)

@@ -25,7 +25,7 @@ def command(*words):
 STOP_CAUSES = {
     "sleep": (("--min", "0", "--idle", "2s"), lambda _: None, 1),
     "scale-down": (("--replicas", "2"), command("scale", "{}=1"), 1),
-    "deploy": ((), lambda app: app.deploy(*SLOW, "-e", "EDITED=1"), 1),
+    "deploy": ((), lambda app: app.deploy(*SLOW, "-e", "EDITED=1"), 2),  # with the preflight
     "stop-first": (STOP_FIRST, lambda app: app.deploy(*SLOW, *STOP_FIRST, "-e", "EDITED=1"), 1),
     "restart": ((), command("restart", "{}"), 2),  # with the preflight
     "rm": ((), command("rm", "-y", "{}"), 1),

@@ -11,6 +11,7 @@ import pytest
 import funker
 from funker.backends.propagation import router_status
 from funker.names.canaries import canary_of
+from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.echo_app import EchoApp
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -35,13 +36,14 @@ def outcome_of(command, visit) -> tuple[int, str]:
     return command.returncode, command.communicate()[1].decode()
 
 
-@pytest.mark.parametrize(
+@on_backends(
     ("options", "status", "code", "reason"),
     [
-        ((), 404, 1, "calls got a 4xx status, 0 of"),
-        ((), 0, 1, "calls failed, 0 of"),
-        (ROUTED, 403, 1, "calls got a 4xx status, 0 of"),
-        (ROUTED, 302, 0, "promoted: 0 of"),
+        local((), 404, 1, "calls got a 4xx status, 0 of", id="404"),
+        local((), 0, 1, "calls failed, 0 of", id="dropped"),
+        local(ROUTED, 403, 1, "calls got a 4xx status, 0 of", id="routed-403"),
+        local(ROUTED, 302, 0, "promoted: 0 of", id="routed-302"),
+        swarm((), 404, 1, "calls got a 4xx status, 0 of", id="404"),
     ],
 )
 def test_a_web_app_s_canary_is_judged_by_its_statuses(app, options, status, code, reason):
@@ -59,6 +61,7 @@ def test_a_web_app_s_canary_is_judged_by_its_statuses(app, options, status, code
         ("return funker.Response('gone', status=410)", True),
         ("raise funker.CallerError('no')", False),
     ],
+    ids=["response", "caller-error"],
 )
 def test_a_function_s_canary_that_refuses_its_calls_is_removed(platform, statement, over_http):
     options = ("--public", "--isolation", "none")
@@ -78,6 +81,7 @@ def test_a_function_s_canary_that_refuses_its_calls_is_removed(platform, stateme
     assert (code, "calls got a 4xx status, 0 of" in messages) == (1, True), messages
 
 
+@on_both_backends
 def test_a_sleeping_canary_wakes_with_its_share_of_the_requests(platform, app):
     options = ("--public", "--min", "0", "--idle", "1s")
     app.deploy(*options)

@@ -63,6 +63,7 @@ from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
+    from funker.backends.url_check import UrlCheck
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
     from funker.backup.scheduled.task import Backup, Request
@@ -163,6 +164,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
         release: bool = False,
+        url_check: UrlCheck | None = None,
     ) -> Deployment:
         from funker.backends.local.rollout import LocalRollout
 
@@ -171,16 +173,24 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         spec = deployment.assign_version(
             spec, self._running(spec.name), self._versions, about=about
         )
-        rollout = LocalRollout(self._state, spec, permit=permit, release=release)
-        return self._roll_out(spec, rollout, expected)
+        rollout = LocalRollout(
+            self._state, spec, permit=permit, release=release, url_check=url_check
+        )
+        return self._roll_out(spec, rollout, expected, url_check)
 
     def _roll_out(
-        self, spec: FunctionSpec, rollout: deployment.Rollout, expected: ExpectedState | None
+        self,
+        spec: FunctionSpec,
+        rollout: deployment.Rollout,
+        expected: ExpectedState | None,
+        url_check: UrlCheck | None = None,
     ) -> Deployment:
         return access_change.deploy(
             self,
             spec,
-            lambda: deployment.deploy(spec, rollout, self._versions, network="", expected=expected),
+            lambda: deployment.deploy(
+                spec, rollout, self._versions, network="", expected=expected, url_check=url_check
+            ),
         )
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:

@@ -30,6 +30,7 @@ from funker.backends.local.preflight import run_preflight
 from funker.backends.local.release import run_release
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
@@ -49,12 +50,15 @@ class LocalRollout:
         immediate: bool = False,
         permit: Permit = nullcontext,
         release: bool = False,
+        url_check: UrlCheck | None = None,
     ) -> None:
         """With `immediate`, replicas of the current version stop accepting calls at once.
 
-        With `release`, `write` first runs the spec's release command.
+        With `release`, `write` first runs the spec's release command. A preflight, if there is
+        one, makes the `url_check`.
         """
         self._needs_release = release
+        self._url_check = url_check
         self._immediate = immediate
         self._permit = permit
         self._is_update = False
@@ -168,14 +172,20 @@ class LocalRollout:
         # A rollback stops the old replicas first, and no new one is ready while its database is
         # down.
         is_risky = self._immediate and spec.has_own_readiness
-        if before is None or (with_replicas(spec, None).replicas and not is_risky):
+        if before is None:
+            return False
+        # The URL check protects only an old version that is awake.
+        checks_url = (
+            self._url_check and self._url_check.preflight_variables and before.spec.replicas
+        )
+        if with_replicas(spec, None).replicas and not (is_risky or checks_url):
             return False
         if replace(before, spec=spec).revision == before.revision:
             return False
         if before.spec.replicas and (before.spec.stops_first or spec.stops_first):
             return False
         with with_old_version_hint(spec.name, VersionStore(FileStore(self._state))):
-            run_preflight(self._state, spec)
+            run_preflight(self._state, spec, url_check=self._url_check)
         return True
 
     def _put(self, stopped: Record | None) -> tuple[Record | None, Record]:

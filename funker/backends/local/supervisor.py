@@ -72,6 +72,8 @@ class Preflight(Function):
     owner_pid: int
     #: How the process exited after the replica was ready. Empty if it hasn't.
     crash: str = ""
+    #: The result of a deploy's URL check, as in PONG.
+    url_statuses: list[int] | None = None
 
 
 class Supervisor:
@@ -359,6 +361,8 @@ class Supervisor:
                         function.pool.failed(process.id, **failure)
                     case {"crash": crash} if isinstance(function, Preflight):
                         function.crash = crash
+                    case {"url_statuses": statuses} if isinstance(function, Preflight):
+                        function.url_statuses = statuses
                 self._generation += 1
             if process.is_disconnected:
                 self._selector.unregister(process.link)
@@ -410,7 +414,8 @@ class Supervisor:
     def preflight_status(self) -> dict[str, Any]:
         preflights = self._preflights.items()
         return {
-            id: self._pool_status(preflight.pool) | {"crash": preflight.crash}
+            id: self._pool_status(preflight.pool)
+            | {"crash": preflight.crash, "url_statuses": preflight.url_statuses}
             for id, preflight in preflights
         }
 

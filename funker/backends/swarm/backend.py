@@ -62,6 +62,7 @@ from funker.spec.adoption.service import ServiceDescription
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
+    from funker.backends.url_check import UrlCheck
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
     from funker.backup.scheduled.task import Backup, Request
@@ -156,15 +157,21 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
         release: bool = False,
+        url_check: UrlCheck | None = None,
     ) -> Deployment:
         """Run a preflight of the new version next to the old one, then update the service."""
         with self._engine.errors():
             running = version_update.running_version(self._engine, self._services.named(spec.name))
             spec = deployment.assign_version(spec, running, self._versions, about=about)
             service = version_update.ServiceRollout(
-                self._engine, spec, subnet=self._subnet, permit=permit, release=release
+                self._engine,
+                spec,
+                subnet=self._subnet,
+                permit=permit,
+                release=release,
+                url_check=url_check,
             )
-            result = self._roll_out(spec, service, expected)
+            result = self._roll_out(spec, service, expected, url_check)
             if not (spec.mounts and result.warnings):
                 return result
             tasks = self._services.tasks(self._services.existing(spec.name))
@@ -219,12 +226,21 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             return self._roll_out(spec, service, seen)
 
     def _roll_out(
-        self, spec: FunctionSpec, rollout: deployment.Rollout, expected: ExpectedState | None
+        self,
+        spec: FunctionSpec,
+        rollout: deployment.Rollout,
+        expected: ExpectedState | None,
+        url_check: UrlCheck | None = None,
     ) -> Deployment:
         def run() -> Deployment:
             with self._engine.errors():
                 return deployment.deploy(
-                    spec, rollout, self._versions, network=self.network, expected=expected
+                    spec,
+                    rollout,
+                    self._versions,
+                    network=self.network,
+                    expected=expected,
+                    url_check=url_check,
                 )
 
         self.require_ready()

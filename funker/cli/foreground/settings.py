@@ -36,7 +36,11 @@ def as_temporary(
     if is_local:
         config = _without_swarm_settings(config, function.settings, warn)
     config = config.changed(
-        watch=0, checks=(), replay_check="off", labels=config.labels | {TEMPORARY_LABEL: owner}
+        watch=0,
+        checks=(),
+        replay_check="off",
+        url_check=False,
+        labels=config.labels | {TEMPORARY_LABEL: owner},
     )
     return function._replace(config=config, settings={}, project="")
 

@@ -62,7 +62,7 @@ from itertools import chain
 from funker.names.canaries import function_of_canary
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
-from funker.protocol.key_permissions import JOBS
+from funker.protocol.key_permissions import CONTROL, JOBS
 from funker.protocol.messages import Ack, Busy, Call, Cancel, Error, Result, decode, encode
 from funker.router.core.events import Action, LogCall, LogDispatch, Send
 from funker.router.core.fast_codec import encode_call_header, read_stats
@@ -444,12 +444,21 @@ class CallStates:
         call.started_at = None
         if call.failed_by:
             call.failed_by -= {replica.peer}  # its next outcome belongs to this attempt
-        call.caller_name = caller_name = self._access.caller(
+        caller_name = self._access.caller(
             call.caller.peer, call.message.credential, call.message.caller
         )
+        if call.message.probe and self._is_url_check(call):
+            caller_name = ""
+        call.caller_name = caller_name
         forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
         self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
         self.send_deferred_acks(replica)
+
+    def _is_url_check(self, probe: OpenCall) -> bool:
+        """Whether a probe is a deploy's URL check, which is anonymous and isn't logged."""
+        peer = probe.caller.peer
+        is_operator = self._access.caller(peer, "") in ("", CONTROL)
+        return is_operator and not self._access.acts_as_gateway(peer)
 
     def close(self, now: float) -> None:
         """Return all queued calls with BUSY, which proves to the next router that none has run."""
@@ -1099,6 +1108,8 @@ class CallStates:
         if call.caller_name is None:
             call.caller_name = self._access.caller(peer, message.credential, message.caller)
         if message.visit and message.seen:  # the gateway reports the requests of a lease
+            return
+        if message.probe and self._is_url_check(call):
             return
         source = message.source or ("call" if message.http is None else "http")
         header = frames[1] if frames and error is None else b""

@@ -159,6 +159,12 @@ class HealthChecked(Event):
     problem: str = ""
 
 
+class UrlChecked(Event):
+    """A web server has responded to a deploy's URL check with these statuses."""
+
+    statuses: list[int]
+
+
 class Terminate(Event):
     """SIGTERM or SIGINT. With `orphaned`, the parent is gone instead, so no SIGKILL will follow."""
 
@@ -235,6 +241,10 @@ class ConnectToGateway(Record):
     endpoint: str
 
 
+class ReportUrlStatuses(Record):
+    """Pass the result of the URL check to the parent process, if there is one."""
+
+
 class WriteLog(Record):
     """Write a line to the replica's log."""
 
@@ -255,6 +265,7 @@ Action = (
     | Kill
     | Reconnect
     | ConnectToGateway
+    | ReportUrlStatuses
     | WriteLog
     | Exit
 )

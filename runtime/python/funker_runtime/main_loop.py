@@ -42,6 +42,7 @@ from funker_runtime.events import (
     Received,
     Reconnect,
     Release,
+    ReportUrlStatuses,
     ResultStreamStarted,
     Returned,
     RouterConnected,
@@ -213,6 +214,7 @@ class MainLoop:
             case State.IDLE:
                 self._startup_reported = True
                 if self._parent_pipe is not None:
+                    self._report_url_statuses()
                     self._parent_pipe.send({"state": "idle"})
                 else:
                     self._health_socket = health.bind_socket()
@@ -220,6 +222,10 @@ class MainLoop:
                 self._startup_reported = True
                 if self._parent_pipe is not None:
                     self._parent_pipe.send({"state": "failed", **self._replica.failure})
+
+    def _report_url_statuses(self) -> None:
+        if self._parent_pipe is not None and self._replica.url_statuses is not None:
+            self._parent_pipe.send({"url_statuses": self._replica.url_statuses})
 
     def _execute(self, action: Action) -> None:
         match action:
@@ -248,6 +254,8 @@ class MainLoop:
                 self._log.message(f"funker: {text}\n")
                 if self._parent_pipe is not None and self._replica.crash:
                     self._parent_pipe.send({"crash": self._replica.crash})
+            case ReportUrlStatuses():
+                self._report_url_statuses()
             case Exit(status):
                 self._exit(status)
 

@@ -90,6 +90,7 @@ from funker_runtime.events import (
     Raised,
     Received,
     Reconnect,
+    ReportUrlStatuses,
     ResultChunk,
     ResultStreamStarted,
     Returned,
@@ -98,6 +99,7 @@ from funker_runtime.events import (
     SharedProcessCrashed,
     Terminate,
     Tick,
+    UrlChecked,
     WriteLog,
 )
 from funker_runtime.idle_peers import IdlePeers
@@ -195,6 +197,8 @@ class Replica:
         self._ready_at = 0.0
         #: How a process last crashed after it became ready, or "". Read by preflight checks.
         self.crash = ""
+        #: The result of a deploy's URL check, as in PONG.
+        self.url_statuses: list[int] | None = [] if settings.url_check else None
         self._health = Health()
         slots = settings.slots or DEFAULT_SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
@@ -276,6 +280,9 @@ class Replica:
                 self._report_crash(how, uptime_s, count)
             case HealthChecked(failures, problem):
                 self._on_health_checked(Health(failures=failures, problem=problem))
+            case UrlChecked(statuses):
+                self.url_statuses = statuses
+                self._actions.append(ReportUrlStatuses())
             case PoolDied():
                 if event.is_crash:
                     self._on_idle_death(event, now - self._ready_at)
@@ -1028,7 +1035,12 @@ class Replica:
             limit = self._settings.max_body
             check = self._health_check
             return self._identity.pong(
-                number, "idle", max_body=limit, health_check=check, crash=self.crash
+                number,
+                "idle",
+                max_body=limit,
+                health_check=check,
+                crash=self.crash,
+                url_statuses=self.url_statuses,
             )
         if state in (State.RUNNING, State.HOLDING, State.DRAINING):
             return self._identity.pong(

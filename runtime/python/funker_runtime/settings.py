@@ -11,6 +11,8 @@ FUNKER_HEALTH_PATH  the path that must return a status below 400 before the serv
                   as `/PATH` or `HOST/PATH` (`/_/health`, with any status below 500)
 FUNKER_HEALTH_INTERVAL  with `none`: how often the server's health path is checked once it is ready
                   (never)
+FUNKER_URL_CHECK  with `none`: a request that the server gets once it is ready. Only a deploy sets
+                  this, for its preflight replica
 FUNKER_STOP_TIMEOUT  with `none`: the time from the server's stop signal to its kill (10s)
 FUNKER_DRAIN_TIMEOUT  how long running calls may go on after SIGTERM (until SIGKILL; with `none` and
                   a server: FUNKER_TIMEOUT or FUNKER_MAX_STREAM plus 45s, and at least 2m)
@@ -109,6 +111,8 @@ class Settings(NamedTuple):
     health_path: str = ""
     #: Seconds between two health checks of a ready server. 0 for none.
     health_interval: float = 0.0
+    #: The request of a deploy's URL check, as JSON. Empty for none.
+    url_check: str = ""
     stop_timeout: float = DEFAULT_STOP_TIMEOUT_S
     drain_timeout: float = math.inf
 
@@ -151,6 +155,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         server_port=_server_port(environ, isolation),
         health_path=environ.get("FUNKER_HEALTH_PATH", ""),
         health_interval=_seconds(environ, "FUNKER_HEALTH_INTERVAL", 0.0),
+        url_check=environ.get("FUNKER_URL_CHECK", ""),
         stop_timeout=_seconds(environ, "FUNKER_STOP_TIMEOUT", DEFAULT_STOP_TIMEOUT_S, or_zero=True),
     )
     drain_s = math.inf

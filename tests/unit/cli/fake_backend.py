@@ -124,6 +124,7 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
         release: bool = False,
+        url_check=None,
     ) -> Deployment:
         return self._deploy(spec, expected, about=about)
 

@@ -135,6 +135,7 @@ STRATEGIES: dict[str, st.SearchStrategy[Any]] = {
     "Count": COUNTS,
     "Integer": st.integers(1 - 2**53, 2**53 - 1),
     "Count | None": st.none() | COUNTS,
+    "Counts | None": st.none() | st.lists(COUNTS, max_size=2).map(tuple),
     "Strings": st.lists(TEXTS, max_size=5).map(tuple),
     "Times": st.dictionaries(TEXTS, COUNTS, max_size=5),
     "Stamps": st.dictionaries(TEXTS, COUNTS, max_size=5),

@@ -16,7 +16,7 @@ import secrets
 import time
 from collections.abc import Callable
 
-from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
+from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified, UrlCheckFailed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
@@ -27,6 +27,7 @@ from funker.backends.swarm.services.service_reader import networks_of, unix_time
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
 from funker.backends.swarm.services.temporary_service import PREFLIGHT_LABEL, running
+from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME_CHARS
@@ -41,16 +42,22 @@ def run_preflight(
     *,
     stable_s: float = 0.0,
     is_of_stack: bool = False,
+    url_check: UrlCheck | None = None,
 ) -> Pong:
     """Start one replica of a service spec, and return its pong once it has loaded the handler.
 
-    The replica must then stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
-    `ImageMissing` or `Unverified`.
+    The replica must then stay up for `stable_s` seconds, and pass `url_check`. Raises
+    `DeployFailed`, `NoNodeFits`, `ImageMissing` or `Unverified`.
     """
     name = str(desired_spec["Name"])
     remove_preflights(engine, name)
     report_progress(f"{name}: starting a preflight replica, which gets no calls")
     spec = preflight_spec(desired_spec, secrets.token_hex(2))
+    if url_check:
+        variables = url_check.preflight_variables.items()
+        spec["TaskTemplate"]["ContainerSpec"]["Env"] += [
+            f"{key}={value}" for key, value in variables
+        ]
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_function_network(engine, subnet=None))
     with running(engine, spec) as service:
@@ -64,8 +71,10 @@ def run_preflight(
             raise Overtaken(f"another deploy of {name} has started")
 
         try:
-            return wait_for_preflight(engine, service, watch, fetch, stable_s=stable_s)
-        except (Overtaken, Unverified):
+            return wait_for_preflight(
+                engine, service, watch, fetch, stable_s=stable_s, url_check=url_check
+            )
+        except (Overtaken, Unverified, UrlCheckFailed):
             raise
         except DeployFailed as error:
             error.hint = ""  # the hint refers to the preflight's logs, which are about to go

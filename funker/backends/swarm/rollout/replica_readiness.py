@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from funker.backends.errors import (
@@ -38,9 +38,11 @@ from funker.backends.swarm.services.tasks import (
     TaskWatch,
     state_of,
 )
+from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
+from funker.util.url_statuses import NO_RESPONSE
 
 #: Log lines of the replicas that are included in the error of a failed deploy.
 LOG_TAIL_LINES = 20
@@ -115,6 +117,7 @@ def wait_for_preflight(
     fetch: Callable[[], list[Task]],
     *,
     stable_s: float,
+    url_check: UrlCheck | None = None,
 ) -> Pong:
     """Return the pong of a preflight replica once it has loaded its handler and stayed up.
 
@@ -127,10 +130,19 @@ def wait_for_preflight(
         )
         assert pong is not None
         _require_stable(watch, ping, fetch, pong, stable_s)
+        if url_check and pong.url_statuses is not None:
+            url_check.judge_preflight(
+                lambda: _url_statuses(ping()), lambda: logs.tail(engine, service, LOG_TAIL_LINES)
+            )
         return pong
 
     wait_for_tasks(watch, fetch)
     return _with_relay(engine, service, watch, fetch, wait)
+
+
+def _url_statuses(pong: Pong) -> Sequence[int]:
+    """Return the result of a preflight's URL check. Empty if the pong doesn't have it yet."""
+    return [NO_RESPONSE] if pong.crash else pong.url_statuses or []
 
 
 def has_loaded(engine: Engine, service: Service) -> bool:

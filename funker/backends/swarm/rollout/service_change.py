@@ -36,6 +36,7 @@ from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.backends.swarm.stack_versions import template_of
+from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.util.interrupt_guard import interrupt_guard
 
@@ -69,7 +70,7 @@ class ServiceChange:
             self.before["Spec"], self.desired_spec
         )
 
-    def verify(self, *, stable_s: float = 0.0) -> None:
+    def verify(self, *, stable_s: float = 0.0, url_check: UrlCheck | None = None) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
 
         A preflight is impossible with `--update-order stop-first`, or if the old replicas hold all
@@ -86,7 +87,11 @@ class ServiceChange:
             return
         try:
             pong = run_preflight(
-                self._engine, desired_spec, stable_s=stable_s, is_of_stack=is_of_stack
+                self._engine,
+                desired_spec,
+                stable_s=stable_s,
+                is_of_stack=is_of_stack,
+                url_check=url_check,
             )
         except NoNodeFits as error:
             frees_resources = reserves_generic_resources(
@@ -232,11 +237,11 @@ class ServiceEdit(ServiceChange):
     def __init__(self, engine: Engine, service: Service) -> None:
         super().__init__(engine, service, copy.deepcopy(service["Spec"]))
 
-    def verify(self, *, stable_s: float = 0.0) -> None:
+    def verify(self, *, stable_s: float = 0.0, url_check: UrlCheck | None = None) -> None:
         if is_function(self.before):
             require_undrained(self._engine)
             with self._engine.errors():
-                super().verify(stable_s=stable_s)
+                super().verify(stable_s=stable_s, url_check=url_check)
 
     def write(self, permit: Permit = contextlib.nullcontext) -> None:
         """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""

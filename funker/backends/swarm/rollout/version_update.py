@@ -45,6 +45,7 @@ from funker.backends.swarm.services.service_spec import service_spec, specs_equa
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
+from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.labels import CREATED_LABEL
@@ -63,12 +64,15 @@ class ServiceRollout:
         subnet: str | None = None,
         permit: Permit = contextlib.nullcontext,
         release: bool = False,
+        url_check: UrlCheck | None = None,
     ) -> None:
         """`subnet` is used for the `funker` network if this deploy has to create it.
 
-        With `release`, `write` first runs the spec's release command.
+        With `release`, `write` first runs the spec's release command. A preflight, if there is
+        one, makes the `url_check`.
         """
         self._needs_release = release
+        self._url_check = url_check
         self._engine = engine
         self._services = Services(engine)
         self._spec = spec
@@ -138,7 +142,7 @@ class ServiceRollout:
 
     def _verify(self, change: ServiceChange) -> None:
         with with_old_version_hint(change.name, VersionStore(SwarmStore(self._engine))):
-            change.verify()
+            change.verify(url_check=self._url_check)
 
     def _written(
         self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()

@@ -46,6 +46,9 @@ class RawHandler:
     def watch_health(self, report: Callable[[int, str], None]) -> None:
         """Begin periodic health checks, which `report` their consecutive failures and a problem."""
 
+    def check_url(self, report: Callable[[tuple[int, ...]], None]) -> None:
+        """Begin a deploy's URL check, if one is due. It calls `report` with the statuses."""
+
     def stop(self, thread: int) -> None:
         """Interrupt the `handle` call that is running in `thread`."""
 

@@ -6,6 +6,7 @@
                     {"slot", "answer" | "oversized" | "error" | "stopped"} + body, as in `worker`
                     {"slot", "printed": 1 or 2, "id"} + text, if there are several slots
                     {"health": {"failures", "problem"}}, from a web server's health check
+                    {"url_statuses": […]}, from a deploy's URL check
 
 "alone" means that the process holds a port, so its successor can't run alongside it. "sequential"
 means that it takes batches (`call_batch`), and that `STOP_SIGNAL` must follow a stop message.
@@ -214,12 +215,16 @@ class ThreadRunner(_Runner):
         self._send_loaded()
         if isinstance(self._function, RawHandler):
             self._function.watch_health(self._report_health)
+            self._function.check_url(self._report_url_statuses)
             self._function.wait(shutdown_reader)
         shutdown_reader.recv(1)
         worker.exit_process(0)
 
     def _report_health(self, failures: int, problem: str) -> None:
         worker_link.send(self._link, {"health": {"failures": failures, "problem": problem}})
+
+    def _report_url_statuses(self, statuses: tuple[int, ...]) -> None:
+        worker_link.send(self._link, {"url_statuses": statuses})
 
     def _ensure_idle_thread(self) -> None:
         with self._lock:

@@ -44,6 +44,7 @@ from funker_runtime.events import (
     ResultStreamStarted,
     Returned,
     SharedProcessCrashed,
+    UrlChecked,
 )
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.call_batch import MAX_BATCH_CALLS, Batch
@@ -293,6 +294,9 @@ class NoIsolation:
         if "health" in message:
             if process is self._current and not process.is_shutting_down:
                 events.append(HealthChecked(**message["health"]))
+            return
+        if "url_statuses" in message:
+            events.append(UrlChecked([*map(int, message["url_statuses"])]))
             return
         slot = message["slot"]
         if process.is_hung:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.protocol.key_permissions import JOBS, Key
+from funker.protocol.key_permissions import CONTROL, JOBS, Key
 from funker.protocol.messages import Accept, Ack, Cancel, Part, Result, Served
 from funker.router.core.functions.access import fingerprint
 from funker.router.core.functions.catalogue import Catalogue
@@ -113,6 +113,25 @@ def test_a_replica_of_another_function_cannot_claim_a_call_by_holding_its_id(is_
 def test_only_the_job_service_may_say_that_a_call_is_a_job(caller, name, source, passed):
     ((_, call),) = router_with_keys().submit_call(caller, source=source)
     assert (call.source, call.caller) == (passed, name)
+
+
+@pytest.mark.parametrize(
+    ("key", "probe", "is_url_check"),
+    [
+        (Key(CONTROL, "own", call=("*",)), True, True),
+        (Key("", "shared", call=("*",)), True, True),
+        (Key(CONTROL, "own", call=("*",)), False, False),
+        (Key("eve", "eve", call=("*",)), True, False),
+        (Key("gateway", "gateway", call=("*",), for_others=True), True, False),
+    ],
+)
+def test_only_an_operator_s_probe_is_anonymous_and_gets_no_record(key, probe, is_url_check):
+    router = router_with_keys(CATALOGUE._replace(keys=[*KEYS, key], public=["add"]))
+    router.attach_caller(peer := fingerprint(key.public))
+    ((_, call),) = router.submit_call(peer, probe=probe)
+    router.receive(ADD, Result(id=ID))
+    assert call.caller == ("" if is_url_check or key.for_others else key.name)
+    assert len(router.records) == (0 if is_url_check else 1)
 
 
 def test_the_record_of_a_call_that_never_ran_names_its_caller():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from funker_runtime.handlers.web.leases import HOST
@@ -29,6 +29,28 @@ class ProbeResult(NamedTuple):
     is_other_protocol: bool = False
 
 
+def get(port: int, path: str, headers: Mapping[str, str], *, timeout_s: float) -> ProbeResult:
+    # Importing takes 20 ms, while the server starts.
+    from http.client import BadStatusLine, HTTPConnection, HTTPException, RemoteDisconnected
+
+    try:
+        connection = HTTPConnection(HOST, port, timeout=timeout_s)
+        with contextlib.closing(connection):
+            connection.request("GET", path, headers=headers)
+            response = connection.getresponse()
+            # Closing with unread data resets the connection, which servers log as an error.
+            if response.length is not None and response.length <= MAX_DRAINED_BYTES:
+                with contextlib.suppress(HTTPException, OSError):
+                    response.read()
+            return ProbeResult(response.status)
+    except RemoteDisconnected:
+        return ProbeResult()
+    except BadStatusLine:
+        return ProbeResult(is_other_protocol=True)
+    except (HTTPException, OSError):
+        return ProbeResult()
+
+
 class ReadinessProbe:
     """`setting` is the value of FUNKER_HEALTH_PATH."""
 
@@ -39,25 +61,7 @@ class ReadinessProbe:
         self._first_bad_status = 400 if setting else 500
 
     def send(self, port: int) -> ProbeResult:
-        # Importing takes 20 ms, while the server starts.
-        from http.client import BadStatusLine, HTTPConnection, HTTPException, RemoteDisconnected
-
-        try:
-            connection = HTTPConnection(HOST, port, timeout=PROBE_TIMEOUT_S)
-            with contextlib.closing(connection):
-                connection.request("GET", self.path, headers=self._headers)
-                response = connection.getresponse()
-                # Closing with unread data resets the connection, which servers log as an error.
-                if response.length is not None and response.length <= MAX_DRAINED_BYTES:
-                    with contextlib.suppress(HTTPException, OSError):
-                        response.read()
-                return ProbeResult(response.status)
-        except RemoteDisconnected:
-            return ProbeResult()
-        except BadStatusLine:
-            return ProbeResult(is_other_protocol=True)
-        except (HTTPException, OSError):
-            return ProbeResult()
+        return get(port, self.path, self._headers, timeout_s=PROBE_TIMEOUT_S)
 
     def passes(self, result: ProbeResult) -> bool:
         return 0 < result.status < self._first_bad_status

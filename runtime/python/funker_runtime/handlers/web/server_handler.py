@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.http_headers import connection_options, is_connection_login
 from funker.protocol.messages import strip_partial_utf8
+from funker.util import fast_json, url_statuses
 from funker.util.signal_names import signal_name
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
@@ -39,6 +40,7 @@ from funker_runtime.handlers.web.readiness import (
     PROBE_TIMEOUT_S,
     UNSUPPORTED_PROTOCOL_HINT,
     ReadinessProbe,
+    get,
 )
 from funker_runtime.sdk.http import request_of
 
@@ -184,6 +186,19 @@ class Server(SubprocessHandler):
                 name="health",
                 daemon=True,
             ).start()
+
+    def check_url(self, report: Callable[[tuple[int, ...]], None]) -> None:
+        if not self._settings.url_check:
+            return
+        http = fast_json.loads(self._settings.url_check.encode())
+
+        def get_status() -> int:
+            headers = dict(http["headers"])
+            return get(self._port, http["path"], headers, timeout_s=url_statuses.TIMEOUT_S).status
+
+        threading.Thread(
+            target=lambda: report(url_statuses.statuses_of(get_status)), name="url", daemon=True
+        ).start()
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""

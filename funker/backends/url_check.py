@@ -1,0 +1,222 @@
+"""The URL check: one anonymous GET for a public web app's URL, sent to its new version.
+
+- A preflight replica sends the request to its own server, before it replaces anything. Where no
+  preflight does, the request goes through the router once the new replicas are up.
+- The deploy fails only if the new version responds with 500 twice, while the old one is awake and
+  responds with a status below 400. Any other problem is a warning.
+- Redirects aren't followed, and no request wakes an app.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Literal, Protocol
+from urllib.parse import urlsplit
+
+from funker.backends.errors import BackendError, UrlCheckFailed
+from funker.backends.models import LogLine
+from funker.client.call_encoding import request
+from funker.client.transport.base import Transport
+from funker.client.transport.stream_reader import StreamReader
+from funker.progress_log import report_progress
+from funker.protocol.errors import FunkerError
+from funker.protocol.flow_control import WINDOW_BYTES
+from funker.protocol.messages import Error, HttpRequest
+from funker.spec import FunctionSpec
+from funker.spec.function_url import urls_of
+from funker.telemetry.proxy_stats import ASLEEP
+from funker.util.url_statuses import (
+    INTERNAL_ERROR,
+    NO_RESPONSE,
+    TIMEOUT_S,
+    TOTAL_TIMEOUT_S,
+    VARIABLE,
+    statuses_of,
+)
+
+#: The client's address in the request. It is reserved for documentation, so no app trusts it.
+_CLIENT_ADDRESS = "192.0.2.1"
+#: How long a replica that is up may take to join the router.
+_JOIN_TIMEOUT_S = 10.0
+_POLL_INTERVAL_S = 0.1
+#: How long the app's output takes to reach its log.
+_LOG_DELAY_S = 0.3
+_OUTPUT_LINES = 20
+_OPTION_HINT = "`--health-path` checks another path instead, and `--no-url-check` turns this off."
+
+
+class _Backend(Protocol):
+    """The methods of `base.Backend` that the check uses."""
+
+    def gateway(self) -> str: ...
+    def https(self) -> int: ...
+    def controller(self) -> contextlib.AbstractContextManager[Transport]: ...
+    def logs(self, name: str, *, tail: int) -> Iterable[LogLine]: ...
+
+
+class _Asleep(FunkerError):
+    """Raised if the function has no replica to ask."""
+
+
+def verdict(
+    statuses: Sequence[int], old_works: Callable[[], bool]
+) -> Literal["ok", "warn", "fail"]:
+    """Judge the new version's statuses. `old_works` is called only if its result matters."""
+    if all(map(_is_success, statuses)):
+        return "ok"
+    return "fail" if [*statuses] == [INTERNAL_ERROR] * 2 and old_works() else "warn"
+
+
+def _is_success(status: int) -> bool:
+    return NO_RESPONSE < status < 400
+
+
+def request_for(url: str, *, keeps_prefix: bool) -> HttpRequest:
+    """Return the request that an app gets from the gateway when a visitor opens its URL."""
+    parts = urlsplit(url)
+    host = f'"{parts.netloc}"' if ":" in parts.netloc else parts.netloc
+    headers = {
+        "host": parts.netloc,
+        "user-agent": "funker-deploy",
+        "accept": "*/*",
+        "x-forwarded-proto": parts.scheme,
+        "x-forwarded-host": parts.netloc,
+        "x-forwarded-port": str(parts.port or (443 if parts.scheme == "https" else 80)),
+        "x-forwarded-for": _CLIENT_ADDRESS,
+        "x-real-ip": _CLIENT_ADDRESS,
+        "forwarded": f"for={_CLIENT_ADDRESS};host={host};proto={parts.scheme}",
+    }
+    if parts.path and not keeps_prefix:
+        headers["x-forwarded-prefix"] = parts.path
+    path = parts.path if parts.path and keeps_prefix else "/"
+    return {"method": "GET", "path": path, "query": "", "headers": [*map(list, headers.items())]}
+
+
+class UrlCheck:
+    """The check of one deploy. The methods that judge raise `UrlCheckFailed`, or add a warning."""
+
+    def __init__(
+        self, backend: _Backend, spec: FunctionSpec, deployed: Sequence[FunctionSpec]
+    ) -> None:
+        """`deployed` are all functions before the deploy."""
+        self._backend = backend
+        self._spec = spec
+        self._old = next((each for each in deployed if each.name == spec.name), None)
+        self._gateway, self._https = backend.gateway(), backend.https()
+        self._hosts = {address.host for each in deployed for address in each.addresses}
+        self._is_judged = False
+        #: Whether the old version worked before it was replaced. False if it wasn't asked.
+        self._old_worked = False
+        #: Empty if there is no gateway, and so nothing to check.
+        self.url = self._url_of(spec)
+        self.warnings: list[str] = []
+
+    @property
+    def preflight_variables(self) -> dict[str, str]:
+        """The variables with which a preflight replica makes the check. Empty if it can't."""
+        if not self._spec.has_long_lived_server:
+            return {}
+        return {VARIABLE: json.dumps(self._request_to(self._spec))}
+
+    def prepare(self) -> None:
+        """Ask the old version now, if it will be gone before the new one can be asked."""
+        stops_first = self._spec.stops_first or (self._old is not None and self._old.stops_first)
+        if stops_first or not self.preflight_variables:
+            self._old_worked = self._old_works()
+
+    def judge_preflight(
+        self, read: Callable[[], Sequence[int] | None], output: Callable[[], str]
+    ) -> None:
+        """Wait for the result of a ready preflight replica. `read` returns it as in PONG."""
+        deadline = time.monotonic() + TOTAL_TIMEOUT_S
+        if (statuses := read()) is None:  # up to release 0.2.0-5, runtimes make no check
+            return
+        report_progress(f"{self._spec.name}: requesting {self.url}")
+        while not statuses and time.monotonic() < deadline:
+            time.sleep(_POLL_INTERVAL_S)
+            statuses = read()
+        self._judge(statuses or [NO_RESPONSE], self._old_works, output)
+
+    def judge_replicas(self, name: str, *, may_sleep: bool = False) -> None:
+        """Ask the replicas of the function or of its canary, unless a preflight has been judged."""
+        if self._is_judged:
+            return
+        report_progress(f"{self._spec.name}: requesting {self.url}")
+        wait_s = 0.0 if may_sleep else _JOIN_TIMEOUT_S
+        try:
+            statuses = statuses_of(lambda: self._get(name, self._spec, wait_s=wait_s))
+        except FunkerError as error:
+            if not (may_sleep and isinstance(error, _Asleep)):
+                self.warnings.append(f"{self.url} can't be checked: {error.message}")
+            return
+
+        def old_works() -> bool:
+            return self._old_worked if name == self._spec.name else self._old_works()
+
+        def output() -> str:
+            return "\n".join(line.text for line in self._backend.logs(name, tail=_OUTPUT_LINES))
+
+        self._judge(statuses, old_works, output)
+
+    def _judge(
+        self, statuses: Sequence[int], old_works: Callable[[], bool], output: Callable[[], str]
+    ) -> None:
+        self._is_judged = True
+        result = verdict(statuses, old_works)
+        if result == "ok":
+            return
+        time.sleep(_LOG_DELAY_S)
+        last_output = ""
+        with contextlib.suppress(BackendError):  # some log drivers can't be read
+            last_output = output()
+        responses = (f"status {status}" if status else "no response" for status in statuses)
+        problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
+        if result == "fail":
+            raise UrlCheckFailed(
+                f"{self._spec.name}: {problem} in the new version, but works in the old one",
+                hint=_OPTION_HINT,
+                output_tail=last_output,
+            )
+        lines = ["The app's last output:", *last_output.splitlines()] if last_output else []
+        self.warnings.append((f"{problem}. {_OPTION_HINT} " + "\n  ".join(lines)).rstrip())
+
+    def _old_works(self) -> bool:
+        if self._old is None:
+            return False
+        try:
+            return _is_success(self._get(self._old.name, self._old, wait_s=0.0))
+        except FunkerError:
+            return False
+
+    def _get(self, name: str, spec: FunctionSpec, *, wait_s: float) -> int:
+        """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""
+        deadline = time.monotonic() + wait_s
+        fields = {"http": self._request_to(spec), "probe": True, "stream": WINDOW_BYTES}
+        with self._backend.controller() as controller:
+            while True:
+                outcome = controller.begin(request(name, b"", deadline=TIMEOUT_S).replace(**fields))
+                if not (isinstance(outcome, Error) and outcome.code == ASLEEP):
+                    break
+                if time.monotonic() >= deadline:
+                    raise _Asleep("no replica has joined the router")
+                time.sleep(_POLL_INTERVAL_S)
+            if isinstance(outcome, StreamReader):
+                outcome.close()
+                http = outcome.head.http
+            elif not isinstance(outcome, Error):
+                http = outcome.http
+            elif outcome.retry_safe:  # the request hasn't reached the app
+                raise outcome.exception()
+            else:
+                return NO_RESPONSE
+        return int(http["status"]) if http else 200
+
+    def _url_of(self, spec: FunctionSpec) -> str:
+        urls = urls_of(spec.name, spec.address, self._gateway, hosts=self._hosts, https=self._https)
+        return next(iter(urls), "")
+
+    def _request_to(self, spec: FunctionSpec) -> HttpRequest:
+        return request_for(self._url_of(spec), keeps_prefix=spec.keep_prefix)

@@ -1,0 +1,180 @@
+"""The request of a deploy's URL check, and what follows from its statuses."""
+
+from __future__ import annotations
+
+import contextlib
+from types import SimpleNamespace
+
+import pytest
+
+from funker.backends import url_check
+from funker.backends.errors import UrlCheckFailed
+from funker.backends.url_check import UrlCheck, request_for, verdict
+from funker.deploy.deployer import Deployer
+from funker.gateway.request.forwarded import ClientAddresses
+from funker.protocol.messages import Error, Result
+from funker.spec import FunctionConfig, FunctionSpec
+from funker.util import url_statuses
+from tests.unit.cli.fake_backend import FakeBackend
+
+APP = FunctionSpec(name="app", image="sha256:1", port=8000, public=True, isolation="none")
+ASLEEP = Error(code="asleep", message="app is asleep", retry_safe=True)
+TIMEOUT = Error(code="deadline_exceeded", message="too late")
+NO_ROUTER = Error(code="router_unavailable", message="no router", retry_safe=True)
+
+
+class Gateway:
+    """A backend whose router responds to each call with the next of `outcomes`."""
+
+    def __init__(self, *outcomes):
+        self.outcomes = [*outcomes]
+        self.calls = []
+
+    def gateway(self):
+        return "127.0.0.1:8080"
+
+    def https(self):
+        return 0
+
+    def controller(self):
+        return contextlib.nullcontext(self)
+
+    def begin(self, call):
+        self.calls.append(call)
+        outcome = self.outcomes.pop(0)
+        if isinstance(outcome, Error):
+            return outcome
+        return Result(id=call.id, http={"status": outcome, "headers": []})
+
+    def logs(self, name, *, tail):
+        return [SimpleNamespace(text=f"output of {name}")][-tail:]
+
+
+@pytest.fixture(autouse=True)
+def _without_delays(monkeypatch):
+    monkeypatch.setattr(url_statuses, "RETRY_DELAY_S", 0)
+    monkeypatch.setattr(url_check, "_LOG_DELAY_S", 0)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "if_old_works", "otherwise"),
+    [
+        ([200], "ok", "ok"),
+        ([399], "ok", "ok"),
+        ([500, 500], "fail", "warn"),
+        ([500, 200], "warn", "warn"),
+        ([500, 503], "warn", "warn"),
+        *(([status], "warn", "warn") for status in (0, 400, 401, 404, 501, 502, 503)),
+    ],
+)
+def test_only_two_500s_beside_a_working_version_fail(statuses, if_old_works, otherwise):
+    assert verdict(statuses, lambda: True) == if_old_works
+    assert verdict(statuses, lambda: False) == otherwise
+
+
+@pytest.mark.parametrize(
+    ("url", "keeps_prefix", "path", "prefix"),
+    [
+        ("http://app.localhost:8080", False, "/", ""),
+        ("https://shop.example.com", True, "/", ""),
+        ("https://shop.example.com/cart", False, "/", "/cart"),
+        ("https://shop.example.com:8443/cart", True, "/cart", ""),
+        ("http://10.0.0.1:8080/function/app", False, "/", "/function/app"),
+    ],
+)
+def test_the_request_has_the_headers_that_the_gateway_would_add(url, keeps_prefix, path, prefix):
+    scheme, _, host = url.split("/")[:3]
+    sent = [(b"host", host.encode())]
+    if scheme == "https:":
+        sent += [(b"funker-proxy", b"secret"), (b"x-forwarded-for", b"192.0.2.1")]
+    added = ClientAddresses((), b"secret").forwarded("192.0.2.1", sent, prefix=prefix.encode())
+    expected = {name.decode(): value.decode() for name, value in added}
+    expected |= {"host": host, "user-agent": "funker-deploy", "accept": "*/*"}
+    request = request_for(url, keeps_prefix=keeps_prefix)
+    assert (request["method"], request["path"], dict(request["headers"])) == ("GET", path, expected)
+
+
+@pytest.mark.parametrize("old", [500, 404, ASLEEP, TIMEOUT, NO_ROUTER])
+def test_a_version_replaces_one_that_is_not_known_to_work(old):
+    check = UrlCheck(Gateway(old), APP, [APP])
+    check.judge_preflight(lambda: [500, 500], lambda: "Traceback\nKeyError")
+    (warning,) = check.warnings
+    assert warning.startswith("http://app.localhost:8080 gives status 500. ")
+    assert warning.endswith("The app's last output:\n  Traceback\n  KeyError")
+
+
+def test_the_old_version_is_asked_for_its_own_url_and_only_after_two_500s():
+    backend = Gateway(302)
+    check = UrlCheck(backend, APP, [APP.changed(http_host="old.test")])
+    check.prepare()
+    check.judge_preflight(lambda: [200], str)
+    check.judge_replicas("app")
+    assert (backend.calls, check.warnings) == ([], [])
+    with pytest.raises(UrlCheckFailed, match="gives status 500 in the new version"):
+        check.judge_preflight(lambda: [500, 500], str)
+    (call,) = backend.calls
+    assert (call.probe, dict(call.http["headers"])["host"]) == (True, "old.test:8080")
+
+
+@pytest.mark.parametrize(
+    ("new", "old"),
+    [
+        ({"update_order": "stop-first"}, {}),
+        ({}, {"update_order": "stop-first"}),
+        ({"isolation": "container"}, {}),
+    ],
+)
+def test_without_a_preflight_the_old_version_is_asked_beforehand(new, old):
+    check = UrlCheck(Gateway(200, ASLEEP, 500, 500), APP.changed(**new), [APP.changed(**old)])
+    check.prepare()
+    with pytest.raises(UrlCheckFailed) as failure:
+        check.judge_replicas("app")
+    assert failure.value.output_tail == "output of app"
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "warning"),
+    [
+        ([200], ""),
+        ([ASLEEP], ""),
+        ([500, 500], "gives status 500. "),
+        ([500, 200], "gives status 500, and then status 200. "),
+        ([TIMEOUT], "gives no response. "),
+        ([NO_ROUTER], "can't be checked: no router"),
+    ],
+)
+def test_the_replicas_are_asked_if_the_preflight_has_made_no_check(outcomes, warning):
+    backend = Gateway(*outcomes)
+    check = UrlCheck(backend, APP, [APP])
+    check.judge_preflight(lambda: None, str)
+    check.judge_replicas("app", may_sleep=True)
+    assert [warning in text for text in check.warnings] == ([True] if warning else [])
+    assert not backend.outcomes
+
+
+@pytest.mark.parametrize(
+    ("settings", "option", "gateway", "is_checked"),
+    [
+        ({}, True, "127.0.0.1:8080", True),
+        ({}, False, "127.0.0.1:8080", False),
+        ({}, True, "", False),
+        ({"public": False}, True, "127.0.0.1:8080", False),
+        ({"public": False, "public_paths": ("/hook",)}, True, "127.0.0.1:8080", False),
+        ({"health_path": "/healthz"}, True, "127.0.0.1:8080", False),
+        ({"port": None}, True, "127.0.0.1:8080", False),
+    ],
+)
+def test_only_a_public_app_without_a_health_path_is_checked(settings, option, gateway, is_checked):
+    checks = []
+
+    class Backend(FakeBackend):
+        def gateway(self):
+            return gateway
+
+        def deploy(self, spec, *, url_check, **options):
+            checks.append(url_check)
+            return super().deploy(spec, **options)
+
+    config = FunctionConfig(name="app", image=APP.image, url_check=option)
+    Deployer(Backend()).deploy_spec(APP.changed(**settings), config)
+    assert [check is not None for check in checks] == [is_checked]
