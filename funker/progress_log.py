@@ -35,6 +35,11 @@ def report_warning(message: str) -> None:
     )
 
 
+def report_note(message: str) -> None:
+    """Log a message that stays on screen, but is no warning."""
+    log.info("%s", message, extra={"function": _function.get(), "is_note": True})
+
+
 @contextlib.contextmanager
 def progress_prefix(function: str) -> Iterator[None]:
     """Prefix this thread's progress messages with the function's name."""
@@ -47,10 +52,13 @@ def progress_prefix(function: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def progress_handler(
-    show: Callable[[str], None], *, warn: Callable[[str], object] | None = None
+    show: Callable[[str], None],
+    *,
+    warn: Callable[[str], object] | None = None,
+    note: Callable[[str], None] | None = None,
 ) -> Iterator[None]:
-    """Pass the progress messages of all threads to `show`, but warnings to `warn` if it is set."""
-    handler = _Handler(show, warn)
+    """Pass the progress messages of all threads to `show`, unless `warn` or `note` takes them."""
+    handler = _Handler(show, warn, note or show)
     log.addHandler(handler)
     log.setLevel(logging.INFO)
     try:
@@ -60,13 +68,21 @@ def progress_handler(
 
 
 class _Handler(logging.Handler):
-    def __init__(self, show: Callable[[str], None], warn: Callable[[str], object] | None) -> None:
+    def __init__(
+        self,
+        show: Callable[[str], None],
+        warn: Callable[[str], object] | None,
+        note: Callable[[str], None],
+    ) -> None:
         super().__init__()
         self._show = show
         self._warn = warn
+        self._note = note
 
     def emit(self, record: logging.LogRecord) -> None:
         if self._warn and (warning := getattr(record, "warning", "")):
             self._warn(warning)
+        elif getattr(record, "is_note", False):
+            self._note(record.getMessage())
         else:
             self._show(record.getMessage())

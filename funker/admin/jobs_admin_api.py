@@ -63,12 +63,16 @@ class WaitingPlace(TypedDict):
     id: str
     jobs: int
     waits_for: str
+    #: Missing up to release 0.2.0-5, which lists only suspended jobs.
+    is_running: NotRequired[bool]
 
 
 class WaitingPlaces(TypedDict):
     places: list[WaitingPlace]
-    #: False if only the oldest jobs were counted.
+    #: False if the places have only the oldest jobs.
     is_complete: bool
+    #: The number of all unfinished workflows. Missing up to release 0.2.0-5.
+    jobs: NotRequired[int]
 
 
 class HistoryGap(TypedDict):
@@ -131,7 +135,7 @@ def dependents(key: str) -> BuiltinRequest[Dependents]:
 
 
 def waiting_places(function: str) -> BuiltinRequest[WaitingPlaces]:
-    """The places where a function's jobs are suspended, the most important first."""
+    """The places where a function's unfinished workflows are, the most important first."""
     return BuiltinRequest(JOBS, "waiting_places", function=function)
 
 

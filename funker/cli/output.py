@@ -291,7 +291,10 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
         if supports_animation()
         else contextlib.nullcontext(note if print_without_tty else lambda _: None)
     )
-    with display as show, progress_handler(lambda text: show(without_hidden(text)), warn=warn):
+    with (
+        display as show,
+        progress_handler(lambda text: show(without_hidden(text)), warn=warn, note=note),
+    ):
         yield show
 
 

@@ -99,6 +99,10 @@ class JournalEntry(Step):
     due_in: float | None
     #: Seconds that the step's function may run.
     timeout: float | None
+    #: The `function` and the input's `digest`, if the step starts child jobs.
+    starts: NotRequired[dict[str, str]]
+    #: The job whose outcome an entry of the kind `child` has.
+    child: NotRequired[str]
 
 
 class Journal(TypedDict):
@@ -107,6 +111,8 @@ class Journal(TypedDict):
     patches: NotRequired[dict[str, bool]]
     #: The patches that the handler must ask for, each with the error if it doesn't.
     required_patches: NotRequired[dict[str, str]]
+    #: Set by the replay check, which also wants to know of differences that wouldn't stop the job.
+    is_check: NotRequired[bool]
     #: The `after` of the next page, if there is one.
     next: NotRequired[str]
 

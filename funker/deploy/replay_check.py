@@ -1,6 +1,6 @@
-"""The replay check: finds the waiting jobs that a new version of their function would break.
+"""The replay check: finds the unfinished jobs that a new version of their function would break.
 
-The job service names one job for each place where jobs wait. `funker_runtime.replay_check` replays
+The job service names one job for each place where jobs are. `funker_runtime.replay_check` replays
 these in a process of the new version, which isn't a replica: the router never learns of it.
 """
 
@@ -15,7 +15,7 @@ from funker.admin import jobs_admin_api
 from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
 from funker.backends.base import Backend
 from funker.backends.errors import DeployFailed
-from funker.progress_log import report_progress
+from funker.progress_log import report_note, report_progress
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import JOBS, covers
 from funker.spec import FunctionSpec
@@ -103,7 +103,10 @@ def _replay_sample(
         except FunkerError as error:
             obstacle = error.message
     unknown = Verdict("unknown", obstacle)
-    return describe(spec.name, [(place, verdicts.get(place["id"], unknown)) for place in sample])
+    judged = [(place, verdicts.get(place["id"], unknown)) for place in sample]
+    for note in coverage(spec.name, waiting, judged):
+        report_note(note)
+    return describe(spec.name, judged)
 
 
 def _replay(backend: Backend, spec: FunctionSpec, ids: Sequence[str]) -> dict[str, Verdict]:
@@ -118,6 +121,27 @@ def _replay(backend: Backend, spec: FunctionSpec, ids: Sequence[str]) -> dict[st
     return verdicts
 
 
+def coverage(
+    function: str, waiting: WaitingPlaces, judged: Sequence[tuple[WaitingPlace, Verdict]]
+) -> list[str]:
+    """Return notes on the jobs about which the verdicts say nothing, or not everything."""
+    notes = []
+    total = waiting.get("jobs", sum(place["jobs"] for place in waiting["places"]))
+    sampled = [place for place, verdict in judged if verdict.result != "resumed"]
+    if outside := total - len(sampled):
+        alike = sum(place["jobs"] - 1 for place in sampled)
+        notes.append(
+            f"outside the replay check's sample: {outside} of {total} unfinished jobs of "
+            f"{function}, {alike} of them with the same steps as a job in it"
+        )
+    if running := sum(place["jobs"] for place in waiting["places"] if place.get("is_running")):
+        notes.append(
+            f"the replay check can't see the steps that {running} running "
+            f"job{'s' * (running > 1)} of {function} may still take in the old version"
+        )
+    return notes
+
+
 def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> list[str]:
     """Return a message for each distinct problem, with the jobs that have it."""
     places_by_verdict: dict[Verdict, list[WaitingPlace]] = {}
@@ -128,12 +152,13 @@ def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> l
     for verdict, places in places_by_verdict.items():
         count = sum(place["jobs"] for place in places)
         names = dict.fromkeys(repr(place["waits_for"]) for place in places if place["waits_for"])
+        verb = "run" if all(place.get("is_running") for place in places) else "wait"
         jobs = (
-            f"1 job of {function} that waits"
+            f"1 job of {function} that {verb}s"
             if count == 1
-            else f"{count} jobs of {function} that wait"
+            else f"{count} jobs of {function} that {verb}"
         )
-        jobs += f" for {' or '.join(names)}" if names else ""
+        jobs += f" for {' or '.join(names)}" if names and verb == "wait" else ""
         jobs += f" ({'such as ' if count > 1 else ''}{places[0]['id']})"
         if verdict.result == "diverged":
             advice = "" if "`patched`" in verdict.reason else f". {_PATCH_ADVICE}"

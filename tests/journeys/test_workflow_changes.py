@@ -166,6 +166,10 @@ CHANGES = {
     ),
     "wait renamed": ("reserve charge wait:accepted ship", "the step 'accepted' is new"),
     "moved before the wait": ("reserve charge ship wait:approved", "the step 'ship' is new"),
+    "step becomes a wait": (
+        "reserve wait:charge wait:approved ship",
+        "'charge' is a wait now, but the job has recorded a step",
+    ),
     "removed": ("charge wait:approved ship", None),
     "reordered": ("charge reserve wait:approved ship", None),
     "added after the wait": ("reserve charge wait:approved fraud ship", None),
@@ -195,6 +199,7 @@ FRAGILE_PLANS = {
     "children:abc wait:approved": {
         "children:acb wait:approved": "has started children for other values",
         "children:ab wait:approved": "has started children for other values",
+        "children: wait:approved": "has started children for other values",
         "children:abc wait:approved ship": None,
     },
     "reserve charge sleep:": {
@@ -332,6 +337,11 @@ def test_each_kind_of_deploy_and_a_rollback_run_the_replay_check(local_platform)
     assert "this version breaks 1 job" in funker.ok("rollback", name).stderr
 
 
+def wait_until_exists(path):
+    """Return an item for a plan in Python."""
+    return f"run:[time.sleep(.1)for(_)in(iter(lambda:os.path.exists('{path}'),True))]"
+
+
 @contextlib.contextmanager
 def canary(platform, name, plan):
     """Start a canary with almost all calls, and yield the command that watches it."""
@@ -349,8 +359,7 @@ def test_a_job_that_has_run_in_a_canary_waits_for_it_and_stops_without_it(local_
     name, funker = "canary-py", local_platform.funker
     gate = tmp_path / "gate"
     succeeds_quietly(deploy(local_platform, name, OLD, "--replicas", "1", "--slots", "1"))
-    hold = f"run:[time.sleep(.1)for(_)in(iter(lambda:os.path.exists('{gate}'),True))]"
-    with canary(local_platform, name, f"{PATCHED} {hold}") as watch:
+    with canary(local_platform, name, f"{PATCHED} {wait_until_exists(gate)}") as watch:
         *orders, stranded = (waiting_order(local_platform, name) for _ in range(3))
         for order in orders:  # the first one occupies the canary's only slot
             approve(local_platform, order)
@@ -384,3 +393,19 @@ def test_a_patched_job_stops_in_older_code_until_it_is_retried(local_platform, l
     succeeds_quietly(deploy(local_platform, name, ADDED, *options, isolation=isolation))
     approve(local_platform, kept)
     assert result(local_platform, kept) == "reserve charge fraud ship"
+
+
+def test_the_replay_check_samples_a_running_job_and_counts_the_others(local_platform, tmp_path):
+    name, gate = "running-py", tmp_path / "gate"
+    plan = f"charge wait:approved pack {wait_until_exists(gate)} ship"
+    succeeds_quietly(deploy(local_platform, name, plan))
+    running, *_ = (waiting_order(local_platform, name) for _ in range(3))
+    approve(local_platform, running)
+    until(lambda: len(call_jobs_api(local_platform, do="steps", id=running)) == 3)
+    refused = deploy(local_platform, name, "charge wait:approved box", "--replay-check", "error")
+    gate.touch()
+    assert refused.code != 0
+    assert f"breaks 1 job of {name} that runs ({running}): the step 'box' is new" in refused.stderr
+    assert "sample: 1 of 3 unfinished jobs" in refused.stderr
+    assert "can't see the steps that 1 running job" in refused.stderr
+    assert result(local_platform, running) == "charge pack ship"

@@ -7,7 +7,13 @@ import threading
 
 import pytest
 
-from funker.progress_log import progress_handler, progress_prefix, report_progress, report_warning
+from funker.progress_log import (
+    progress_handler,
+    progress_prefix,
+    report_note,
+    report_progress,
+    report_warning,
+)
 
 
 def test_steps_of_all_threads_are_shown() -> None:
@@ -72,3 +78,11 @@ def test_warnings_go_to_their_own_handler_if_there_is_one() -> None:
         report_progress("building")
     assert everything == ["add: warning: 100 % full", "add: building"]
     assert (steps, warnings) == (["add: building"], ["add: 100 % full"])
+
+
+def test_a_note_is_shown_apart_from_the_progress() -> None:
+    progress: list[str] = []
+    notes: list[str] = []
+    with progress_handler(progress.append, note=notes.append):
+        report_note("3 jobs are outside the sample")
+    assert (progress, notes) == ([], ["3 jobs are outside the sample"])

@@ -11,8 +11,8 @@ from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.jobs.api.step_requests import recorded_patches
 from funker.jobs.queue import waiting_places
 from funker.jobs.queue.children import result_sizes
-from funker.jobs.queue.store import State, Store
-from funker.jobs.queue.waiting_places import SuspendedJob
+from funker.jobs.queue.store import FINAL, Store
+from funker.jobs.queue.waiting_places import Workflow
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.messages import Call
 
@@ -35,9 +35,9 @@ class _FunctionRequest(JobsRequest):
 
 
 class WaitingPlaces(_FunctionRequest):
-    """List the `places` where a function's jobs are suspended.
+    """List the `places` of a function's unfinished workflows, and the number of these `jobs`.
 
-    If there are too many jobs, only the oldest are counted, and `is_complete` is false.
+    If there are too many, the places have only the oldest, and `is_complete` is false.
     """
 
     do = "waiting_places"
@@ -46,23 +46,28 @@ class WaitingPlaces(_FunctionRequest):
         await self.authorize(jobs, call)
         # A deploy follows, which may replace an image that `db.images` hasn't recorded yet.
         await jobs.triggers.refresh_status()
-        suspended = await jobs.store_thread.run(
-            lambda store: waiting_places.suspended_jobs(store, self.function)
+        unfinished = await jobs.store_thread.run(
+            lambda store: waiting_places.workflows(store, self.function)
         )
-        outlined: list[SuspendedJob] = []
+        outlined: list[Workflow] = []
         deadline = time.monotonic() + _SCAN_LIMIT_S
-        while (remaining := suspended[len(outlined) :]) and time.monotonic() < deadline:
+        while (remaining := unfinished[len(outlined) :]) and time.monotonic() < deadline:
             outlined += await jobs.store_thread.run(partial(_outline_some, remaining))
+        if (total := len(unfinished)) >= waiting_places.MAX_JOBS:
+            total = await jobs.store_thread.run(
+                lambda store: waiting_places.count(store, self.function)
+            )
         return {
             "places": [place._asdict() for place in waiting_places.places(outlined)],
-            "is_complete": not remaining and len(suspended) < waiting_places.MAX_JOBS,
+            "is_complete": len(outlined) >= total,
+            "jobs": total,
         }
 
 
-def _outline_some(suspended: list[SuspendedJob], store: Store) -> list[SuspendedJob]:
+def _outline_some(unfinished: list[Workflow], store: Store) -> list[Workflow]:
     outlined = []
     deadline = time.monotonic() + _BATCH_LIMIT_S
-    for job in suspended:
+    for job in unfinished:
         outlined.append(waiting_places.with_outline(store, job))
         if time.monotonic() >= deadline:
             break
@@ -70,7 +75,7 @@ def _outline_some(suspended: list[SuspendedJob], store: Store) -> list[Suspended
 
 
 class FrozenJob(_FunctionRequest):
-    """Return the input and the journal of a function's job, or null if it isn't suspended."""
+    """Return the input and the journal of a function's job, or null if it has ended."""
 
     do = "frozen_job"
     id: str
@@ -83,9 +88,7 @@ class FrozenJob(_FunctionRequest):
 
     def _read(self, store: Store) -> dict[str, Any] | None:
         job = store.get(self.id)
-        if not (job and job.function == self.function):
-            return None
-        if not (job.state == State.WAITING and job.is_paused):
+        if job is None or job.function != self.function or job.state in FINAL:
             return None
         child_bytes = result_sizes.total(store, job.id, of_children=True)
         if child_bytes + result_sizes.total(store, job.id) > _MAX_RESULT_BYTES:

@@ -105,6 +105,11 @@ class _StepOptions(Value):
     idempotent: bool | None = None
 
 
+class _StartedChild(Value):
+    function: str = Field(max_length=1024)
+    digest: str = Field(max_length=64)
+
+
 class _ReachedStep(Value):
     name: Name
     kind: Literal["step", "sleep", "wait", "child"]
@@ -112,6 +117,8 @@ class _ReachedStep(Value):
     until: float | str = 0.0
     child: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     options: _StepOptions = _StepOptions()
+    #: What the step submits, if it starts child jobs. Missing up to release 0.2.0-5.
+    starts: _StartedChild | None = None
 
 
 class Journal(HandlerRequest):
@@ -171,7 +178,11 @@ class Journal(HandlerRequest):
             except SpecError as error:
                 field = f"the step {fields.get('name')!r}: {error.field}"
                 raise SpecError(field, error.problem, hint=error.hint) from None
-            reached.append(journal.Reached(**dict(step) | {"options": step.options.non_defaults()}))
+            options = step.options.non_defaults()
+            if step.starts:
+                options["starts"] = dict(step.starts)
+            identity = step.model_dump(exclude={"options", "starts"})
+            reached.append(journal.Reached(**identity, options=options))
         return reached
 
 

@@ -120,7 +120,8 @@ _index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=
 _index("jobs_shared", _c.function, _c.share, where=IS_ADMITTED)
 _index("jobs_awaiting", _c.function, where=AWAITS_SIGNAL)
 _index("jobs_suspended", _c.function, _c.created_at, where=IS_SUSPENDED)
-_index("jobs_retrying", _c.function, _c.created_at, where=IS_RETRYING)
+# Without `state`, SQLite would prefer `jobs_by_function`, and read the whole backlog.
+_index("jobs_retrying", _c.function, _c.state, _c.created_at, where=IS_RETRYING)
 _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
 _index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
@@ -147,7 +148,7 @@ _STATISTICS = {
     "jobs_shared": "500 50 2",
     "jobs_awaiting": "1000 100",
     "jobs_suspended": "1000 100 1",
-    "jobs_retrying": "1000 100 1",
+    "jobs_retrying": "1000 100 100 1",
     "jobs_debounced": "1000 1",
     "jobs_by_key": "100000 1",
     "jobs_by_state": "1000000 200000 1",
@@ -180,7 +181,7 @@ steps = sa.Table(
     sa.Column("error", sa.Text, nullable=False),
     sa.Column("begun_at", sa.Double, nullable=False),
     sa.Column("ended_at", sa.Double),
-    # The step's own retry policy, as JSON.
+    # The step's own retry policy, and the child jobs that it `starts`, as JSON.
     sa.Column("options", sa.Text, nullable=False, server_default=""),
     # The child job whose outcome this step waits for.
     sa.Column("child", sa.String(32), nullable=False, server_default=""),

@@ -130,6 +130,7 @@ def _begin(store: Store, job: Job, now: float, run: str, request: Reached, posit
 def entry(step: Step, now: float) -> dict[str, Any]:
     """Return a step as JSON for its handler. Times are relative, because clocks differ."""
     is_timed = step.state == State.WAITING and step.until is not None
+    of_children = {"starts": step.option("starts", None), "child": step.child}
     return step.to_json() | {
         "sequence": step.sequence,
         "begun_after": step.begun_after,
@@ -138,4 +139,5 @@ def entry(step: Step, now: float) -> dict[str, Any]:
         "ended_at": step.ended_at,
         "due_in": (step.until or now) - now if is_timed else None,
         "timeout": step.option("timeout", None),
+        **{name: value for name, value in of_children.items() if value},
     }

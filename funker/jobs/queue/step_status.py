@@ -14,13 +14,15 @@ from funker.jobs.queue.store import Job, State
 
 #: The state of a step that has begun, and whose outcome the job didn't wait for.
 ABANDONED = "abandoned"
+#: The state of a signal that has arrived, and that the handler hasn't got.
+UNREAD = "unread"
 
 
 def describe(job: Job, step: Step) -> dict[str, Any]:
     """Return a step as JSON. It has `may_have_run` if nobody knows whether it took effect."""
-    if (shown := state(job, step)) != step.state:
-        step = step._replace(state=shown, until=None)
-    fields = step.to_json() | {"failures": step.failures}
+    fields = step.to_json() | {"state": state(job, step), "failures": step.failures}
+    if fields["state"] != step.state:
+        step = step._replace(state=fields["state"], until=None)
     for field in ("begun_at", "until", "ended_at"):
         fields[field] = serialize.format_time(getattr(step, field))
     if step.child:
@@ -32,6 +34,8 @@ def describe(job: Job, step: Step) -> dict[str, Any]:
 
 def state(job: Job, step: Step) -> str:
     """Return the state to show, which also depends on whether the job has ended."""
+    if _is_unread(job, step):
+        return UNREAD
     is_over = job.state in (State.DONE, State.CANCELLED)
     is_dropped = step.state == State.CANCELLED or (is_over and step.state == State.WAITING)
     if step.state == State.RUNNING:
@@ -41,6 +45,14 @@ def state(job: Job, step: Step) -> str:
     if step.kind == "step" and step.until is None:  # it was cancelled while it ran
         return ABANDONED
     return State.DEAD if step.failures else State.CANCELLED
+
+
+def _is_unread(job: Job, step: Step) -> bool:
+    if step.state != State.DONE or step.kind not in ("", "wait"):
+        return False
+    # A call that ends its job doesn't report what it has read, but one that suspends it does.
+    is_unseen = job.is_paused and job.state != State.RUNNING and not step.sequence
+    return not step.kind or step.is_cancelled or (is_unseen and step.begun_after is not None)
 
 
 def _is_effect_unknown(job: Job, step: Step) -> bool:

@@ -36,7 +36,7 @@ const onFailure = (handle) => (error) => {
   return handle(error)
 }
 
-function interpret(call, {workflow, hour_s: hourS}, {step, sleep, waitFor}) {
+function interpret(call, {workflow, hour_s: hourS}, {step, sleep, waitFor, startChild, startChildren, patched}) {
   function observe(facts, name, outcome) {
     send({call, observed: name, outcome})
     return {...facts, [name]: outcome}
@@ -70,6 +70,17 @@ function interpret(call, {workflow, hour_s: hourS}, {step, sleep, waitFor}) {
         if (error.name !== 'TimeoutError') throw error
         throw new Failure(observe(facts, name, 'timeout'))
       }
+    },
+    async child(node, name, _, facts) {
+      const child = await startChild(name, node.function, node.input)
+      return observe(facts, name, await child.result())
+    },
+    async children(node, name, _, facts) {
+      const children = await startChildren(name, node.function, node.inputs)
+      return observe(facts, name, await Promise.all(children.map((child) => child.result())))
+    },
+    patched({children: [newPath, oldPath]}, name, suffix, facts) {
+      return run(patched(name) ? newPath : oldPath, suffix, facts)
     },
     async raise(_node, _name, _suffix, facts) {
       throw new Failure(facts)
@@ -117,7 +128,7 @@ async function runCall({start: call, job, timeout_s: timeoutS, handoff_s: handof
   const startedAt = Date.now() - 1000 * (timeoutS / 2 - handoffS)
   const {steps, runJob} = workflowOf({callId: call, jobId: job, signal: controller.signal, startedAt, timeoutMs: 1000 * timeoutS})
   try {
-    const {result, pause} = await runJob(() => interpret(call, input, steps), {hasSteps: true, isStreamed: () => false})
+    const {result, pause} = await runJob(() => interpret(call, input, steps), {hasSteps: true, hasPatches: JSON.stringify(input).includes('patched'), isStreamed: () => false})
     send({call, end: pause === undefined ? {result: JSON.stringify(result)} : {pause}})
   } catch (error) {
     send({call, end: {error: String(error)}})

@@ -17,7 +17,7 @@ from concurrent.futures import Future
 
 import funker
 from funker import aio
-from funker.client import call_context
+from funker.client import call_context, jobs
 from funker.protocol.errors import FunctionError
 from funker.protocol.messages import JSON, PAUSE
 from funker_runtime.invocation.handler import invoke_async
@@ -103,6 +103,17 @@ class Interpreter:
             return observe(facts, name, await aio.wait_for(name, within=within))
         except TimeoutError:
             raise Failure(observe(facts, name, "timeout")) from None
+
+    async def run_child(self, node, name, _suffix, facts):
+        child = await aio.start_child(name, node["function"], node["input"])
+        return observe(facts, name, await child)
+
+    async def run_children(self, node, name, _suffix, facts):
+        children = await aio.start_children(name, node["function"], node["inputs"])
+        return observe(facts, name, await aio.wait_all(children))
+
+    async def run_patched(self, node, name, suffix, facts):
+        return await self.run(node["children"][0 if funker.patched(name) else 1], suffix, facts)
 
     async def run_raise(self, _node, _name, _suffix, facts):
         raise Failure(facts)
@@ -217,7 +228,7 @@ def read_messages(loop) -> None:
 
 
 async def main() -> None:
-    workflow_run.send_request = send_request
+    workflow_run.send_request = jobs.send_jobs_request = send_request
     threading.Thread(target=read_messages, args=[asyncio.get_running_loop()], daemon=True).start()
     await asyncio.Event().wait()
 

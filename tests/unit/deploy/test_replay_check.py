@@ -143,4 +143,18 @@ def test_the_progress_message_says_how_much_is_sampled(is_complete, of):
     messages = []
     with progress_handler(messages.append):
         replay_check.check_replays(FakeBackend(25, is_complete=is_complete), NEW, OLD)
-    assert messages == [f"replaying waiting jobs: {of} 25 places ({of} 25 jobs)"]
+    assert messages == [
+        f"replaying waiting jobs: {of} 25 places ({of} 25 jobs)",
+        (
+            "outside the replay check's sample: 5 of 25 unfinished jobs of order, 0 of them with the "
+            "same steps as a job in it"
+        ),
+    ]
+
+
+def test_the_jobs_at_the_place_of_one_that_has_ended_meanwhile_are_outside_the_sample():
+    places = [{"jobs": 3}, {"jobs": 5, "is_running": True}]
+    judged = [*zip(places, map(replay_check.Verdict, ["compatible", "resumed"]), strict=True)]
+    outside, running = replay_check.coverage("order", {"places": places, "jobs": 9000}, judged)
+    assert "8999 of 9000 unfinished jobs of order, 2 of them" in outside
+    assert "5 running jobs of order" in running

@@ -10,20 +10,24 @@ const GENERATED_NAME = /^sleep( after .*| \(\d+\))?$/s
 
 const hasOutcome = (entry) => ['done', 'dead', 'cancelled'].includes(entry.state)
 const hasEffect = (entry) => (entry.kind === 'wait' ? entry.sequence > 0 || entry.state === 'done' || entry.is_awaited : entry.kind === 'step')
+const beginsAnew = (entry) => entry.may_rerun && entry.state !== 'done'
 const isUnordered = (operation) => operation.isSkipped || operation.entry.begun_after === null
 const byOutcomeOrder = ({entry: a}, {entry: b}) => (a.sequence || 2 ** 31) - (b.sequence || 2 ** 31) || a.ended_at - b.ended_at
 const byName = (entries) => new FifoMap(entries.map((entry) => [entry.name, entry]))
 const dueAt = (entry, now) => (entry.due_in === null ? Infinity : now + 1000 * entry.due_in)
 const diverged = (message) => permanentError('ReplayDiverged', message)
 
-/** The state of one run of a handler. An operation is {name, kind, fields, isUnnamed}. Times are in ms. */
+/** The state of one run of a handler. An operation is {name, kind, fields, isUnnamed, starts}. Times are in ms. */
 export class Replay {
   reached = new Map()
   open = new Map()
   timed = new Map()
   seen = []
+  mismatch
+  changedInput
   #jobId
   #entries = new Map()
+  #startsByDigest = new Map()
   #earlySignals = new Set()
   #expected = new FifoMap()
   #missing = new Map()
@@ -43,6 +47,7 @@ export class Replay {
     for (const entry of entries) {
       if (entry.kind) this.#entries.set(entry.name, {...entry, dueAt: dueAt(entry, now)})
       else if (entry.state === 'done') this.#earlySignals.add(entry.name)
+      if (entry.starts?.digest) this.#startsByDigest.set(entry.starts.digest, entry.name)
       this.#lastSequence = Math.max(this.#lastSequence, entry.sequence)
     }
     const ordered = [...this.#entries.values()].filter((entry) => entry.begun_after !== null)
@@ -57,6 +62,10 @@ export class Replay {
     this.#attach(operation)
   }
 
+  hasRecorded(name) {
+    return this.#entries.has(name) && !beginsAnew(this.#entries.get(name))
+  }
+
   #attach(operation) {
     const {name} = operation
     const entry = this.#entries.get(name)
@@ -66,9 +75,27 @@ export class Replay {
     this.#unbegun.set(name, operation)
     this.#missing.delete(name)
     this.#blockers.delete(name)
+    const difference = this.hasRecorded(name) && this.#compare(operation, entry)
+    if (difference) this.mismatch ??= diverged(`${difference}. Deploy code that matches the job's steps. Then run \`funker jobs retry ${this.#jobId}\``)
     if (!entry || entry.may_rerun) return
     if (hasOutcome(entry) && !this.#expected.has(name)) this.#finish(operation)
     if (hasOutcome(entry) || (entry.kind !== 'step' && entry.begun_after !== null)) this.#unbegun.delete(name)
+  }
+
+  #compare({name, kind, starts}, {kind: recordedKind, starts: recorded, value}) {
+    const child = this.#entries.get(`result of ${name}`)?.child
+    const hasStarted = recorded || (child && child === value)
+    if (kind !== recordedKind || (hasStarted && !starts)) {
+      return `'${name}' is a ${starts ? 'child job' : kind} now, but the job has recorded a ${hasStarted ? 'child job' : recordedKind}`
+    }
+    if (!starts || !recorded) return ''
+    if (starts.function !== recorded.function) return `the child '${name}' runs ${starts.function} now, but the job has started ${recorded.function}`
+    if (starts.digest === recorded.digest) return ''
+    const other = this.#startsByDigest.get(starts.digest)
+    if (other) return `the child '${name}' has the input now that the job has given to '${other}'`
+    this.changedInput ??= permanentError('InputChanged',
+      `the child '${name}' has another input now, and would get the result for the old one. If the input holds changing data, read that in a step`)
+    return ''
   }
 
   update(entry, now) {
@@ -95,7 +122,7 @@ export class Replay {
   }
 
   deliver() {
-    const operation = this.#nextOutcome()
+    const operation = !this.mismatch && this.#nextOutcome()
     if (!operation) return undefined
     this.#close(operation)
     if (!operation.entry.sequence) this.#record(operation)
@@ -136,6 +163,7 @@ export class Replay {
   }
 
   readyToBegin(now) {
+    if (this.mismatch) throw this.mismatch
     if (!this.isLive) return [...this.#unbegun.values()].filter((operation) => operation.isSkipped)
     for (const operation of this.#newOperations()) {
       if (!this.#adoptSleep(operation)) this.#checkNew(operation)
@@ -143,10 +171,10 @@ export class Replay {
     return [...this.#unbegun.values()].filter((each) => each.kind !== 'step' || !(now < each.dueAt && each.dueAt < Infinity))
   }
 
-  begin({name, kind, begunAfter, fields}) {
+  begin({name, kind, begunAfter, starts, fields}) {
     this.#unbegun.delete(name)
     this.#expected.delete(name)
-    return {name, kind, begun_after: begunAfter, ...fields}
+    return {name, kind, begun_after: begunAfter, starts, ...fields}
   }
 
   unblock() {
@@ -171,7 +199,7 @@ export class Replay {
 
   #keepFailure(blocker) {
     const held = [...this.#expected.values()].findLast(
-      (entry) => entry.may_rerun && this.open.has(entry.name) && entry.sequence <= blocker.begun_after)
+      (entry) => entry.may_rerun && this.open.get(entry.name)?.kind === entry.kind && entry.sequence <= blocker.begun_after)
     if (!held) return false
     this.#expected.set(held.name, {...held, may_rerun: false})
     this.#unbegun.delete(held.name)

@@ -49,6 +49,7 @@ export class Run {
   #handoffAt
   #deadline
   #running = new Set()
+  #isCheck = false
   #hasRunStep = false
   #firstStepAt = Infinity
   #polledAt = 0
@@ -77,6 +78,10 @@ export class Run {
     const {reached} = this.#replay
     const baseName = operation.name
     for (let number = 2; operation.isUnnamed && reached.has(operation.name); number += 1) operation.name = `${baseName} (${number})`
+    if (operation.kind === 'wait' && reached.get(operation.name)?.kind === 'wait') {
+      throw permanentError('Error', `the job waits twice for the signal '${operation.name}'. To send reminders, race one long wait ` +
+        'against sleeps, as in docs/guides/workflows.md#reminders. For several signals, give each its own name')
+    }
     if (reached.has(operation.name)) throw permanentError('Error', `the job has two steps with the name '${operation.name}'`)
     this.#activity.watch()
     return unwatched(() => new Promise((resolve) => {
@@ -91,14 +96,19 @@ export class Run {
     await unwatched(() => this.#load()).catch(() => {})
   }
 
+  /** Returns whether the journal has an operation. Blocks until it is loaded. */
+  hasRecorded(name) {
+    if (!this.#patches) this.#loadBlocking()
+    return this.#replay.hasRecorded(name)
+  }
+
   /** Returns a patch's answer. After an error no step begins, even if the handler catches it. */
   patched(name) {
     try {
       if (!this.#patches) this.#loadBlocking()
       return this.#patches.answer(name, this.#replay.isLive)
     } catch (error) {
-      this.#stop(error)
-      this.#coordinator ??= unwatched(() => this.#coordinate())
+      this.stop(error)
       throw error
     }
   }
@@ -107,6 +117,8 @@ export class Run {
   checkFinalDivergence() {
     const message = this.#patches?.unaskedError()
     if (message) throw permanentError('ReplayDiverged', message)
+    const error = this.#replay.mismatch ?? (this.#isCheck && this.#replay.changedInput)
+    if (error) throw error
   }
 
   /** After the handler has failed, waits until its running steps have stored their outcomes. */
@@ -124,6 +136,7 @@ export class Run {
   /** Ends the call with an error that the handler can't catch, once no step is running. */
   stop(error) {
     this.#stop(error)
+    this.#coordinator ??= unwatched(() => this.#coordinate())
     this.#notify()
   }
 
@@ -186,8 +199,9 @@ export class Run {
     return {...page, steps}
   }
 
-  #takeJournal({steps, patches, required_patches: requiredPatches}) {
+  #takeJournal({steps, patches, required_patches: requiredPatches, is_check: isCheck = false}) {
     if (this.#patches) return // `patched` has loaded it meanwhile
+    this.#isCheck = isCheck
     this.#patches = new Patches(patches, requiredPatches)
     this.#polledAt = Date.now()
     this.#replay.load(steps, this.#polledAt)
@@ -249,6 +263,7 @@ export class Run {
 
   async #exchange(begin) {
     const patches = this.#patches?.takeUnrecorded()
+    if (!('image' in this.#loadFields)) begin.forEach((fields) => delete fields.starts) // controllers refuse both up to release 0.2.0-5
     const optional = {patches, image: patches && this.#loadFields.image, has_pages: 'after' in this.#loadFields || undefined}
     const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, ...optional})
     this.#polledAt = Date.now()

@@ -21,7 +21,9 @@ const DIGEST_LENGTH = 16
 const MAX_BATCH_LENGTH = 256 * 1024
 /** The name of the step that is running in this context. */
 const currentStep = new AsyncLocalStorage()
+const JOB_ID = /^[0-9a-f]{32}$/
 
+const digestOf = (total, inputs) => createHash('sha256').update(JSON.stringify([total, inputs])).digest('hex').slice(0, DIGEST_LENGTH)
 const never = () => new Promise(() => {})
 
 /**
@@ -145,6 +147,11 @@ export function workflowOf(call) {
     return never()
   }
 
+  function stopForOtherValues(name) {
+    const message = `the step '${name}' has started children for other values than this replay has, or in another order`
+    return stopJob(`${message}. Read changing data in a step`, 'ReplayDiverged')
+  }
+
   function reachChild(name, id) {
     const operation = {name: `result of ${name}`, kind: 'child', fields: {child: id}}
     const ended = run.reach(operation)
@@ -156,7 +163,8 @@ export function workflowOf(call) {
     return {id, result: () => trackWaits(result(), operation)}
   }
 
-  async function step(name, work, {no_retry: noRetryAlias, noRetry: classes = noRetryAlias, ...options} = {}) {
+  /** `starts` is as in the operations of `Replay`. */
+  async function step(name, work, {no_retry: noRetryAlias, noRetry: classes = noRetryAlias, ...options} = {}, starts = undefined) {
     if (run?.isClosed) await never()
     const scope = call.jobId || call.callId
     if (currentStep.getStore()) return work({signal: new AbortController().signal, idempotencyKey: `${scope}:${currentStep.getStore()}`})
@@ -176,11 +184,11 @@ export function workflowOf(call) {
       }
       return unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry, warnOnce}))
     })
-    return resultOf(name, await run.reach({name, kind: 'step', fields: {options}, execute}))
+    return resultOf(name, await run.reach({name, kind: 'step', fields: {options}, starts, execute}))
   }
 
   const steps = {
-    step,
+    step: (name, work, options) => step(name, work, options),
     async sleep(until, {name, ...unknown} = {}) {
       requireJob('sleep')
       warnOfUnknown('sleep', unknown)
@@ -201,7 +209,13 @@ export function workflowOf(call) {
       const fields = submitFields(options)
       const submit = ({idempotencyKey}) =>
         sendRequest(call, {do: 'submit', function: functionName, value, ...fields, idempotency_key: fields.idempotency_key || idempotencyKey}).then(submittedId)
-      return reachChild(name, await step(name, submit, {idempotent: true}))
+      const starts = {function: String(functionName), digest: ''}
+      try {
+        starts.digest = digestOf(1, [value])
+      } catch { /* the step fails for the same reason, where the handler may expect that */ }
+      const id = await step(name, submit, {idempotent: true}, starts)
+      if (!JOB_ID.test(id)) await stopJob(`'${name}' is a child job now, but the job has recorded a step`, 'ReplayDiverged')
+      return reachChild(name, id)
     },
     async startChildren(name, functionName, values, options = {}) {
       requireJob('start a child job')
@@ -209,21 +223,20 @@ export function workflowOf(call) {
       const fields = submitFields(options)
       if (fields.idempotency_key) throw permanentError('TypeError', "children can't share an idempotencyKey. Use startChild")
       const inputs = [...values]
+      if (!inputs.length && run.hasRecorded(`${name} from 0`)) await stopForOtherValues(`${name} from 0`)
+      const starts = {function: String(functionName), digest: ''}
       const children = []
       for (let start = 0; start < inputs.length; start += BATCH_SIZE) {
         const batch = inputs.slice(start, start + BATCH_SIZE)
-        const digest = createHash('sha256').update(JSON.stringify([inputs.length, batch])).digest('hex').slice(0, DIGEST_LENGTH)
+        const digest = digestOf(inputs.length, batch)
         const submit = async ({idempotencyKey}) => {
           const jobs = batch.map((value, number) => ({function: functionName, value, ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
           const submitted = []
           for (const part of splitBySize(jobs)) submitted.push(...await sendRequest(call, {do: 'submit_many', jobs: part}))
           return {ids: submitted.map(submittedId), digest}
         }
-        const {ids, digest: recorded} = await step(`${name} from ${start}`, submit, {idempotent: true})
-        if (recorded !== digest) { // the results would belong to other values
-          const message = `the step '${name} from ${start}' has started children for other values than this replay has, or in another order`
-          await stopJob(`${message}. Read changing data in a step`, 'ReplayDiverged')
-        }
+        const {ids, digest: recorded} = await step(`${name} from ${start}`, submit, {idempotent: true}, starts)
+        if (recorded !== digest) await stopForOtherValues(`${name} from ${start}`)
         children.push(...ids.map((id, number) => reachChild(`${name} ${start + number}`, id)))
       }
       return children

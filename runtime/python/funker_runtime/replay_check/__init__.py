@@ -1,4 +1,4 @@
-"""Replays suspended jobs against this version of a function, without running a step.
+"""Replays unfinished jobs against this version of a function, without running a step.
 
 A deploy runs `python3 -m funker_runtime.replay_check SECONDS JOB...` with a replica's settings.
 

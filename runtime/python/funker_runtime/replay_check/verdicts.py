@@ -18,7 +18,7 @@ _JOURNAL_FIELDS = ("steps", "patches", "required_patches")
 
 
 class Verdict(NamedTuple):
-    #: `resumed` if the job is no longer suspended, and so wasn't replayed.
+    #: `resumed` if the job has ended, and so wasn't replayed.
     result: Literal["compatible", "diverged", "unknown", "resumed"]
     reason: str = ""
 
@@ -34,7 +34,7 @@ def respond(job: Mapping[str, Any], request: Mapping[str, Any]) -> Verdict | dic
     if request.get("do") != "journal":
         return blocked("funker.jobs")
     if request.get("load"):
-        return {field: job[field] for field in _JOURNAL_FIELDS if field in job}
+        return {field: job[field] for field in _JOURNAL_FIELDS if field in job} | {"is_check": True}
     signals = {e["name"]: e for e in job["steps"] if not e["kind"] and e["state"] == "done"}
     begun = request.get("begin", ())
     # A handler begins an operation once it has caught up, or if a person has skipped that step.
@@ -51,6 +51,8 @@ def of_outcome(job: Mapping[str, Any], outcome: Mapping[str, Any]) -> Verdict:
     if "failed" in outcome:
         return Verdict("unknown", f"the handler can't be loaded: {outcome['failed']['message']}")
     if error := outcome.get("error"):
+        if error.get("exception_type") == "InputChanged":
+            return Verdict("unknown", error["message"].removeprefix("InputChanged: "))
         if error.get("exception_type") != "ReplayDiverged":
             return Verdict("unknown", f"the handler has failed: {error['message']}")
         reason = _ADVICE.sub("", error["message"]).removeprefix("ReplayDiverged: ")

@@ -14,6 +14,7 @@ from funker.client.caller_settings import max_body
 from funker.client.functions import Function, Submission
 from funker.client.jobs import Job
 from funker.protocol.errors import FunctionError
+from funker.protocol.messages import is_id
 from funker_runtime.sdk import steps
 from funker_runtime.workflow import flows
 from funker_runtime.workflow.child_waits import ChildWait, awaiting_task
@@ -27,7 +28,7 @@ MAX_NAME_LENGTH = 220
 MAX_BATCH_NAME_LENGTH = 200
 #: The number of children that one step of `start_children` submits. Journals depend on it.
 BATCH_SIZE = 100
-#: Hexadecimal digits of the digest that a step of `start_children` records. Journals depend on it.
+#: Hexadecimal digits of the digest of a step's inputs. Journals depend on it.
 DIGEST_LENGTH = 16
 #: Allowance for the options of one job in a request, in bytes.
 OPTIONS_BYTES = 4096
@@ -61,7 +62,7 @@ def start_child(
 ) -> ChildJob:
     """Submit a job exactly once, however often the workflow is replayed.
 
-        child = funker.start_child(f"resize {number}", "resize", image=url)
+        child = funker.start_child(f"resize {photo.id}", "resize", image=photo.url)
         thumbnail = child.result()
 
     `name` is unique in the workflow, like a step's. To set options, pass
@@ -132,7 +133,15 @@ def _start_flow(
         key = submission.options.get("idempotency_key") or steps.idempotency_key()
         return _with_key(submission, key).submit(value, **kwargs).id
 
-    id = yield from steps.step_flow(_submit_policy(name), Call(submit, is_blocking=True))
+    try:
+        digest = _digest([kwargs if value is NOTHING else value], 1)
+    except TypeError:  # the step fails for the same reason, where the handler may expect that
+        digest = ""
+    starts = {"function": submission.function.name, "digest": digest}
+    id = yield from steps.step_flow(_submit_policy(name), Call(submit, is_blocking=True), starts)
+    if not is_id(id):
+        message = f"{name!r} is a child job now, but the job has recorded a step"
+        yield from steps.stop_flow(run, ReplayDiverged(message))
     return _reach(run, name, id)
 
 
@@ -143,22 +152,29 @@ def _start_many_flow(name: str, function: str | Function | Submission, values: l
     submission = _submission(function)
     if submission.options.get("idempotency_key"):
         raise TypeError("children can't share an idempotency_key. Use `funker.start_child`")
+    if not values and run.has_recorded(f"{name} from 0"):
+        yield from _stop_for_other_values(run, f"{name} from 0")
+    starts = {"function": submission.function.name, "digest": ""}
     children = []
     for start in range(0, len(values), BATCH_SIZE):
         batch = values[start : start + BATCH_SIZE]
         step_name = f"{name} from {start}"
         digest = _digest(batch, len(values))
         call = Call(partial(_submit_batch, submission, batch, digest), is_blocking=True)
-        started = yield from steps.step_flow(_submit_policy(step_name), call)
-        if started["digest"] != digest:  # the results would belong to other values
-            message = (
-                f"the step {step_name!r} has started children for other values than this replay "
-                "has, or in another order. Read changing data in a step"
-            )
-            yield from steps.stop_flow(run, ReplayDiverged(message))
+        started = yield from steps.step_flow(_submit_policy(step_name), call, starts)
+        if started["digest"] != digest:
+            yield from _stop_for_other_values(run, step_name)
         ids = started["ids"]
         children += [_reach(run, f"{name} {number}", id) for number, id in enumerate(ids, start)]
     return children
+
+
+def _stop_for_other_values(run: Run, step_name: str) -> Flow:
+    message = (
+        f"the step {step_name!r} has started children for other values than this replay has, or in "
+        "another order. Read changing data in a step"
+    )
+    yield from steps.stop_flow(run, ReplayDiverged(message))
 
 
 def _digest(batch: list[Any], total: int) -> str:

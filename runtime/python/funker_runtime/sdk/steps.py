@@ -111,7 +111,7 @@ def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any
     """Suspend the job until it gets this signal, and return the signal's value.
 
     `Job.signal` sends one. A signal sent before the wait counts, too. Raises `TimeoutError` if none
-    arrives `within` the time.
+    arrives `within` the time. A job can wait only once for each name.
     """
     return drive(_wait_flow("wait", name, within))
 
@@ -172,7 +172,8 @@ def progress(fraction: float, text: str = "") -> None:
 # The logic that the synchronous and asynchronous APIs share
 
 
-def step_flow(name: str | Step, call: Call) -> Flow:
+def step_flow(name: str | Step, call: Call, starts: dict[str, str] | None = None) -> Flow:
+    """`starts` is as in `Operation`."""
     policy = name if isinstance(name, Step) else Step(name)
     run = current_run()
     if run:
@@ -195,7 +196,7 @@ def step_flow(name: str | Step, call: Call) -> Flow:
     except TypeError:
         run.warn_once("no_retry", f"`no_retry` of the step {policy.name!r} needs exception classes")
         policy = policy._replace(no_retry=())
-    operation = Operation(policy.name, "step", options=options)
+    operation = Operation(policy.name, "step", starts=starts, options=options)
     run.reach(operation)
     outcome = None
     try:

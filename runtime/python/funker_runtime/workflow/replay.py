@@ -25,13 +25,27 @@ class ReplayDiverged(FunkerError):
     """Raised when a handler takes another path than its journal has recorded."""
 
 
+class InputChanged(FunkerError):
+    """Raised in a replay check if a child job has another input than the recorded one."""
+
+
 class Operation:
     """A step, sleep, wait or child job that the handler has reached."""
 
-    def __init__(self, name: str, kind: str, *, is_unnamed: bool = False, **fields: Any) -> None:
+    def __init__(
+        self,
+        name: str,
+        kind: str,
+        *,
+        is_unnamed: bool = False,
+        starts: Mapping[str, str] | None = None,
+        **fields: Any,
+    ) -> None:
         self.name = name
         self.kind = kind
         self.is_unnamed = is_unnamed
+        #: If the step starts children: their `function`, and the `digest` of a single one's input.
+        self.starts = starts
         #: The other fields of the request that begins the operation.
         self.fields = fields
         #: None until the job service knows the operation.
@@ -69,7 +83,13 @@ class Replay:
         self.timed: dict[str, Operation] = OrderedDict()
         #: Name, sequence number and cancellation of the outcomes that aren't recorded yet.
         self.seen: list[tuple[str, int, bool]] = []
+        #: Set if the handler has reached an operation that isn't the recorded one of its name.
+        self.mismatch: ReplayDiverged | None = None
+        #: Set if a child's input differs. That alone is no mismatch: it may hold a timestamp.
+        self.changed_input: InputChanged | None = None
         self._entries: dict[str, Entry] = {}
+        #: The names of the steps that have started a child, by the digest of its input.
+        self._starts_by_digest: dict[str, str] = {}
         self._early_signals: set[str] = set()
         #: The recorded outcomes that remain to be replayed, by sequence number.
         self._expected: dict[str, Entry] = {}
@@ -95,6 +115,8 @@ class Replay:
                 due_at = math.inf if due_in is None else now + due_in
                 self._entries[entry["name"]] = {**entry, "due_at": due_at}
                 self._last_sequence = max(self._last_sequence, entry["sequence"])
+                if (starts := entry.get("starts")) and starts["digest"]:
+                    self._starts_by_digest[starts["digest"]] = entry["name"]
             elif entry["state"] == "done":
                 self._early_signals.add(entry["name"])
         ordered = [entry for entry in self._entries.values() if entry["begun_after"] is not None]
@@ -112,6 +134,9 @@ class Replay:
         self.reached[operation.name] = operation
         self._attach(operation)
 
+    def has_recorded(self, name: str) -> bool:
+        return name in self._entries and not _begins_anew(self._entries[name])
+
     def _attach(self, operation: Operation) -> None:
         name = operation.name
         operation.begun_after = self._last_sequence
@@ -125,6 +150,11 @@ class Replay:
             return
         operation.entry = entry
         operation.due_at = entry["due_at"]
+        if not _begins_anew(entry) and (difference := self._compare(operation, entry)):
+            self.mismatch = self.mismatch or ReplayDiverged(
+                f"{difference}. Deploy code that matches the job's steps. Then run "
+                f"`funker jobs retry {self._job_id}`"
+            )
         if entry["may_rerun"]:
             return
         if _has_outcome(entry):
@@ -133,6 +163,31 @@ class Replay:
                 self._finish(operation)
         elif entry["kind"] != "step" and entry["begun_after"] is not None:
             del self._unbegun[name]
+
+    def _compare(self, operation: Operation, entry: Entry) -> str:
+        """Return why an entry's outcome would be wrong for the operation of its name, or ""."""
+        name, starts, recorded = operation.name, operation.starts, entry.get("starts")
+        # Up to release 0.2.0-5, only the entry for its result shows that a step started a child.
+        child = self._entries.get(f"result of {name}", {}).get("child")
+        has_started = recorded or (child and child == entry.get("value"))
+        kind = "child job" if starts else operation.kind
+        if entry["kind"] != operation.kind or (has_started and not starts):
+            recorded_kind = "child job" if has_started else entry["kind"]
+            return f"{name!r} is a {kind} now, but the job has recorded a {recorded_kind}"
+        if not (starts and recorded) or starts == recorded:
+            return ""
+        if starts["function"] != recorded["function"]:
+            return (
+                f"the child {name!r} runs {starts['function']} now, but the job has started "
+                f"{recorded['function']}"
+            )
+        if other := self._starts_by_digest.get(starts["digest"]):
+            return f"the child {name!r} has the input now that the job has given to {other!r}"
+        self.changed_input = self.changed_input or InputChanged(
+            f"the child {name!r} has another input now, and would get the result for the old one. "
+            "If the input holds changing data, read that in a step"
+        )
+        return ""
 
     def update(self, entry: Entry, now: float) -> Operation | None:
         """Take in a step's new state. Returns its operation if the handler waits for it."""
@@ -164,7 +219,7 @@ class Replay:
 
     def deliver(self) -> Operation | None:
         """Close and return the operation whose outcome the handler must see now, if any."""
-        if (operation := self._next_outcome()) is None:
+        if self.mismatch or (operation := self._next_outcome()) is None:
             return None
         assert operation.entry is not None
         self._close(operation)
@@ -225,6 +280,8 @@ class Replay:
 
     def ready_to_begin(self, now: float) -> list[Operation]:
         """Return the operations that may begin. Raises `ReplayDiverged`."""
+        if self.mismatch:
+            raise self.mismatch
         if not self.is_live:
             return [operation for operation in self._unbegun.values() if operation.is_skipped]
         for operation in self._new_operations():
@@ -244,7 +301,8 @@ class Replay:
         if operation.entry:
             operation.entry = {**operation.entry, "sequence": 0, "is_cancelled": False}
         identity = {"name": operation.name, "kind": operation.kind}
-        return identity | {"begun_after": operation.begun_after} | operation.fields
+        starts = {"starts": operation.starts} if operation.starts else {}
+        return identity | {"begun_after": operation.begun_after} | starts | operation.fields
 
     def unblock(self) -> None:
         """Resolve a replay that is stuck, although the handler is idle. Raises `ReplayDiverged`."""
@@ -275,7 +333,8 @@ class Replay:
         """After `jobs retry`, replay a failure instead of retrying it if later steps need it."""
         for name, entry in reversed(self._expected.items()):
             is_held = entry["may_rerun"] and not entry["is_cancelled"] and name in self.open
-            if is_held and entry["sequence"] <= blocker["begun_after"]:
+            is_same_kind = is_held and self.open[name].kind == entry["kind"]
+            if is_same_kind and entry["sequence"] <= blocker["begun_after"]:
                 self._expected[name] = {**entry, "may_rerun": False}
                 self._record(self._unbegun.pop(name))
                 return True
@@ -323,6 +382,11 @@ class Replay:
 
 def _has_outcome(entry: Entry) -> bool:
     return entry["state"] in ("done", "dead", "cancelled")
+
+
+def _begins_anew(entry: Entry) -> bool:
+    """Whether `jobs retry` has discarded a failure, so that other code may take its name."""
+    return bool(entry["may_rerun"] and entry["state"] != "done")
 
 
 def _has_effect(entry: Entry) -> bool:

@@ -53,6 +53,11 @@ FORCED_SUSPENSION_FRACTION = 0.9
 #: How long a suspended async handler may take to unwind before its task is cancelled.
 UNWIND_LIMIT_S = 1.0
 
+_REPEATED_WAIT = (
+    "the job waits twice for the signal {!r}. To send reminders, race one long wait against "
+    "sleeps, as in docs/guides/workflows.md#reminders. For several signals, give each its own name"
+)
+
 #: `funker.testing.job` replaces this.
 send_request = jobs.send_jobs_request
 
@@ -86,6 +91,7 @@ class Run:
         self._granted: set[Operation] = set()
         #: Steps that have begun, and whose outcomes the job service doesn't have yet.
         self._running: set[Operation] = set()
+        self._is_check = False
         self._has_run_step = False
         self._first_step_at = math.inf
         self._polled_at = 0.0
@@ -111,7 +117,9 @@ class Run:
             while operation.is_unnamed and operation.name in taken:
                 number += 1
                 operation.name = f"{base_name} ({number})"
-            if operation.name in taken:
+            if (first := taken.get(operation.name)) and first.kind == operation.kind == "wait":
+                raise permanent(FunkerError(_REPEATED_WAIT.format(operation.name)))
+            if first:
                 message = f"the job has two steps with the name {operation.name!r}"
                 raise permanent(FunkerError(f"{message}. Add what differs: f'charge {{order}}'"))
             self._replay.reach(operation)
@@ -124,11 +132,20 @@ class Run:
         if self._coordinator is None:
             self._coordinator = start_thread(self._coordinate, "workflow")
 
-    def patched(self, name: str) -> bool | None:
-        """Return a patch's answer once the journal is loaded, or None if the run has to stop."""
+    def _wait_for_journal(self) -> None:
         with self._changed:
             self._join()
         self._load_ended.wait()
+
+    def has_recorded(self, name: str) -> bool:
+        """Return whether the journal has an operation. Blocks until it is loaded."""
+        self._wait_for_journal()
+        with self._changed:
+            return self._replay.has_recorded(name)
+
+    def patched(self, name: str) -> bool | None:
+        """Return a patch's answer once the journal is loaded, or None if the run has to stop."""
+        self._wait_for_journal()
         with self._changed:
             if self._patches is None:
                 return None
@@ -300,8 +317,9 @@ class Run:
 
     def _final_divergence(self) -> FunkerError | None:
         """Return an error that is certain only once the handler has caught up, or has returned."""
-        message = self._patches and self._patches.unasked_error()
-        return ReplayDiverged(message) if message else None
+        if message := self._patches and self._patches.unasked_error():
+            return ReplayDiverged(message)
+        return self._replay.mismatch or (self._replay.changed_input if self._is_check else None)
 
     def _notify(self) -> None:
         self._version += 1
@@ -349,6 +367,7 @@ class Run:
         with self._changed:
             self._polled_at = time.monotonic()
             self._replay.load(entries, self._polled_at)
+            self._is_check = page.get("is_check", False)
             self._patches = Patches(page.get("patches"), page.get("required_patches"))
         self._load_ended.set()
 
@@ -425,6 +444,9 @@ class Run:
         with self._changed:
             seen, self._replay.seen = self._replay.seen, []
             patches = self._patches.take_unrecorded() if self._patches else None
+        if "image" not in self._load_fields:  # controllers refuse both up to release 0.2.0-5
+            for fields in begin:
+                fields.pop("starts", None)
         request = jobs_api.update_journal(
             self.job_id,
             has_pages="after" in self._load_fields,

@@ -12,14 +12,14 @@ from funker.protocol.errors import Unauthorized
 from tests.unit.jobs.api.test_step_requests import order  # noqa: F401 - a fixture
 
 
-def test_only_its_function_and_operators_read_a_suspended_job(order):  # noqa: F811
+def test_only_its_function_and_operators_read_an_unfinished_job(order):  # noqa: F811
     async def scenario():
-        assert await order.send(FrozenJob, function="order") is None
-        order.end_call(State.WAITING, due_at=2e9, is_paused=True)
         for caller in ("order", "operator"):
             assert (await order.send(FrozenJob, caller, function="order"))["caller"] == "shop"
         assert await order.send(FrozenJob, "other", function="other") is None
         with pytest.raises(Unauthorized):
             await order.send(FrozenJob, "other", function="order")
+        order.end_call(State.DONE)
+        assert await order.send(FrozenJob, function="order") is None
 
     asyncio.run(scenario())

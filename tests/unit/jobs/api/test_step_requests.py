@@ -179,3 +179,22 @@ async def test_a_job_belongs_to_the_version_that_has_last_written_to_its_journal
     assert order.job.is_in_canary
     await order.send(Journal, run="a")
     assert not order.job.is_in_canary
+
+
+async def test_a_signal_is_unread_until_the_handler_has_got_it(order):
+    async def listed():
+        return {step["name"]: (step["state"], step["value"]) for step in await order.send(Steps)}
+
+    names = ("read", "cancelled", "awaited")
+    waits = [{"name": name, "kind": "wait", "begun_after": 0, "until": 60} for name in names]
+    await order.send(Journal, run="a", begin=waits)
+    for name in (*names, "misspelt"):
+        await order.send(Answer, name=name, value=7)
+    await order.send(Journal, run="a", seen=[("read", 1, False), ("cancelled", 2, True)])
+    order.end_call(State.WAITING, is_paused=True)
+    unread = dict.fromkeys(("cancelled", "awaited", "misspelt"), ("unread", 7))
+    assert await listed() == {"read": ("done", 7), **unread}
+
+    begin_due(order.store, time.time())
+    order.end_call(State.DONE)
+    assert await listed() == {"read": ("done", 7), **unread, "awaited": ("done", 7)}

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from funker.jobs.queue import waiting_places
 from funker.jobs.queue.scheduling import expiry
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
@@ -196,6 +197,8 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
         (lambda store: store.count_due("add", 9), "jobs_turn"),
         (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
         (Store.claim_running, "jobs_running"),
+        (lambda store: waiting_places.workflows(store, "add"), "jobs_retrying"),
+        (lambda store: waiting_places.count(store, "add"), "jobs_retrying"),
         (lambda store: store.last_ended(1), "jobs_done"),
         (lambda store: store.done_sizes(NOW), "jobs_done"),
         (lambda store: store.remove_old(NOW), "jobs_done"),

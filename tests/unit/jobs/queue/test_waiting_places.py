@@ -6,13 +6,13 @@ import pytest
 
 from funker.jobs.queue import journal, patches, step_rows, steps, waiting_places
 from funker.jobs.queue.store import NewJob, State, Transition
-from funker.jobs.queue.waiting_places import SuspendedJob
+from funker.jobs.queue.waiting_places import Workflow
 
 NOW = 1_000_000.0
 
 
 def suspended(id, done, wait="approved", due_at=0.0):
-    return SuspendedJob(id, due_at, [*((name, "done") for name in done), (wait, "waiting")])
+    return Workflow(id, due_at, [*((name, "done") for name in done), (wait, "waiting")])
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_each_awaited_signal_is_sampled_before_a_second_waiting_place_of_another
     jobs = [suspended(id, ["x"], due_at=at) for id, at in (("a", 1), ("b", 3), ("c", 2))]
     jobs += [suspended("d", ["y"]), suspended("e", ["y"]), suspended("f", [], "paid")]
     expected = [("b", 3, "approved"), ("f", 1, "paid"), ("d", 2, "approved")]
-    assert waiting_places.places(jobs) == expected
+    assert [place[:3] for place in waiting_places.places(jobs)] == expected
 
 
 @pytest.fixture
@@ -48,12 +48,30 @@ def order(store):
     return job
 
 
-def test_only_the_functions_suspended_jobs_are_listed(store, order):
-    store.add([NewJob("order")], NOW)
-    (job,) = waiting_places.suspended_jobs(store, "order")
+def test_only_the_functions_jobs_with_steps_are_listed(store, order):
+    _, *started = store.add([NewJob("order")] * 3, NOW)
+    _, failed = store.begin(started, NOW, {})
+    store.end(failed, Transition(State.WAITING, due_at=NOW + 1), NOW)
+    assert waiting_places.count(store, "order") == 1
+    (job,) = waiting_places.workflows(store, "order")
     outlined = waiting_places.with_outline(store, job)
-    assert waiting_places.places([outlined]) == [(order.id, 1, "approved")]
-    assert waiting_places.suspended_jobs(store, "other") == []
+    assert waiting_places.places([outlined]) == [(order.id, 1, "approved", False)]
+    assert waiting_places.workflows(store, "other") == []
+
+
+def test_jobs_with_the_same_names_differ_in_patches_kinds_and_the_functions_of_children(store):
+    def start(kind="step", function="a", *, is_patched=True):
+        (job,) = store.begin(store.add([NewJob("order")], NOW), NOW, {})
+        reached = journal.Reached("x", kind, 0, 60, options={"starts": {"function": function}})
+        journal.update(store, job, NOW, "a", [], [reached])
+        patches.record(store, job.id, {"vat": is_patched}, NOW)
+
+    for fields in ({}, {}, {"function": "b"}, {"is_patched": False}, {"kind": "wait"}):
+        start(**fields)
+    start("sleep")
+    jobs = waiting_places.workflows(store, "order")
+    places = waiting_places.places(waiting_places.with_outline(store, job) for job in jobs)
+    assert sorted(place.jobs for place in places) == [1, 1, 1, 1, 2]
 
 
 def test_a_frozen_journal_hides_a_signal_that_the_handler_has_not_seen(store, order):
@@ -79,9 +97,9 @@ def test_a_frozen_journal_keeps_early_signals_and_results_without_an_order(store
     frozen = {entry["name"]: entry for entry in waiting_places.frozen_journal(store, order.id, NOW)}
     awaited = {name: entry["due_in"] for name, entry in frozen.items() if entry.get("is_awaited")}
     assert (len(frozen), awaited) == (5, {"approved": 86400, "nap": 86400})
-    outline = waiting_places.with_outline(store, SuspendedJob(order.id, 0)).outline
+    outline = waiting_places.with_outline(store, Workflow(order.id, 0)).outline
     assert "early" not in dict(outline)
 
 
 def test_a_job_that_is_about_to_resume_waits_for_nothing():
-    assert waiting_places.places([SuspendedJob("a", 0, [("charge", "done")])]) == [("a", 1, "")]
+    assert waiting_places.places([Workflow("a", 0, [("charge", "done")])]) == [("a", 1, "", False)]

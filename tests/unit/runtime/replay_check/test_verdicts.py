@@ -28,7 +28,7 @@ def diverged(message):
     ("sent", "expected"),
     [
         ({"do": "progress"}, {}),
-        ({"do": "journal", "load": True}, JOB),
+        ({"do": "journal", "load": True}, JOB | {"is_check": True}),
         ({"do": "journal"}, {"steps": []}),
         (begin("ship"), {"steps": [SKIPPED | {"kind": "step"}]}),
         (begin("ship", "sleep"), COMPATIBLE),

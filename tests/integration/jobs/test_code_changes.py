@@ -1,0 +1,372 @@
+"""A table of changes to a workflow's code: the job ends rightly, or stops as the check has said.
+
+Each cell has a real runtime, a real store and the replay check's verdict. The test takes the place
+of the router and the job service's main loop. Python runs on SQLite, and JavaScript on PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import re
+import secrets
+import time
+from base64 import b64decode
+from collections import Counter
+
+import pytest
+
+from funker.jobs.api.jobs_function import REQUESTS
+from funker.jobs.api.replay_requests import FrozenJob
+from funker.jobs.db import images
+from funker.jobs.queue import retries, step_rows, steps, waiting_places
+from funker.jobs.queue.store import FINAL, NewJob, State, Store, Transition
+from funker.protocol.errors import FunkerError
+from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker_runtime.replay_check import verdicts
+from tests.simulation.test_replay import COMMANDS, NODE
+from tests.simulation.workflows.harness import CALL_TIMEOUT_S, HANG_LIMIT_S, HOUR_S, Interpreter
+
+KINDS = ("step", "sleep", "wait", "child", "children")
+STATES = ("waiting", "running", "retrying")
+
+
+def operation(kind, name, **fields):
+    """Return a node for the interpreters in `tests.simulation.workflows`."""
+    defaults = {"retries": 0, "hangs": False, "idempotent": True, "is_named": True, "hours": 1}
+    defaults |= {"signal": "in time", "function": "part", "input": "a", "inputs": ["a", "b"]}
+    return {"kind": kind, "name": name} | defaults | fields
+
+
+def sequence(*nodes):
+    return {"kind": "sequence", "name": "", "children": nodes}
+
+
+def patched(new, old):
+    return {"kind": "patched", "name": "change", "children": [sequence(*new), sequence(*old)]}
+
+
+FIRST, PACK = operation("step", "first"), operation("step", "pack")
+APPROVED = operation("wait", "approved")
+#: A waiting job is in the wait. A running job is in `pack`, and a retrying one has crashed there.
+END = (PACK, APPROVED, operation("step", "last"))
+
+
+def right_results(nodes):
+    """Return what each operation gives in a job that has only ever run these."""
+    return {
+        node["name"]: {
+            "step": f"result of {node['name']}",
+            "sleep": "slept",
+            "wait": f"signal {node['name']}",
+            "child": f"{node['function']}({node['input']})",
+            "children": [f"{node['function']}({each})" for each in node["inputs"]],
+        }[node["kind"]]
+        for node in nodes
+    }
+
+
+class Order:
+    """One job. Its children end at once, and each signal arrives once the job waits for it."""
+
+    def __init__(self, interpreter, store):
+        self._interpreter, self._store = interpreter, store
+        self._skipped_s = 0.0
+        #: How often each step has returned.
+        self.effects = Counter()
+        #: The image of the calls, and fields of requests that the job service doesn't know.
+        self.image, self.unknown_fields = "old", ()
+        (self.id,) = store.add([NewJob(secrets.token_hex(4))], self._now)
+        self.job = store.get(self.id)
+        self._held_step = None
+
+    @property
+    def _now(self):
+        return time.time() + self._skipped_s
+
+    def advance_to(self, state, code):
+        """Run the code until the job is in this state, at the place that `END` describes."""
+        while self.job.awaits != "approved":
+            self._resume(code, hold="" if state == "waiting" else "pack")
+            if self._held_step:
+                break
+        if state == "retrying":
+            self._interpreter.send(stop=retries.call_id(self.job))
+            self._interpreter.send(id=self._held_step["id"], error="the call has ended")
+            self._held_step = None
+            self._end_call(Error(code="replica_lost", message="crashed"))
+
+    def finish(self, code):
+        """Let a running call end in its own code, and run the rest of the job in this code."""
+        if self._held_step:
+            self._complete(self._held_step)
+            self._held_step = None
+            self._serve(hold="")
+        while self.job.state not in FINAL:
+            self._resume(code, hold="")
+        return json.loads(self.job.answer or "null")
+
+    def retry(self):
+        self._store.restart([self.id], self._now)
+        self.job = self._store.get(self.id)
+
+    def check(self, code):
+        """Return the replay check's verdict, as `replay_check.supervisor` gets it."""
+        assert [each.id for each in waiting_places.workflows(self._store, self.job.function)] == [
+            self.id
+        ]
+        request = FrozenJob(function=self.job.function, id=self.id, image=self.image)
+        frozen, call = request._read(self._store), secrets.token_hex(16)
+        self._start(call, code)
+        for message in self._messages(call):
+            if "end" in message:
+                return verdicts.of_outcome(frozen, _as_worker_message(message["end"]))
+            reply = verdicts.respond(frozen, message["request"])
+            if isinstance(reply, verdicts.Verdict):
+                self._interpreter.send(stop=call)
+                self._interpreter.send(id=message["id"], error="the call has ended")
+                return reply
+            self._interpreter.send(id=message["id"], value=reply)
+        raise AssertionError
+
+    def forget_what_children_are(self):
+        """Make the journal look as up to release 0.2.0-5."""
+        with self._store.transaction():
+            for step in step_rows.of_job(self._store, self.id):
+                step_rows.put(self._store, step, step._replace(options=""))
+
+    def _start(self, call, code):
+        arguments = {"workflow": sequence(*code), "hour_s": HOUR_S}
+        times = {"timeout_s": CALL_TIMEOUT_S, "handoff_s": CALL_TIMEOUT_S / 2}
+        self._interpreter.send(start=call, job=self.id, arguments=arguments, **times)
+
+    def _messages(self, call):
+        while message := self._interpreter.receive(HANG_LIMIT_S):
+            if message["call"] == call and "observed" not in message:
+                yield message
+            elif "id" in message:
+                self._interpreter.send(id=message["id"], error="the call has ended")
+        pytest.fail("the job hangs")
+
+    def _resume(self, code, *, hold):
+        if name := self.job.awaits:
+            self._apply({"do": "answer", "id": self.id, "name": name, "value": f"signal {name}"})
+        self._skipped_s += max(self._store.get(self.id).due_at - self._now, 0)
+        (self.job,) = self._store.begin([self.id], self._now, {})
+        self._start(retries.call_id(self.job), code)
+        self._serve(hold=hold)
+
+    def _serve(self, *, hold):
+        for message in self._messages(retries.call_id(self.job)):
+            if "end" in message:
+                ((kind, text),) = message["end"].items()
+                content_type = PAUSE if kind == "pause" else JSON
+                result = Result(id=self.id, content_type=content_type, body=text.encode())
+                self._end_call(
+                    Error(code="function_error", message=text) if kind == "error" else result
+                )
+                return
+            if message.get("effect") == hold:
+                self._held_step = message
+                return
+            if "effect" in message:
+                self._complete(message)
+            else:
+                self._interpreter.send(id=message["id"], **self._apply(message["request"]))
+
+    def _complete(self, step):
+        self.effects[step["effect"]] += 1
+        self._interpreter.send(id=step["id"], value=f"result of {step['effect']}")
+
+    def _end_call(self, outcome):
+        with self._store.transaction():
+            ended = steps.after_call(self._store, self.job, outcome, self._now)
+            self._store.end(self.job, ended, self._now)
+        self.job = self._store.get(self.id)
+
+    def _apply(self, request):
+        do = request.pop("do")
+        if do == "submit":
+            return {"value": self._run_child(request)}
+        if do == "submit_many":
+            return {"value": [*map(self._run_child, request["jobs"])]}
+        fields = {*request, *itertools.chain(*request.get("begin", ()))}
+        if unknown := [field for field in self.unknown_fields if field in fields]:
+            return {"error": f"{unknown[0]}: no such setting"}
+        if "image" in request:
+            request["image"] = self.image
+        try:
+            with self._store.transaction():
+                return {"value": REQUESTS[do](**request).apply(self._store, self.job, self._now)}
+        except FunkerError as error:
+            return {"error": error.message}
+
+    def _run_child(self, request):
+        value = request["value"] if "value" in request else json.loads(b64decode(request["body"]))
+        answer = json.dumps(f"{request['function']}({value})").encode()
+        self.effects[answer] += 1
+        (child,) = self._store.begin(self._store.add([NewJob("part")], self._now), self._now, {})
+        self._store.end(child, Transition(State.DONE, answer=answer, answer_type=JSON), self._now)
+        return {"id": child.id}
+
+
+def _as_worker_message(end):
+    if "error" in end:
+        return {
+            "error": {"exception_type": re.match(r"\w*", end["error"])[0], "message": end["error"]}
+        }
+    return {"answer": {"content_type": PAUSE if "pause" in end else JSON}}
+
+
+@pytest.fixture(scope="module", params=COMMANDS)
+def new_order(request, tmp_path_factory):
+    directory = tmp_path_factory.mktemp(request.param)
+    location = str(directory / "jobs.db")
+    if request.param == "javascript":
+        if NODE is None:
+            pytest.skip("there is no node: scripts/test installs it")
+        location = request.getfixturevalue("postgres").schema()
+    with (
+        contextlib.closing(Interpreter(COMMANDS[request.param], directory / "log")) as interpreter,
+        contextlib.closing(Store(location)) as store,
+    ):
+        for at, image in enumerate(("old", "new", "newest")):
+            images.record(store, [image], at)
+        yield lambda: Order(interpreter, store)
+
+
+def changes():
+    """Yield a name, the old and the new code before `END`, and whether the job can go on."""
+    for kind in KINDS:
+        it = operation(kind, "it")
+        yield f"{kind} added", [FIRST], [FIRST, it], False
+        yield f"{kind} removed", [FIRST, it], [FIRST], True
+        yield f"{kind} renamed", [FIRST, it], [FIRST, operation(kind, "other")], False
+        yield f"{kind} reordered", [FIRST, it], [it, FIRST], True
+        for other in KINDS:
+            if other != kind:
+                yield f"{kind} to {other}", [FIRST, it], [FIRST, operation(other, "it")], False
+    for kind in ("child", "children"):
+        it = operation(kind, "it")
+        yield f"{kind} of another function", [it], [it | {"function": "other"}], False
+    for inputs in (["b", "a"], ["a"], []):
+        yield f"children for {inputs}", [FIRST, it], [FIRST, it | {"inputs": inputs}], False
+    numbered = [
+        operation("child", f"part {number}", input=each) for number, each in enumerate("ab")
+    ]
+    swapped = [child | {"input": each} for child, each in zip(numbered, "ba", strict=True)]
+    yield "inputs of children swapped", numbered, swapped, False
+
+
+CHANGES = {name: change for name, *change in changes()}
+
+
+@pytest.mark.parametrize("is_patched", [False, True], ids=["plain", "patched"])
+@pytest.mark.parametrize("state", STATES)
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_job_ends_rightly_or_stops_as_the_check_has_said(new_order, change, state, is_patched):
+    old, new, goes_on = CHANGES[change]
+    code = [patched(new, old), *END] if is_patched else [*new, *END]
+    order = new_order()
+    order.advance_to(state, [*old, *END])
+    verdict = order.check(code)
+    results = order.finish(code)
+    if goes_on or is_patched:
+        assert verdict.result == "compatible", verdict
+        assert results == right_results([*(old if is_patched else new), *END]), order.job.error
+    else:
+        assert verdict.result == "diverged", verdict
+        assert "ReplayDiverged" in order.job.error
+        assert "last" not in order.effects
+    assert max(order.effects.values(), default=1) == 1
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_operation_may_move_behind_the_place_of_a_job(new_order, kind):
+    it, order = operation(kind, "it"), new_order()
+    order.advance_to("waiting", [FIRST, it, *END])
+    assert order.check([FIRST, *END, it]).result == "compatible"
+    assert order.finish([FIRST, *END, it]) == right_results([FIRST, it, *END]), order.job.error
+    assert max(order.effects.values()) == 1
+
+
+@pytest.mark.parametrize("kind", ["step", "sleep", "child"])
+def test_the_open_wait_of_a_job_cannot_become_another_kind(new_order, kind):
+    order, code = new_order(), [PACK, operation(kind, "approved")]
+    order.advance_to("waiting", END)
+    assert "but the job has recorded a wait" in order.check(code).reason
+    assert order.finish(code) is None
+
+
+def test_another_input_of_a_child_is_reported_but_stops_no_job(new_order):
+    order, child = new_order(), operation("child", "it", input="at noon")
+    order.advance_to("waiting", [child, *END])
+    code = [child | {"input": "at night"}, *END]
+    verdict = order.check(code)
+    assert (verdict.result, "'it' has another input" in verdict.reason) == ("unknown", True)
+    assert order.finish(code)["it"] == "part(at noon)"
+
+
+def test_a_journal_without_the_functions_and_inputs_of_children_still_replays(new_order):
+    order = new_order()
+    code = [operation("child", "one"), operation("children", "many"), operation("step", "many 0")]
+    code += END
+    order.advance_to("waiting", code)
+    order.forget_what_children_are()
+    assert order.check([operation("step", "one"), *code[1:]]).result == "diverged"
+    assert order.check(code).result == "compatible"
+    assert order.finish(code) == right_results(code)
+
+
+@pytest.mark.parametrize("fields", [("image", "starts"), ("after", "image", "starts", "has_pages")])
+def test_a_runtime_omits_the_fields_that_an_earlier_job_service_refuses(new_order, fields):
+    order, code = new_order(), [operation("child", "it"), *END]
+    order.unknown_fields = fields
+    assert order.finish([patched(code, [])]) == right_results(code), order.job.error
+
+
+def test_a_signal_supplies_the_result_of_a_new_step(new_order):
+    order, code = new_order(), [FIRST, operation("step", "it"), *END]
+    order.advance_to("waiting", [FIRST, *END])
+    order._apply({"do": "answer", "id": order.id, "name": "it", "value": "by hand"})
+    assert order.check(code).result == "compatible"
+    assert (order.finish(code)["it"], order.effects["it"]) == ("by hand", 0)
+
+
+def test_a_second_wait_for_a_signal_points_to_the_guide(new_order):
+    order = new_order()
+    order.finish([APPROVED, APPROVED])
+    assert "docs/guides/workflows.md#reminders" in order.job.error
+
+
+FRAUD = operation("step", "fraud")
+
+
+@pytest.mark.parametrize(
+    ("new_path", "image", "code", "stops"),
+    [
+        pytest.param([FRAUD], "old", END, True, id="older code"),
+        pytest.param([], "old", END, True, id="older code, and a patch without a step"),
+        pytest.param([], "old", END[:1], True, id="older code that returns early"),
+        pytest.param(
+            [FRAUD], "old", [patched([FRAUD], []), *END], False, id="older code that asks"
+        ),
+        pytest.param([FRAUD], "newest", [FRAUD, *END], False, id="newer code without the call"),
+    ],
+)
+def test_a_patched_job_stops_only_in_older_code_that_does_not_ask(
+    new_order, new_path, image, code, stops
+):
+    order = new_order()
+    order.image = "new"
+    order.advance_to("waiting", [patched(new_path, []), *END])
+    order.image = image
+    assert ("has taken the new path" in order.check(code).reason) == stops
+    order.finish(code)
+    if stops:
+        assert "has taken the new path" in order.job.error
+        assert "last" not in order.effects
+        order.retry()
+        order.finish(code)
+    assert order.job.state == State.DONE, order.job.error
