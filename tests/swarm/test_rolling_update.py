@@ -196,6 +196,7 @@ def test_one_of_two_gateways_always_responds_during_updates(
         failed = run("up", "--image", broken, timeout=300)
         assert failed.code == 125, failed
         assert "funker_gateway keeps exiting" in failed.stderr
+        assert "serving http://" not in failed.stderr  # the output of the healthy gateways
         assert state(manager) == before
         run.ok("up", "--image", slow, timeout=300)
     assert load.refused_s == 0
