@@ -41,7 +41,7 @@ CAUSES = {
     "wrong port": "port",
     LATE_CRASH: "crash",
     # A canary needs the controller, so it fails before it changes anything.
-    UNVERIFIABLE: "can't verify|no local controller|can't reach unix:",
+    UNVERIFIABLE: "can't verify|local controller for .* isn't responding|can't reach unix:",
 }
 #: Without `rebuild`, because local functions have no runtime of their own.
 LOCAL_CASES = (
