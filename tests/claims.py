@@ -20,6 +20,8 @@ SENTENCES = "unit/telemetry/test_function_conditions.py"
 PROJECTS = "unit/cli/test_projects.py"
 ROLLOUT_STEPS = "unit/deploy/test_rollout_steps.py"
 SECRETS = "unit/cli/test_secret.py"
+WEB_CANARIES = "journeys/test_web_canaries.py"
+URL_CHECK = "journeys/test_web_url_check.py"
 BACKUPS = "integration/local/test_backup.py"
 
 # Tests that several rows share.
@@ -99,6 +101,19 @@ COMMANDS: Table = {
             "journeys/test_second_environment.py",
             "a_deploy_runs_the_function_s_python_with_the_controller_s_runtime",
         ),
+        "the printed URL doesn't give 500": (
+            URL_CHECK,
+            "no_visitor_reaches_a_version_whose_url_gives_500",
+        ),
+        "nor another error": (URL_CHECK, "another_error_is_a_warning_with_the_app_s_output"),
+        "no waiting job will stop": (
+            "integration/jobs/test_code_changes.py",
+            "a_job_ends_rightly_or_stops_as_the_check_has_said",
+        ),
+        "nor a running one": (
+            "journeys/test_workflow_changes.py",
+            "the_replay_check_samples_a_running_job_and_counts_the_others",
+        ),
         "each --check has passed": (LOCAL, "a_smoke_test_fails_for_an_error_status"),
         "--dry-run: a pinned function would stay pinned": (
             IN_PROCESS,
@@ -121,6 +136,11 @@ COMMANDS: Table = {
         "`ok`: no backlog waits": (
             "integration/local/test_stall_reporting.py",
             "a_backlog_is_counted_for_those_who_may_see_it_and_is_never_guessed",
+        ),
+        "`ok`: visitors get more than 4xx": (LOCAL, "an_app_that_only_responds_with_404_is_not_ok"),
+        "`gets 50 %`: the canary does, also when asleep": (
+            WEB_CANARIES,
+            "a_sleeping_canary_wakes_with_its_share_of_the_requests",
         ),
         "`ok`: no job has failed": STALLED_JOB_SERVICE,
         "`ok`: the router knows the function": STALLED_RECONCILER,
@@ -321,6 +341,7 @@ FUNCTION_CONDITIONS: Table = {
     "unhealthy": {"replicas keep failing their health check": ROUTER_STATUS},
     "circle": {"calls wait for each other": ROUTER_STATUS},
     "errors": {"more calls fail than by chance, and they still do": SENTENCE},
+    "refused": {"no response was successful": ROUTER_STATUS},
     "schedule": {"this function has missed a run": OWN_FUNCTION},
     "due": {
         "its jobs have been due for 30 s": (
@@ -408,6 +429,10 @@ ROLLOUT_OUTCOMES: Table = {
         ),
     },
     "promoted": {
+        "visitors got no worse responses": (
+            WEB_CANARIES,
+            "a_web_app_s_canary_is_judged_by_its_statuses",
+        ),
         "the canary has replaced the function": (
             ROLLOUT_STEPS,
             "a_promotion_is_retried_until_its_deadline_and_does_not_reject_the_version",

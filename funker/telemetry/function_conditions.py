@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple, Self
 
 from funker.protocol.status import START_FAILURE_PREFIX, FunctionStatus, HealthReport
 from funker.telemetry.latency_regression import (
+    MIN_ERRORS,
     MIN_SAMPLES,
     QUEUE_KEY,
     UNKNOWN,
@@ -59,6 +60,7 @@ Kind = Literal[
     "unhealthy",
     "circle",  # a deadlock
     "errors",
+    "refused",  # all responses have a status of 4xx
     "schedule",
     "due",
     "jobs",
@@ -159,6 +161,7 @@ def diagnose_functions(
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
         by_function[name] = function_conditions or [*_check_no_replicas(state)]
+        by_function[name] += _check_refusals(state)
         by_function[name] += _check_kept_awake(state)
         if state.adopted and state.warned and state.problem:
             warning = one_line(state.problem)
@@ -271,6 +274,13 @@ def _check_errors(
     since = latency.failing_since
     when = f" since version {since}" if since else ""
     yield Condition("bad", "errors", f"{summary}{when}{reason}", since=since)
+
+
+def _check_refusals(state: FunctionStatus) -> Iterator[Condition]:
+    """Only a note, because all requests may have come from a scanner."""
+    calls = state.recent.calls
+    if calls >= MIN_ERRORS and state.recent.client_errors == calls:
+        yield Condition("note", "refused", f"All {calls} requests got a status of 4xx")
 
 
 def _has_recovered(state: FunctionStatus) -> bool:

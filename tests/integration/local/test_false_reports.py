@@ -6,7 +6,9 @@ import contextlib
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
+from http.client import HTTPConnection
 
 import pytest
 
@@ -19,6 +21,7 @@ from funker.deploy import deployed_environment
 from funker.telemetry import controller_conditions
 from tests.command_line import FUNKER, Finished
 from tests.integration.local.conftest import Machine
+from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 ADD = "def handle(x=1, y=2): return x + y"
@@ -264,6 +267,19 @@ def test_up_restarts_a_stalled_process(machine, funker, monkeypatch, process):
         assert f"restarted the process {process}" in funker("up").stdout
         assert machine.controller()[process] not in (pid, None)
     assert funker("jobs", "ls").code == 0
+
+
+def test_an_app_that_only_responds_with_404_is_not_ok(machine, funker):
+    source = machine.write("", "site")
+    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    assert funker("deploy", source, "--port", "8000", "--command", server, "--public").code == 0
+    port = free_port()
+    assert funker("up", "--http", port).code == 0
+    for _ in range(3):
+        with contextlib.closing(HTTPConnection("127.0.0.1", port)) as connection:
+            connection.request("GET", "/function/site/missing")
+            assert connection.getresponse().status == 404
+    until(lambda: status_of(funker, "site") == "All 3 requests got a status of 4xx", "the status")
 
 
 def test_up_restarts_a_stalled_agent(machine, funker, monkeypatch):

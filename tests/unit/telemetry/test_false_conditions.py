@@ -19,6 +19,11 @@ WORKER = {"adopted": {"kind": "worker"}, "problem": "no value"}
     [
         ("crash", {"crash_loop": {"how": "exited"}}, {"crashes": 2}),
         ("unhealthy", {"free": 1, "unhealthy": 1}, {"free": 1, "health_problem": "once"}),
+        (
+            "refused",
+            {"recent": {"calls": 9, "client_errors": 9}},
+            {"recent": {"calls": 9, "client_errors": 8}},
+        ),
         ("circle", {"circle": ["shop"]}, {"queued": 9, "waiting_s": 9.0}),
         ("rollback", {"rolled_back": "Rolled back"}, {"rollout": {"outcome": "failed"}}),
         ("warning", WORKER | {"warned": True}, WORKER | {"running": 0}),
