@@ -355,12 +355,21 @@ def canary(platform, name, plan):
             watch.kill()
 
 
-def test_a_job_that_has_run_in_a_canary_waits_for_it_and_stops_without_it(local_platform, tmp_path):
-    name, funker = "canary-py", local_platform.funker
+@pytest.mark.parametrize("command", ["rollback", "rm"])
+def test_a_job_that_has_run_in_a_canary_waits_for_it_and_stops_without_it(
+    local_platform, tmp_path, command
+):
+    name, funker = f"canary-{command}-py", local_platform.funker
     gate = tmp_path / "gate"
     succeeds_quietly(deploy(local_platform, name, OLD, "--replicas", "1", "--slots", "1"))
+
+    def order_in_canary():  # a new job goes to the old version while the canary has no free slot
+        order = waiting_order(local_platform, name)
+        steps = call_jobs_api(local_platform, do="steps", id=order)
+        return any(step["name"] == "fraud" for step in steps) and order
+
     with canary(local_platform, name, f"{PATCHED} {wait_until_exists(gate)}") as watch:
-        *orders, stranded = (waiting_order(local_platform, name) for _ in range(3))
+        *orders, stranded = (until(order_in_canary) for _ in range(3))
         for order in orders:  # the first one occupies the canary's only slot
             approve(local_platform, order)
             until_job(local_platform, order, state="running")
@@ -368,7 +377,8 @@ def test_a_job_that_has_run_in_a_canary_waits_for_it_and_stops_without_it(local_
         assert {result(local_platform, order) for order in orders} == {"reserve charge fraud ship"}
 
         warning = f"the job {stranded} has taken the new path of the patch 'fraud'"
-        assert warning in funker.ok("rollback", name).stderr
+        words = ("-y", f"{name}--next") if command == "rm" else (name,)
+        assert warning in funker.ok(command, *words).stderr
         assert warning in watch.stderr.read().decode()
     approve(local_platform, stranded)
     until_job(local_platform, stranded, state="dead")

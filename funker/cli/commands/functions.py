@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, cast
 import typer
 
 from funker.cli import exit_codes, options, output
-from funker.cli.canary_watch import canaries_of, warn_if_reopened
+from funker.cli.canary_watch import canaries_of, warn_if_reopened, warn_of_stranded_jobs
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render
 from funker.cli.parallel import parallel_map
@@ -21,6 +21,7 @@ from funker.cli.projects import deployed_in, full_environment_name
 from funker.cli.session import Session, backend_of
 from funker.cli.views import function_status, preview_rows
 from funker.cli.views.function_status import LiveStatus
+from funker.names.canaries import function_of_canary
 from funker.protocol.status import FunctionStatus
 from funker.spec.environments import is_preview
 from funker.spec.function_url import urls_of
@@ -211,6 +212,10 @@ def remove(
     warn_if_reopened(full_names, functions)
     if environment is None:
         _warn_of_jobs(backend, full_names)
+    for name in map(function_of_canary, full_names):
+        if name and name not in full_names and canaries_of([name], functions):
+            with output.progress():
+                warn_of_stranded_jobs(backend, name, backend.deployed())
     output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
     contents = deployed_environment.contents_of(backend, environment_functions)
     for warning in (

@@ -18,7 +18,9 @@ from funker.jobs.db import images
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import jobs
 from funker.jobs.queue import serialize
-from funker.jobs.queue.store import UNASKED_PATCH, State, Store
+from funker.jobs.queue.retries import INITIAL_BACKOFF_S
+from funker.jobs.queue.store import UNASKED_PATCH, Job, State, Store, Transition
+from funker.protocol.retry_policy import backoff_delay
 from funker.spec.parse.values import SpecError
 
 #: Limit on a job's patches, because recording one rewrites all.
@@ -59,6 +61,15 @@ def required(store: Store, id: str, image: str | None) -> dict[str, str]:
         for name, recorder in _images(store, id).items()
         if image is None or images.is_older(store, image, recorder)
     }
+
+
+def during_rollout(store: Store, job: Job, ended: Transition, now: float) -> Transition:
+    """Retry a job that older code has stopped, because a newer replica may get its next call."""
+    is_stopped = job.id + UNASKED_PATCH in (ended.error or {}).get("message", "")
+    if ended.state != State.DEAD or not is_stopped or store.is_cancel_requested(job.id):
+        return ended
+    due_at = now + backoff_delay(job.id, job.attempt, INITIAL_BACKOFF_S)
+    return ended._replace(state=State.WAITING, due_at=due_at, failures=job.failures)
 
 
 def record(

@@ -26,7 +26,7 @@ from funker.client.call_encoding import milliseconds
 from funker.client.caller_settings import max_body
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import FAILOVER_DELAY_S
-from funker.jobs.queue import callbacks, retries, steps
+from funker.jobs.queue import callbacks, patches, retries, steps
 from funker.jobs.queue.hidden_errors import hide_in_transition, must_hide
 from funker.jobs.queue.lease import Lease
 from funker.jobs.queue.scheduling import expiry, rounds
@@ -81,6 +81,8 @@ class Runner:
         self.policies: dict[str, CallPolicy] = {}
         #: The functions' execution timeouts in seconds, as far as they are known.
         self.timeouts: dict[str, float] = {}
+        # The functions that are being rolled out, and may have replicas of two versions.
+        self._updating: set[str] = set()
         self._running: dict[str, Job] = {}
         # The IDs of the running jobs whose call has ended, and whose outcome is being stored.
         self._ending: set[str] = set()
@@ -111,6 +113,10 @@ class Runner:
             self.stopped.add(name)
         else:
             self.stopped.discard(name)
+        if status.updating:
+            self._updating.add(name)
+        else:
+            self._updating.discard(name)
         if status.policy is None:
             self.policies.pop(name, None)
         else:
@@ -290,6 +296,8 @@ class Runner:
 
         def end(store: Store) -> tuple[State, bool]:
             ended = steps.after_call(store, job, outcome, now, self.policies.get(job.function))
+            if job.function in self._updating:
+                ended = patches.during_rollout(store, job, ended, now)
             ended = store.unless_superseded(job, ended)
             # The job may have been transferred to another key during its call.
             stored = store.locked(job.id) if job.callback else None

@@ -146,8 +146,8 @@ def test_the_progress_message_says_how_much_is_sampled(is_complete, of):
     assert messages == [
         f"replaying waiting jobs: {of} 25 places ({of} 25 jobs)",
         (
-            "outside the replay check's sample: 5 of 25 unfinished jobs of order, 0 of them with the "
-            "same steps as a job in it"
+            "outside the replay check's sample: 5 of 25 unfinished jobs of order, 0 of them with "
+            "the same steps as a job in it"
         ),
     ]
 

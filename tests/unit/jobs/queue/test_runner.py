@@ -10,13 +10,15 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import pytest
 
+from funker.jobs.queue import patches
 from funker.jobs.queue import runner as runner_module
 from funker.jobs.queue import store_thread as store_thread_module
 from funker.jobs.queue.runner import Runner
-from funker.jobs.queue.store import NewJob, State, Store
+from funker.jobs.queue.store import UNASKED_PATCH, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import NEVER_DISPATCHED, QueueFull
 from funker.protocol.messages import Call, Error, Result
+from funker.protocol.status import FunctionStatus
 from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -63,6 +65,23 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
     running.cancel()
     (job,) = await store_thread.run(Store.ls)
     assert (job.state, job.attempt) == (State.CANCELLED, 1)
+
+
+async def test_older_code_ends_a_patched_job_only_after_the_rollout(store, monkeypatch) -> None:
+    async def stop(call: Call) -> Error:
+        runner.update_function("add", FunctionStatus(updating=next(is_updating)))
+        return Error(code="function_error", message=f"{id}{UNASKED_PATCH} 'vat'", permanent=True)
+
+    monkeypatch.setattr(patches, "INITIAL_BACKOFF_S", 0.001)
+    store_thread, is_updating = StoreThread(store), iter([True, True, False])
+    (id,) = store.add([NewJob("add")], 1.0)
+    runner = Runner(store_thread, FakeRouter(stop))
+    with runner.watch_completion(id) as end:
+        running = asyncio.create_task(runner.run())
+        await asyncio.wait_for(end, WAIT_TIMEOUT_S)
+    running.cancel()
+    (job,) = await store_thread.run(Store.ls)
+    assert (job.state, job.attempt, job.failures) == (State.DEAD, 3, 1)
 
 
 async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_process(
