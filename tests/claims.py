@@ -241,13 +241,26 @@ COMMANDS: Table = {
     "jobs retry": {"so many jobs run again": NOTHING_DONE},
     "jobs transfer": {"the key has the jobs": NOTHING_DONE},
     "jobs rm": {"so many jobs are deleted": NOTHING_DONE},
-    "jobs steps": {"a `cancelled` step hasn't run": STEP_LABEL},
+    "jobs steps": {
+        "a `cancelled` step hasn't run": STEP_LABEL,
+        "the handler has got a signal that is `done`": (
+            "unit/jobs/api/test_step_requests.py",
+            "a_signal_is_unread_until_the_handler_has_got_it",
+        ),
+    },
     "jobs signal": {"the job can get the signal": NOTHING_DONE},
     "jobs answer": {"the job can get the signal": NOTHING_DONE},
     "inspect": {"no warning: nothing is wrong": UNREPORTED},
     "calls": {"no call is missing": STALLED_JOB_SERVICE},
     "replay": {"the call has succeeded": JOB_ERROR_STATUS},
-    "nodes": {"a node has the images that it needs": NODE_REPORT, "`ready`": STALLED_AGENT},
+    "nodes": {
+        "a node has the images that it needs": NODE_REPORT,
+        "`ready`": STALLED_AGENT,
+        "`ok`: large packets have passed": (
+            "unit/backends/swarm/test_mtu.py",
+            "a_node_is_only_ok_if_large_packets_have_passed_on_both_networks",
+        ),
+    },
     "secret create": {
         "functions start with the new value": BROKEN_CHANGE,
         "`replaced`: there was an old value": (
