@@ -81,6 +81,12 @@ def test_a_function_s_canary_that_refuses_its_calls_is_removed(platform, stateme
     assert (code, "calls got a 4xx status, 0 of" in messages) == (1, True), messages
 
 
+def test_a_dry_run_says_that_a_private_canary_would_close_the_app(app):
+    app.deploy("--public")
+    assert "for all visitors" in app.try_deploy("--canary", "10%", "--dry-run").stderr
+    assert "for all visitors" not in app.try_deploy("--dry-run").stderr
+
+
 @on_both_backends
 def test_a_sleeping_canary_wakes_with_its_share_of_the_requests(platform, app):
     options = ("--public", "--min", "0", "--idle", "1s")
