@@ -9,7 +9,8 @@ ARG BASE=python:3.12-slim
 FROM ${BASE}
 USER root
 # Debian's Python installs packages only with PIP_BREAK_SYSTEM_PACKAGES.
-ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore
+ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore \
+    PYTHONPATH=/opt/funker:/opt/funker/runtime/python
 # Official Python images have no .pyc files, and startup takes three times as long without them.
 # `unchecked-hash` skips the freshness check, which is safe because the image is read-only.
 COPY constraints.txt /tmp/
@@ -30,7 +31,6 @@ RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-che
     && printf '#!/bin/sh\nexec python3 -m funker.cli.main "$@"\n' > /usr/local/bin/funker \
     && chmod 755 /usr/local/bin/funker
 # Use the same layout as a clone, so that `funker.packaged` finds the files at the root.
-ENV PYTHONPATH=/opt/funker:/opt/funker/runtime/python
 COPY compose.yaml compose.publish.yaml compose.http.yaml compose.https.yaml \
      compose.postgresql.yaml compose.registry.yaml /opt/funker/
 COPY runtime/ /opt/funker/runtime/

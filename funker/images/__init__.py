@@ -7,7 +7,7 @@ dockerfiles       generated Dockerfiles, and the scripts that run in their image
 plan              an image's tag and labels, computed before the build (pure)
 builder           runs builds on the Docker engine
 build_log         parses the engine's build output (pure)
-buildx            builds a user's Dockerfile with BuildKit
+buildx            runs builds with BuildKit
 buildx_log        parses the output of buildx (pure)
 custom_image      builds or finds the image of a source with its own Dockerfile
 base_images       identifies and pulls the images that a build starts from
@@ -18,6 +18,7 @@ registry          pushes and pulls images
 runtime           the runtime files that every replica needs, and their version
 runtime_upgrade   upgrades the runtime in an image without its source
 web_image         turns web server images, including OpenFaaS images, into functions
+linked_copy       decides whether such images can share the runtime's layer
 controller_image  pulls or builds the controller's image
 unused_images     garbage collection of function images
 missing_images    finds out which images an engine lacks

@@ -1,15 +1,17 @@
 """Builds a function's image on the Docker engine.
 
 `funker.images.dockerfiles` defines what an image contains. This module sends the build context to
-the engine and translates its errors. Generated Dockerfiles use the classic builder, which works
-through the API of every engine and needs no local `docker` command. A user's Dockerfile is built
-with BuildKit if the plan has a `buildx`.
+the engine and translates its errors. With a `buildx`, BuildKit builds the image. Otherwise the
+classic builder does, which works through the API of every engine and needs no local `docker`
+command.
 """
 
 from __future__ import annotations
 
+import hashlib
 import io
 import os
+import re
 import secrets
 import tarfile
 import tempfile
@@ -25,9 +27,10 @@ from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
 from funker.images.build_log import NO_BUILDKIT_HINT, BuildLog
-from funker.images.buildx import Buildx
+from funker.images.buildx import Buildx, BuildxUnusable
 from funker.images.dockerfiles import buildkit_features
 from funker.images.dockerfiles.custom_dockerfile import custom_image_problem, finish_dockerfile
+from funker.images.dockerfiles.fewer_steps import with_fewer_steps
 from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
 from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
 from funker.images.errors import BaseImageError, BuildError
@@ -47,6 +50,9 @@ FIXED_MTIME = 315532800
 
 #: The name of a user's Dockerfile in the context of the classic builder.
 _HIDDEN_DOCKERFILE = ".funker.Dockerfile"
+
+#: Matches the image that a stage of a generated Dockerfile starts from.
+_PARENT = re.compile(r"(?<=^FROM )\S+", re.MULTILINE)
 
 #: Held while building a runtime image, so that parallel deploys don't build it twice.
 _RUNTIME_BUILD_LOCK = threading.Lock()
@@ -71,7 +77,7 @@ class BuildPlan:
     #: The plan of the runtime image, which all functions of this language share.
     runtime: Plan
     files: Mapping[str, bytes]
-    #: Builds a custom Dockerfile. None for the classic builder.
+    #: None for the classic builder.
     buildx: Buildx | None = None
 
     def with_bases(self, identities: Sequence[str]) -> BuildPlan:
@@ -128,6 +134,7 @@ def build(
     base: str | None = None,
     tag: str | None = None,
     handler: str | None = None,
+    buildx: Buildx | None = None,
 ) -> Image:
     """Build a function's image, unless the engine already has it.
 
@@ -136,7 +143,7 @@ def build(
     """
     if not isinstance(source, Source):
         source = read_source(source, name=name, handler=handler)
-    build_plan = plan_build(source, docker=docker, base=base)
+    build_plan = plan_build(source, docker=docker, base=base, buildx=buildx)
     built = build_planned(build_plan, docker=docker)
     return built if tag is None else tagged(built, tag, docker=docker)
 
@@ -152,12 +159,14 @@ def build_planned(planned: BuildPlan, *, docker: DockerClient) -> Image:
                 with built_dockerfile(planned, docker=docker) as attrs:
                     image = finish_function(planned, attrs, docker=docker).id
             else:
-                ensure_runtime(docker, planned.runtime, planned.files, planned.base)
-                image = run(
+                ensure_runtime(
+                    docker, planned.runtime, planned.files, planned.base, buildx=planned.buildx
+                )
+                image = _build_generated(
                     docker,
-                    dockerfile=plan.labelled(plan.dockerfile),
-                    files=context(source),
-                    tag=plan.tag,
+                    plan,
+                    buildx=planned.buildx,
+                    files=[*context(source)],
                     buildargs=_build_args(source),
                 )
     return Image(image, plan.tag, source.name, planned.platform)
@@ -200,11 +209,13 @@ def ensure_runtime(
     plan: Plan,
     files: Mapping[str, bytes],
     base: str,
+    *,
+    buildx: Buildx | None,
 ) -> None:
     context_files = {f"runtime/{path}": data for path, data in files.items()}
     with _RUNTIME_BUILD_LOCK:
         detail = f", the runtime for all functions on {base}"
-        image = ensure_planned(docker, plan, detail=detail, extra=context_files)
+        image = ensure_planned(docker, plan, buildx=buildx, detail=detail, extra=context_files)
     _tag(docker, image, plan.alias)
 
 
@@ -230,7 +241,7 @@ def built_dockerfile(planned: BuildPlan, *, docker: DockerClient) -> Iterator[Ma
     Afterwards the image may only remain as the parent of another. Raises `BuildError`.
     """
     source = planned.source
-    ensure_runtime(docker, planned.runtime, planned.files, planned.base)
+    ensure_runtime(docker, planned.runtime, planned.files, planned.base, buildx=planned.buildx)
     if planned.buildx is None:
         yield docker.images.get(_build_classic(planned, docker)).attrs
         return
@@ -280,8 +291,66 @@ def finish_function(planned: BuildPlan, attrs: Mapping[str, Any], *, docker: Doc
         port=source.port,
         runtime=source.runtime,
     )
-    image = run(docker, dockerfile=plan.labelled(f"FROM {attrs['Id']}\n{finish}"), tag=plan.tag)
+    plan = replace(plan, dockerfile=f"FROM {attrs['Id']}\n{finish}")
+    image = _build_generated(docker, plan, buildx=planned.buildx)
     return Image(image, plan.tag, source.name, planned.platform)
+
+
+def _build_generated(
+    docker: DockerClient,
+    plan: Plan,
+    *,
+    buildx: Buildx | None,
+    extra: Mapping[str, bytes] | None = None,
+    files: Sequence[tuple[str, SourceFile]] = (),
+    buildargs: dict[str, str] | None = None,
+) -> str:
+    """Build a plan whose stages all start from one image of the engine. Return the image's ID."""
+    reference = _PARENT.findall(plan.dockerfile)[0]
+    parent = docker.images.get(reference).attrs
+    dockerfile = with_fewer_steps(plan.labelled(plan.dockerfile), parent["Config"])
+    if buildx is not None:
+        generated = [(path, _in_memory(path, data)) for path, data in (extra or {}).items()]
+        try:
+            with _named(docker, reference, parent) as name:
+                buildx.build_generated(
+                    _PARENT.sub(name, dockerfile),
+                    [*generated, *files],
+                    args=buildargs or {},
+                    tag=plan.tag,
+                    platform=platform_of(parent),
+                )
+            return str(docker.images.get(plan.tag).id)
+        except BuildxUnusable as error:  # such as behind a proxy that only passes the plain API
+            if buildx.is_forced:
+                raise
+            report_warning(f"using the classic builder, because buildx fails: {error.message}")
+    return run(
+        docker, dockerfile=dockerfile, extra=extra, files=files, tag=plan.tag, buildargs=buildargs
+    )
+
+
+def _in_memory(path: str, content: bytes) -> SourceFile:
+    digest = hashlib.sha256(content).hexdigest()
+    return SourceFile(
+        path, "file", executable=False, digest=digest, location=Path(path), content=content
+    )
+
+
+@contextmanager
+def _named(docker: DockerClient, reference: str, image: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a tag of the image. BuildKit would take an ID for a name, and look on Docker Hub."""
+    if reference != image["Id"]:
+        yield reference
+        return
+    tag = f"funker.invalid/parent:{secrets.token_hex(6)}"  # a host that no registry can have
+    _tag(docker, reference, tag)
+    try:
+        yield tag
+    finally:
+        if image.get("RepoTags") or image.get("RepoDigests"):  # an image goes with its last name
+            with suppress(DockerException, RequestException):
+                docker.api.remove_image(tag)
 
 
 def run(
@@ -295,7 +364,7 @@ def run(
     path: str | None = None,
     target: str | None = None,
 ) -> str:
-    """Build `dockerfile`, or the one at `path` in the context, and return the image's id."""
+    """Build `dockerfile`, or `path` in the context, with the classic builder. Return the ID."""
     log = BuildLog()
     # Spool sources to disk, because they may not fit in memory. Builds without a source stay in
     # memory, because the reconciler runs them and has no writable disk.
@@ -328,6 +397,7 @@ def ensure_planned(
     docker: DockerClient,
     plan: Plan,
     *,
+    buildx: Buildx | None,
     detail: str = "",
     extra: Mapping[str, bytes] | None = None,
     buildargs: dict[str, str] | None = None,
@@ -339,8 +409,7 @@ def ensure_planned(
     if image := find_planned(docker, plan):
         return image
     report_progress(f"building {plan.tag}{detail}")
-    dockerfile = plan.labelled(plan.dockerfile)
-    return run(docker, dockerfile=dockerfile, extra=extra, tag=plan.tag, buildargs=buildargs)
+    return _build_generated(docker, plan, buildx=buildx, extra=extra, buildargs=buildargs)
 
 
 def find_planned(docker: DockerClient, plan: Plan) -> str | None:

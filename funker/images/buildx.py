@@ -1,4 +1,4 @@
-"""Builds a user's Dockerfile with BuildKit, by running `docker buildx build`.
+"""Builds images with BuildKit, by running `docker buildx build`.
 
 The engine's API can't do that alone: BuildKit asks its client for logins and secrets over gRPC.
 """
@@ -11,12 +11,13 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from funker.images.buildx_log import BuildxLog
+from funker.images.buildx_log import BUILDX_HINT, BuildxLog
 from funker.images.errors import BuildError
 from funker.images.files.selection import SourceFile
 from funker.images.files.temporary_directory import temporary_directory
@@ -41,6 +42,10 @@ _VARIABLES = {
 }
 
 
+class BuildxUnusable(BuildError):
+    """Raised when buildx fails before the first step of a generated Dockerfile."""
+
+
 @dataclass(frozen=True)
 class Buildx:
     """The buildx of this machine, directed at one engine."""
@@ -49,30 +54,72 @@ class Buildx:
     #: The process's variables, with those that select the engine.
     environ: Mapping[str, str]
 
+    @property
+    def is_forced(self) -> bool:
+        """Whether the user has ruled out the classic builder."""
+        return bool(self.environ.get(BUILDER_VARIABLE, "").strip())
+
     def build(self, source: Source, *, args: Mapping[str, str], tag: str) -> None:
         """Build the source's Dockerfile, and store the image in the engine as `tag`.
 
         Raises `BuildError`, `OSError`, or `SourceError` for a missing secret.
         """
         secrets = {secret: read_secret(secret) for secret in source.options.secrets}
-        environ = {**self.environ, **_VARIABLES}
-        # Another builder, as after `docker buildx use`, wouldn't see the runtime image.
-        options = [f"--builder={environ['DOCKER_CONTEXT']}", "--load", "--progress=plain"]
+        environ = {**self.environ}
+        options = [f"--tag={tag}", *_argument_options(args, environ)]
         if source.options.target:
             options.append(f"--target={source.options.target}")
-        for name, value in args.items():  # a value from the shell stays off the command line
-            is_inherited = environ.get(name) == value
-            options.append(f"--build-arg={name}" if is_inherited else f"--build-arg={name}={value}")
+        for number, (secret, content) in enumerate(secrets.items()):
+            options.append(f"--secret={_offer(secret, content, number, environ)}")
         log = BuildxLog(secrets.values())
-        with temporary_directory("funker-build-") as directory:
-            for number, (secret, content) in enumerate(secrets.items()):
-                options.append(f"--secret={_offer(secret, content, number, environ)}")
-            dockerfile, context = _write_inputs(directory, source)
-            arguments = ["build", *options, f"--tag={tag}", f"--file={dockerfile}", str(context)]
-            exit_code = _run([*self.command, *arguments], environ, log)
-        if exit_code:
+        files = ((file.path, file) for file in source.context_files())
+        if self._build(source.dockerfile_bytes(), files, options, environ, log):
             where = f"{source.dockerfile_path}:{log.line}" if log.line else source.dockerfile_path
             raise BuildError(f"{where}: {log.failure()}", hint=log.hint())
+
+    def build_generated(
+        self,
+        dockerfile: str,
+        files: Iterable[tuple[str, SourceFile]],
+        *,
+        args: Mapping[str, str],
+        tag: str,
+        platform: str,
+    ) -> None:
+        """Build one of Funker's Dockerfiles. `files` have their paths in the context.
+
+        `platform` is that of the parent image: for any other, BuildKit would ask a registry. Raises
+        `BuildError`.
+        """
+        environ = {**self.environ}
+        # It would set the image's date, by which unused images expire.
+        environ.pop("SOURCE_DATE_EPOCH", None)
+        options = [f"--tag={tag}", f"--platform={platform}", *_argument_options(args, environ)]
+        log = BuildxLog()
+        try:
+            exit_code = self._build(dockerfile.encode(), files, options, environ, log)
+        except OSError as error:  # the reconciler, for one, has no disk for the context
+            raise BuildxUnusable(str(error), hint=BUILDX_HINT) from error
+        if exit_code and not log.has_begun:
+            raise BuildxUnusable(log.failure(), hint=BUILDX_HINT)
+        if exit_code:
+            raise BuildError(log.failure())
+
+    def _build(
+        self,
+        dockerfile: bytes,
+        files: Iterable[tuple[str, SourceFile]],
+        options: Sequence[str],
+        environ: Mapping[str, str],
+        log: BuildxLog,
+    ) -> int:
+        """Run a build, and return the exit code of buildx."""
+        # Another builder, as after `docker buildx use`, wouldn't see the engine's images.
+        common = [f"--builder={environ['DOCKER_CONTEXT']}", "--load", "--progress=plain"]
+        with temporary_directory("funker-build-") as directory:
+            path, context = _write_inputs(directory, dockerfile, files)
+            arguments = ["build", *common, *options, f"--file={path}", str(context)]
+            return _run([*self.command, *arguments], {**environ, **_VARIABLES}, log)
 
 
 def find_buildx(environ: Mapping[str, str]) -> Buildx | None:
@@ -117,6 +164,14 @@ def _installed_command(path: str, docker_config: str) -> tuple[str, ...] | None:
     return None
 
 
+def _argument_options(args: Mapping[str, str], environ: Mapping[str, str]) -> list[str]:
+    """Return the `--build-arg` options. A value from the shell stays off the command line."""
+    return [
+        f"--build-arg={name}" if environ.get(name) == value else f"--build-arg={name}={value}"
+        for name, value in args.items()
+    ]
+
+
 def _offer(secret: BuildSecret, content: bytes, number: int, environ: dict[str, str]) -> str:
     """Return the value of `--secret`. Unless it names the user's file, add a variable for it."""
     if secret.src and Path(secret.src).is_file():  # a pipe can't be read again
@@ -129,20 +184,22 @@ def _offer(secret: BuildSecret, content: bytes, number: int, environ: dict[str, 
     return str(BuildSecret(secret.id, env=variable))
 
 
-def _write_inputs(directory: Path, source: Source) -> tuple[Path, Path]:
+def _write_inputs(
+    directory: Path, dockerfile: bytes, files: Iterable[tuple[str, SourceFile]]
+) -> tuple[Path, Path]:
     """Write the Dockerfile and a copy of the selected files. Return the paths of both.
 
     A tar archive on stdin would have to contain the Dockerfile, which `COPY . .` would then copy.
     """
-    dockerfile = directory / "Dockerfile"
-    dockerfile.write_bytes(source.dockerfile_bytes())
+    path = directory / "Dockerfile"
+    path.write_bytes(dockerfile)
     # Takes precedence over a .dockerignore in the context.
     (directory / "Dockerfile.dockerignore").write_text("# The files are already selected.\n")
-    _copy_files(source.context_files(), directory / "context")
-    return dockerfile, directory / "context"
+    _copy_files(files, directory / "context")
+    return path, directory / "context"
 
 
-def _copy_files(files: Iterable[SourceFile], root: Path) -> None:
+def _copy_files(files: Iterable[tuple[str, SourceFile]], root: Path) -> None:
     """Copy files, with the modes of `write_context`, but with the current time.
 
     With a fixed time, BuildKit would miss an edit that keeps a file's size. So would tools like
@@ -150,9 +207,9 @@ def _copy_files(files: Iterable[SourceFile], root: Path) -> None:
     """
     root.mkdir()
     directories = {root}
-    for file in files:
-        path = root / file.path
-        directories.update(root / parent for parent in Path(file.path).parents)
+    for name, file in files:
+        path = root / name
+        directories.update(root / parent for parent in Path(name).parents)
         path.parent.mkdir(parents=True, exist_ok=True)
         if file.kind == "directory":
             path.mkdir(exist_ok=True)
@@ -163,6 +220,9 @@ def _copy_files(files: Iterable[SourceFile], root: Path) -> None:
             with file.open() as content, path.open("xb") as copy:
                 shutil.copyfileobj(content, copy)
             path.chmod(0o755 if file.executable else 0o644)
+            # The kernel's file times advance in ticks, which parallel builds could share.
+            now = time.time_ns()
+            os.utime(path, ns=(now, now))
     for directory in directories:
         directory.chmod(0o755)
 

@@ -48,7 +48,7 @@ _FRONTEND_HINT = (
     "The `# syntax=` line makes the engine pull this image. Remove the line to use the engine's "
     "own Dockerfile syntax."
 )
-_BUILDX_HINT = "Check `docker buildx ls`, or build without BuildKit: FUNKER_BUILDER=classic."
+BUILDX_HINT = "Check `docker buildx ls`, or build without BuildKit: FUNKER_BUILDER=classic."
 
 
 @dataclass
@@ -75,6 +75,11 @@ class BuildxLog:
         self._secret_parts = sorted(
             {part for secret in secrets for part in _parts(secret)}, key=len, reverse=True
         )
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the build has reached an instruction of the Dockerfile."""
+        return any(step.position for step in self._steps.values())
 
     def feed(self, line: str) -> Iterator[str]:
         """Yield the progress messages for a line."""
@@ -110,7 +115,7 @@ class BuildxLog:
         for pattern, hint in _HINTS.items():
             if match := re.search(pattern, self._error):
                 return hint.format(*match.groups())
-        return "" if self._steps else _BUILDX_HINT
+        return "" if self._steps else BUILDX_HINT
 
     def _feed_step(self, number: str, text: str) -> Iterator[str]:
         step = self._steps.get(number)

@@ -24,6 +24,7 @@ from funker.images.builder import (
     inspect_image,
     platform_of,
 )
+from funker.images.buildx import Buildx
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.plan import LABEL_BASE, LABEL_PLATFORM, TAG_DIGITS, Plan, digest, file_digests
 from funker.images.registry import PullError, pull
@@ -48,20 +49,22 @@ _ROOT_FILES = (
 )
 
 
-def pull_or_build(*, docker: DockerClient, base: str | None = None) -> Image:
+def pull_or_build(
+    *, docker: DockerClient, base: str | None = None, buildx: Buildx | None = None
+) -> Image:
     """Return the published image, or build one in a clone, with `base`, or if the pull fails.
 
     Raises `BaseImageError` or `BuildError`.
     """
     published = packaged.controller_image()
     if not published or base:
-        return build(docker=docker, base=base)
+        return build(docker=docker, base=base, buildx=buildx)
     with engine_errors(f"can't pull {published}"):
         if image := find(docker=docker):
             return image
         attrs = _try_pull(docker, published)
     if attrs is None:
-        return build(docker=docker)
+        return build(docker=docker, buildx=buildx)
     return Image(str(attrs["Id"]), published, NAME, platform_of(attrs))
 
 
@@ -79,7 +82,7 @@ def find(*, docker: DockerClient, base: str | None = None) -> Image | None:
     return None
 
 
-def build(*, docker: DockerClient, base: str | None = None) -> Image:
+def build(*, docker: DockerClient, base: str | None = None, buildx: Buildx | None = None) -> Image:
     """Build the image unless the engine already has it. Raises `BaseImageError` or `BuildError`."""
     files = context()
     with engine_errors(f"can't build {NAME}"):
@@ -87,8 +90,8 @@ def build(*, docker: DockerClient, base: str | None = None) -> Image:
         planned = _plan_on(base_attrs, files)
         if not (image := find_planned(docker, planned)):
             # The commit isn't part of the tag, or every commit would restart the controller.
-            buildargs = {"BASE": str(base_attrs["Id"]), "COMMIT": source_commit.find()}
-            image = ensure_planned(docker, planned, extra=files, buildargs=buildargs)
+            buildargs = {"COMMIT": source_commit.find()}
+            image = ensure_planned(docker, planned, buildx=buildx, extra=files, buildargs=buildargs)
     return Image(image, planned.tag, NAME, platform_of(base_attrs))
 
 
@@ -103,7 +106,7 @@ def plan(dockerfile: str, files: Mapping[str, bytes], *, base_id: str, platform:
 
 
 def _plan_on(base: Mapping[str, Any], files: Mapping[str, bytes]) -> Plan:
-    dockerfile = packaged.text("Dockerfile")
+    dockerfile = packaged.text("Dockerfile").replace("FROM ${BASE}", f"FROM {base['Id']}")
     return plan(dockerfile, files, base_id=str(base["Id"]), platform=platform_of(base))
 
 

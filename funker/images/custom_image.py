@@ -116,6 +116,7 @@ def build(planned: CustomPlan, *, docker: DockerClient, registry: str | None = N
                 source.port or _only_port(source, web_image.exposed_ports(attrs["Config"])),
                 docker=docker,
                 base=planned.build.base,
+                buildx=planned.build.buildx,
                 command=source.command,
                 source_hash=planned.server_hash if planned.is_hashed else "",
             )

@@ -16,6 +16,7 @@ from requests.exceptions import RequestException
 
 from funker.images import web_image
 from funker.images.builder import Image, engine_errors, ensure_planned, inspect_image, platform_of
+from funker.images.buildx import Buildx
 from funker.images.dockerfiles.custom_dockerfile import finish_dockerfile
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_DIR, plan_runtime
 from funker.images.errors import BaseImageError, BuildError
@@ -24,7 +25,9 @@ from funker.images.runtime import runtime_files, runtime_version, version_in_ima
 from funker.progress_log import report_progress
 
 
-def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
+def renew(
+    reference: str, *, name: str, docker: DockerClient, buildx: Buildx | None = None
+) -> Image | None:
     """Return the image of function `name` with the current runtime, or None if already current.
 
     Raises `BaseImageError` if the image is missing, or `BuildError`.
@@ -35,11 +38,11 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
         if version_in_image(attrs) == runtime_version(files):
             return None
         if (attrs["Config"].get("Entrypoint") or [""])[0].startswith(f"{RELOCATABLE_DIR}/"):
-            return web_image.renew(attrs, name, docker=docker)
+            return web_image.renew(attrs, name, docker=docker, buildx=buildx)
         plan = plan_renewed(name, _original_image(docker, name, attrs), files)
         context_files = {f"runtime/{path}": data for path, data in files.items()}
         detail = f": {name} with the current runtime"
-        image = ensure_planned(docker, plan, detail=detail, extra=context_files)
+        image = ensure_planned(docker, plan, buildx=buildx, detail=detail, extra=context_files)
     return Image(image, plan.tag, name, platform_of(attrs))
 
 

@@ -31,6 +31,7 @@ from funker.images.builder import (
     inspect_image,
     platform_of,
 )
+from funker.images.buildx import Buildx
 from funker.images.dockerfiles import await_ready, relocatable_python, replica_user
 from funker.images.dockerfiles.custom_dockerfile import port_lines
 from funker.images.dockerfiles.runtime_dockerfile import (
@@ -44,6 +45,7 @@ from funker.images.dockerfiles.runtime_dockerfile import (
 )
 from funker.images.errors import BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.linked_copy import can_link
 from funker.images.plan import (
     LABEL_BASE,
     LABEL_RUNTIME,
@@ -155,6 +157,7 @@ def build(
     *,
     docker: DockerClient,
     base: str | None = None,
+    buildx: Buildx | None = None,
     command: Sequence[str] = (),
     source_hash: str = "",
 ) -> Image | None:
@@ -177,7 +180,9 @@ def build(
     hints = startup_options(config, port)
     if source_hash:  # for `with_server_labels`
         lines.append(f'LABEL {_LABEL_PORT}={port} {_LABEL_HINTS}="{",".join(hints)}"')
-    built = _with_runtime(image, name, lines, docker=docker, base=base, source_hash=source_hash)
+    built = _with_runtime(
+        image, name, lines, docker=docker, base=base, buildx=buildx, source_hash=source_hash
+    )
     return replace(built, startup_hints=hints, port=port)
 
 
@@ -200,11 +205,18 @@ def _scripts() -> dict[str, bytes]:
     return {name: Path(str(module.__file__)).read_bytes() for name, module in _SCRIPTS.items()}
 
 
-def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
+def renew(
+    image: Mapping[str, Any], name: str, *, docker: DockerClient, buildx: Buildx | None = None
+) -> Image:
     """Upgrade the runtime in an image made by `build`. Raises `BaseImageError` or `BuildError`."""
     base = image["Config"]["Labels"][LABEL_BASE]
     return _with_runtime(
-        image, name, [], docker=docker, base=base if inspect_image(docker, base) else None
+        image,
+        name,
+        [],
+        docker=docker,
+        base=base if inspect_image(docker, base) else None,
+        buildx=buildx,
     )
 
 
@@ -215,6 +227,7 @@ def _with_runtime(
     *,
     docker: DockerClient,
     base: str | None,
+    buildx: Buildx | None,
     source_hash: str = "",
 ) -> Image:
     base = base or DEFAULT_BASE
@@ -249,10 +262,12 @@ def _with_runtime(
                 "FUNKER_HEALTH_INTERVAL in a stack file"
             )
         if not (is_built or find_planned(docker, directory)):
-            ensure_runtime(docker, runtime, files, base)
+            ensure_runtime(docker, runtime, files, base, buildx=buildx)
             detail = ", the runtime for web server images"
-            ensure_planned(docker, directory, detail=detail, extra=scripts)
-        image_id = ensure_planned(docker, plan)
+            ensure_planned(docker, directory, buildx=buildx, detail=detail, extra=scripts)
+        if not is_built and buildx and can_link(image, docker=docker):
+            plan = replace(plan, dockerfile=plan.dockerfile.replace("\nCOPY ", "\nCOPY --link ", 1))
+        image_id = ensure_planned(docker, plan, buildx=buildx)
     return Image(image_id, plan.tag, name, platform_of(image))
 
 

@@ -32,7 +32,7 @@ Line = tuple[str, str, str]
 _OTHERS: list[Line] = [
     ("FUNKER_BACKUP_LOGIN", "For `funker up`, `restore` and `backup`: a bucket's `ID:SECRET`.", ""),
     ("FUNKER_BACKUP_PLACEMENT", "For `funker up`: a constraint for the node of backups.", ""),
-    ("FUNKER_BUILDER", "For a Dockerfile: `buildkit` or `classic`.", "`buildkit` with buildx"),
+    ("FUNKER_BUILDER", "What builds images: `buildkit` or `classic`.", "`buildkit` with buildx"),
     ("FUNKER_IMAGES_KEEP", "For `funker up`: how long nodes keep an unused image.", "`7d`"),
     ("FUNKER_MCP_URL", "For `funker mcp --stdio`: the URL of the gateway's `/mcp`.", ""),
     ("FUNKER_PREVIEW", "In `funker.yaml`: the preview's name, such as `42`.", ""),

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import time
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from docker import DockerClient
 
 import funker
+from funker.backends.swarm.engine.client import connect
+from funker.images import web_image
 from funker.images.builder import Image, build
+from funker.images.builder import run as build_classic
+from funker.images.buildx import Buildx, find_buildx
 from funker.images.errors import BaseImageError, BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import progress_handler
@@ -65,10 +72,28 @@ def lines() -> list[str]:
 
 
 @pytest.fixture
-def build_here(engine: DockerClient, lines: list[str]) -> Build:
+def buildx() -> Buildx | None:
+    """This machine's builder, with variables that must have no effect on it."""
+    ignored = {
+        "BUILDX_BUILDER": "another",
+        "DOCKER_DEFAULT_PLATFORM": "linux/s390x",
+        "SOURCE_DATE_EPOCH": "1",
+    }
+    with closing(connect()) as engine:
+        return find_buildx(engine.cli_environment({**os.environ, **ignored}))
+
+
+#: Runs a test with this machine's builder, and with the classic one.
+on_both_builders = pytest.mark.parametrize(
+    "builder", [{}, {"buildx": None}], ids=["own", "classic"]
+)
+
+
+@pytest.fixture
+def build_here(engine: DockerClient, lines: list[str], buildx: Buildx | None) -> Build:
     def run(source: Path, **options) -> Image:
         with progress_handler(lines.append):
-            return build(source, docker=engine, **{"base": BASE, **options})
+            return build(source, docker=engine, **{"base": BASE, "buildx": buildx, **options})
 
     return run
 
@@ -201,17 +226,19 @@ def test_apt_packages_and_requirements_are_installed_in_the_image(
     assert run(engine, image, "hello") == "Hello, world!\n"
 
 
+@on_both_builders
 def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
-    engine: DockerClient, function, build_here: Build, name: str
+    engine: DockerClient, function, build_here: Build, name: str, builder
 ) -> None:
     directory = function({"handler.py": HANDLER, "packages.txt": "nosuch-package\n"})
     containers = {container.id for container in engine.containers.list(all=True)}
 
     with pytest.raises(BuildError) as caught:
-        build_here(directory)
+        build_here(directory, **builder)
 
     failure, command, *output = caught.value.message.splitlines()
-    assert failure == "step 2/6 of the build failed: exit code 100"
+    # BuildKit doesn't count the steps that change no file.
+    assert re.fullmatch("step 2/[46] of the build failed: exit code 100", failure)
     assert "apt-get install" in command
     assert output[-1] == "  | E: Unable to locate package nosuch-package"
     assert engine.images.list(name=f"funker/{name}") == []
@@ -220,6 +247,62 @@ def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
         if container.id not in containers and command[6:32] in str(container.attrs["Config"])
     ]  # fmt: skip
     assert leftovers == []
+
+
+def test_buildkit_builds_on_the_engine_with_today_s_date(
+    engine, function, build_here, lines, buildx, name
+):
+    if buildx is None:
+        pytest.skip("needs buildx")
+    image = build_here(function({"handler.py": f"{HANDLER}# {name}"}))
+    assert [line for line in lines if "LABEL" in line or "warning" in line] == []
+    (listed,) = engine.api.images(image.tag)
+    assert listed["Created"] > time.time() - 3600
+
+
+def test_the_classic_builder_takes_over_from_a_failing_buildx_unless_buildkit_is_forced(
+    engine, function, build_here, lines
+):
+    directory = function({"handler.py": HANDLER})
+    failing = ("/bin/sh", "-c", "echo 'ERROR: 403 Forbidden'; exit 1")
+    environ = {"DOCKER_CONTEXT": "default"}
+    with pytest.raises(BuildError, match="403 Forbidden") as caught:
+        build_here(directory, buildx=Buildx(failing, environ | {"FUNKER_BUILDER": "buildkit"}))
+    assert "FUNKER_BUILDER=classic" in caught.value.hint
+
+    image = build_here(directory, buildx=Buildx(failing, environ))
+    assert "warning: using the classic builder, because buildx fails: 403 Forbidden" in lines
+    assert run(engine, image, "cat", "handler.py") == HANDLER
+
+
+@pytest.mark.parametrize(
+    ("change", "expected", "is_tagged"),
+    [
+        ("head -c 50000000 /dev/zero > /opt/large", "0 755 directory", True),
+        ("rmdir /opt", "0 755 directory", False),
+        ("chown 7 /opt", "7 755 directory", True),
+        ("rmdir /opt && ln -s srv /opt", "0 777 symbolic link", True),
+    ],
+)
+def test_adding_the_runtime_keeps_a_web_server_s_opt_and_its_image(
+    engine, buildx, lines, name, change, expected, is_tagged
+):
+    tag = local_image(name) if is_tagged else None
+    dockerfile = f'FROM {BASE}\nRUN {change} # {name}\nCMD ["serve"]\n'
+    original = engine.images.get(build_classic(engine, dockerfile=dockerfile, tag=tag))
+
+    with progress_handler(lines.append):
+        image = web_image.build(original.attrs, name, 80, docker=engine, base=BASE, buildx=buildx)
+
+    script = "stat -c '%u %a %F' /opt; id -un; ls /opt/funker/ld.so"
+    found = run(engine, image, "sh", "-c", script).splitlines()
+    assert found == [expected, "funker", "/opt/funker/ld.so"]
+    can_link = (
+        buildx is not None and "Descriptor" in original.attrs and expected.startswith("0 755")
+    )
+    assert any("COPY --link" in line for line in lines) is can_link
+    tags = engine.images.get(original.id).tags
+    assert tags == original.tags or not is_tagged
 
 
 def test_a_syntax_error_in_a_file_other_than_the_handler_does_not_fail_the_build(
@@ -242,7 +325,7 @@ def test_a_custom_dockerfile_builds_a_function_image(
         {"Dockerfile": dockerfile, ".dockerignore": "*.md\n", "code/handler.py": HANDLER}
     )
 
-    image = build_here(directory)
+    image = build_here(directory, buildx=None)
 
     inspection = json.loads(run(engine, image, "python3", "-c", INSPECTION))
     assert (inspection["uid"], inspection["home"], inspection["flags"]) == (10001, "/tmp", [1] * 5)
@@ -272,7 +355,8 @@ def test_an_unusable_dockerfile_fails_with_the_cause_and_a_hint(
 ) -> None:
     with pytest.raises(BuildError) as caught:
         build_here(
-            function({"Dockerfile": dockerfile.replace("\n", f"\nLABEL {LABEL}={name}\n", 1)})
+            function({"Dockerfile": dockerfile.replace("\n", f"\nLABEL {LABEL}={name}\n", 1)}),
+            buildx=None,
         )
 
     assert problem in caught.value.message

@@ -321,3 +321,4 @@ def test_the_build_runs_on_the_selected_engine(engine, funker, name, tmp_path, k
     env |= {"REQUESTS_CA_BUNDLE": "", "CURL_CA_BUNDLE": ""}
     built = funker.ok(*selection, "build", tmp_path / "app", "--name", name, env=env)
     assert engine.images.get(built.stdout.strip())
+    assert "classic builder" not in built.stderr

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from typing import Any
 
 import pytest
 from docker import DockerClient
 
+from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.images import buildx_for
 from funker.images import builder, runtime_upgrade
 from funker.images.builder import build
 from funker.images.languages.language_versions import DEFAULT_BASE
@@ -62,7 +65,9 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
     # The next rebuild replaces the same layers as this rebuild.
     first = service["TaskTemplate"]["ContainerSpec"]["Image"]
     monkeypatch.setattr(runtime_upgrade, "runtime_files", lambda: _other_version("Of later."))
-    second = runtime_upgrade.renew(first, name=name, docker=engine)
+    with closing(connect()) as selected:  # the same builder: only BuildKit keeps empty layers
+        buildx = buildx_for(selected)
+        second = runtime_upgrade.renew(first, name=name, docker=engine, buildx=buildx)
     assert second is not None
     layers = [len(engine.images.get(id).attrs["RootFS"]["Layers"]) for id in (first, second.id)]
     assert layers[0] == layers[1]

@@ -21,7 +21,7 @@ from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.service_reader import container_of
 from funker.images import base_images, builder, custom_image, web_image
 from funker.images.builder import Image
-from funker.images.buildx import find_buildx
+from funker.images.buildx import Buildx, find_buildx
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.images.dockerfiles.stages import BaseImage
 from funker.images.languages.language_versions import DEFAULT_BASE
@@ -48,6 +48,11 @@ def runtime_versions(engine: Engine, services: Iterable[Service]) -> dict[str, s
     return {name: versions[image] for name, image in references.items() if image in versions}
 
 
+def buildx_for(engine: Engine) -> Buildx | None:
+    """Return this machine's buildx, directed at the engine. None for the classic builder."""
+    return find_buildx(engine.cli_environment(os.environ))
+
+
 def prepare(
     engine: Engine,
     source: Source,
@@ -63,7 +68,7 @@ def prepare(
             base_images.pull_newer([BaseImage(base or DEFAULT_BASE)], docker=docker)
     if source.has_custom_dockerfile:
         return _prepare_custom(engine, source, base=base, registry=registry, tag=tag)
-    planned = builder.plan_build(source, base=base, docker=docker)
+    planned = builder.plan_build(source, base=base, docker=docker, buildx=buildx_for(engine))
     version = _version(planned.plan.tag)
     if registry and not tag:
         pushed_image = find_pushed(source.name, registry, version, docker=docker)
@@ -81,8 +86,7 @@ def _prepare_custom(
     engine: Engine, source: Source, *, base: str | None, registry: str | None, tag: str | None
 ) -> PreparedImage:
     docker = engine.client
-    buildx = find_buildx(engine.cli_environment(os.environ))
-    planned = custom_image.plan(source, docker=docker, base=base, buildx=buildx)
+    planned = custom_image.plan(source, docker=docker, base=base, buildx=buildx_for(engine))
     image = custom_image.build(planned, docker=docker, registry=registry)
     version = _version(image.tag) if planned.is_hashed else ""
     if tag is not None:
@@ -132,7 +136,9 @@ def adopt(
     implied_port = None if port else web_image.implied_port(details["Config"])
     if implied_port and not _runs_without_port(engine, function, local.tag):
         port = implied_port
-    server = web_image.build(details, function, port, docker=engine.client, base=base)
+    server = web_image.build(
+        details, function, port, docker=engine.client, base=base, buildx=buildx_for(engine)
+    )
     if server is not None:
         return replace(_push_if_needed(engine, server, registry), user=_own_user(details))
     options = web_image.startup_options(details["Config"], port)

@@ -78,6 +78,9 @@ INSTALL_PACKAGES = (
     "rm /tmp/before"
 )
 
+_VARIABLES = "PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore"
+_INSTALL_PYZMQ = INSTALL_PACKAGES.format(f"python3 -m pip install pyzmq=={PYZMQ}")
+
 #: Moves Funker's packages into site-packages, compiles them, and checks that they import.
 _INSTALL_RUNTIME = (
     """site="$(python3 -c 'import sysconfig; print(sysconfig.get_path("purelib"))')" && """
@@ -130,20 +133,18 @@ def plan_runtime(
 ) -> Plan:
     """Plan a language's runtime image on a base image. `runtime` maps paths to file contents."""
     current = runtime_version(runtime)
+    is_node = language == "node"
     dockerfile = join_lines(
         f"FROM {base_id}",
         "USER root",
-        f"RUN {_ADD_USER}",
-        f"RUN {_INSTALL_TINI}",
-        "ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore",
-        f"RUN {_INSTALL_PYTHON}",
-        f"RUN {_CHECK_PYTHON} && {_INSTALL_REPLICA}",
-        f"RUN {INSTALL_PACKAGES.format(f'python3 -m pip install pyzmq=={PYZMQ}')} "
-        f"&& {_COMPILE_STDLIB}",
-        *(_node_lines() if language == "node" else []),
+        _run(_ADD_USER, _INSTALL_TINI, _INSTALL_PYTHON, _CHECK_PYTHON, _INSTALL_REPLICA),
+        _run(f"export {_VARIABLES}", _INSTALL_PYZMQ, _COMPILE_STDLIB),
+        *([_run(_INSTALL_NODE, _CHECK_NODE)] if is_node else []),
         # Last, because the runtime changes most often.
         "COPY runtime/ /opt/funker/",
         f"RUN {_INSTALL_RUNTIME}",
+        f"ENV {_VARIABLES}",
+        *(["ENV FUNKER_JAVASCRIPT=node"] if is_node else []),
         f"ENV {VERSION_VARIABLE}={current}",
         "WORKDIR /app",
         "STOPSIGNAL SIGTERM",
@@ -163,8 +164,9 @@ def plan_runtime(
     )
 
 
-def _node_lines() -> list[str]:
-    return [f"RUN {_INSTALL_NODE}", f"RUN {_CHECK_NODE}", "ENV FUNKER_JAVASCRIPT=node"]
+def _run(*commands: str) -> str:
+    """Return one step for the commands, because each step costs time. It ends at a failure."""
+    return "RUN " + " && ".join(f"{{ {command}; }}" for command in commands)
 
 
 def unprivileged_user(user: str) -> str:

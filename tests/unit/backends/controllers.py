@@ -193,6 +193,7 @@ class SwarmController(Controller):
         yield registry, "push", lambda image, target, **_: _pushed(target, image.id)
         yield registry, "find_pushed", lambda _name, target, version, **_: _pushed(target, version)
         yield stack_images, "reference_for_nodes", lambda _engine, image, *_, **__: image
+        yield stack_images, "buildx_for", _noop
         yield stack_images, "inspect_image", lambda *_: True
         yield log_rotation, "is_needed", lambda *_: True
         yield plan, "_pinning", lambda *_: placement.Placement()
@@ -365,7 +366,7 @@ def _load(_: YAML, text: str):
     return _parse_cached(text)
 
 
-def _built_image(*, docker: object, base: str | None) -> Image:
+def _built_image(*, base: str | None, **_: object) -> Image:
     """Name the base image in place of building."""
     return Image(base or "python", _pushed("nowhere", base or "python"), "", "linux/amd64")
 

@@ -1,8 +1,10 @@
 """The choice of a builder, and the output of buildx."""
 
+import tempfile
+
 import pytest
 
-from funker.images.buildx import find_buildx
+from funker.images.buildx import Buildx, BuildxUnusable, find_buildx
 from funker.images.buildx_log import BuildxLog
 from funker.images.errors import BuildError
 
@@ -98,3 +100,25 @@ def test_buildx_is_used_where_it_is_installed(tmp_path, programs, choice, expect
 def test_a_builder_that_is_not_there_is_an_error(tmp_path, choice, message):
     with pytest.raises(BuildError, match=message):
         find_buildx({"PATH": str(tmp_path), "FUNKER_BUILDER": choice})
+
+
+@pytest.mark.parametrize(
+    ("script", "error", "message"),
+    [
+        ("echo 'ERROR: 403 Forbidden'", BuildxUnusable, "403 Forbidden"),
+        ("echo '#1 [internal] load metadata'; echo 'ERROR: no'", BuildxUnusable, "no"),
+        ("echo '#1 [1/2] RUN a'; echo '#1 ERROR: no'; echo 'ERROR: no'", BuildError, "step 1/2"),
+    ],
+)
+def test_only_a_failure_before_the_first_step_is_one_of_buildx(script, error, message):
+    buildx = Buildx(("/bin/sh", "-c", f"{script}; exit 1"), {"DOCKER_CONTEXT": "default"})
+    with pytest.raises(BuildError, match=message) as caught:
+        buildx.build_generated("FROM a", [], args={}, tag="b", platform="linux/amd64")
+    assert caught.type is error
+
+
+def test_buildx_is_unusable_without_a_writable_disk(monkeypatch, tmp_path):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    buildx = Buildx(("true",), {"DOCKER_CONTEXT": "default"})
+    with pytest.raises(BuildxUnusable, match="No such file"):
+        buildx.build_generated("FROM a", [], args={}, tag="b", platform="linux/amd64")

@@ -10,7 +10,7 @@ from funker.backends.controller_config import ControllerConfig
 from funker.backends.swarm.control_plane import compose
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.images import reference_for_nodes
+from funker.backends.swarm.images import buildx_for, reference_for_nodes
 from funker.backends.swarm.services import components, log_rotation
 from funker.images import controller_image, registry
 from funker.images.builder import Image, inspect_image
@@ -74,7 +74,8 @@ class ImageProvider:
         return image.tag if "@" in image.tag else image.id, ""
 
     def _pull_or_build(self, base: str | None) -> Image:
-        return controller_image.pull_or_build(docker=self._engine.client, base=base)
+        buildx = buildx_for(self._engine)
+        return controller_image.pull_or_build(docker=self._engine.client, base=base, buildx=buildx)
 
     def _push(self, image: Image, target: str) -> str:
         return registry.push(image, target, docker=self._engine.client)

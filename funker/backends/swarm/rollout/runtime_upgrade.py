@@ -10,6 +10,7 @@ from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.images import buildx_for
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services import log_rotation
@@ -46,7 +47,7 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
     service = Services(engine).function(name)
     name = service["Spec"]["Name"]
     old_image = str(container_of(service)["Image"])
-    image = renew(old_image, name=name, docker=engine.client)
+    image = renew(old_image, name=name, docker=engine.client, buildx=buildx_for(engine))
     if image is None:
         return None
     reference = image.id
