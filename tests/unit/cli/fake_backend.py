@@ -39,7 +39,13 @@ from funker.spec.access import AccessState
 from funker.spec.adoption.inventory import Inventory
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
-from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
+from funker.spec.versions import (
+    NO_DEPLOY_INFO,
+    DeployInfo,
+    Version,
+    version_number_of,
+    without_version_labels,
+)
 from funker.telemetry.function_conditions import diagnose_functions
 from funker.testing import Functions
 
@@ -453,6 +459,7 @@ class FakeRouter(EmptyJobService):
             "wanted": function.wanted,
             "running": function.running,
             "image": function.image,
+            "version": version_number_of(function.labels),
             "routed": True,
             "problem": "",
             "failing": None,
