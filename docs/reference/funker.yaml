@@ -31,7 +31,7 @@ functions:
 
     checks:                       # smoke tests that a new version must pass before it gets traffic
       - size=200 => "200x150"     # arguments as `funker call` takes them, and the expected result
-      - size=10                   # any result passes
+      - size=10                   # any result but a 5xx response passes
 
     # Scaling.
     scale:                        # autoscaling

@@ -1,8 +1,8 @@
 """Remembers which settings of a deployed function may be shown, in a label. Pure.
 
 A setting is hidden if its value came from a variable. Settings that take any text are hidden unless
-the label vouches for their current value. So they are hidden in versions of earlier releases, and
-after `docker service update`.
+the label vouches for their current value. So they are hidden after `docker service update`, and in
+versions from up to release 0.2.0-5.
 
 The label is JSON: its `format`, the paths of the settings from `variables`, and a digest of each of
 the `literals`. It has no digest of a hidden value, which could be guessed from it.
@@ -21,7 +21,6 @@ from funker.project import last_applied
 from funker.project.merge import Fields
 from funker.spec.export import export_settings, leaves
 from funker.spec.function import FunctionSettings, FunctionSpec
-from funker.spec.labels import is_internal_label
 from funker.spec.parse.build_options import ARGS_FIELD, parse_build_arg
 from funker.spec.parse.masking import (
     MIN_DISTINCT_CHARS,
@@ -31,15 +30,14 @@ from funker.spec.parse.masking import (
     hidden,
     hidden_values,
     map_texts,
-    masked,
 )
 
 LABEL = "io.funker.origins"
 _FORMAT = 1
 #: The settings that take any text, and may therefore hold a password.
 _FREE_TEXT_FIELDS = ("env", "labels", "mounts", "command", "release_command", "checks", ARGS_FIELD)
-#: The entry with the hidden paths, among the settings of a deploy with a key. Controllers up to
-#: release 0.2.0-5 ignore an unknown setting there, but would refuse a new field of the request.
+#: The entry with the hidden paths, among the settings of a deploy with a key. Controllers
+#: up to release 0.2.0-5 ignore an unknown setting there, but refuse a new field of the request.
 _HIDDEN_PATHS = "hidden_paths"
 _DIGEST_CHARS = 12
 _is_credential = re.compile(r"(KEY|TOKEN|SECRET|PASS|PASSWORD)(=|$)|://[^/]*@", re.I).search
@@ -85,23 +83,6 @@ def marked(settings: Fields, spec: FunctionSpec) -> dict[str, Any]:
 def last_settings(spec: FunctionSpec) -> dict[str, Any]:
     """Return the marked settings of the function's last deploy, as far as they are known."""
     return marked(last_applied.read(spec.labels, spec.env), spec)
-
-
-def masked_spec(spec: FunctionSpec) -> dict[str, Any]:
-    """Return the spec as JSON with the same fields and types, but with masks for hidden texts."""
-    fields: dict[str, Any] = masked(marked(spec.model_dump(mode="json"), spec))
-    fields["labels"] |= {
-        name: text for name, text in spec.labels.items() if is_internal_label(name)
-    }
-    # The label of the last deploy repeats all values, except those of variables and labels.
-    repeated = {
-        name: value
-        for name, value in last_settings(spec).items()
-        if name not in ("env", "labels") and [*hidden_values(value)]
-    }
-    if repeated:
-        fields["labels"] = last_applied.updated(fields["labels"], masked(repeated))
-    return fields
 
 
 def values_to_hide(settings: Fields, name: str, environ: Mapping[str, str]) -> list[str]:

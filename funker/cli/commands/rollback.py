@@ -26,7 +26,6 @@ _MAX_TABLE_WIDTH = 120
 def versions(
     ctx: typer.Context,
     name: options.Function,
-    show_secrets: options.ShowSecrets = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -37,7 +36,6 @@ def versions(
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)
-    from funker.project import origins
     from funker.spec.versions import rolled_back_numbers
 
     rolled_back = rolled_back_numbers(history)
@@ -52,9 +50,6 @@ def versions(
     items = [
         {**version.to_json(), "given_up": version.number in rolled_back} for version in history
     ]
-    for item, version in zip(items, history, strict=True):
-        if version.spec and not show_secrets:
-            item["spec"] = origins.masked_spec(version.spec)
     output.data(render(items, output_format, columns={}, key="number"))
 
 

@@ -232,6 +232,9 @@ def test_a_smoke_test_fails_for_an_error_status(machine, funker):
     assert deployed.code == 1
     assert "the check `status=500` got status 500" in deployed.stderr
     assert not machine.backend.functions()
+    refused = funker("deploy", machine.write(RESPONDS), "--check", "status=404")
+    assert refused.code == 0
+    assert "warning: add: the check `status=404` got status 404" in refused.stderr
 
 
 def test_the_commands_for_jobs_say_that_they_have_done_nothing(machine, funker):

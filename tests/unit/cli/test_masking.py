@@ -43,10 +43,7 @@ ROUTES = {
     "--env with a token": ("", ["--env", "API_TOKEN={unexported}"]),
     "--env with a login": ("", ["--env", "DB=postgres://me:{unexported}@db"]),
 }
-REPORTS = [
-    ["diff", "app"],
-    ["versions", "app", "--json"],
-]
+DIFF = ["diff", "app"]
 
 
 @pytest.fixture
@@ -79,11 +76,11 @@ def test_no_command_prints_a_value_from_a_variable(run_cli, app, route):
         deploy = app(*ROUTES[route], value=MARKER + number)
         run_all([*deploy, "--dry-run"], [*deploy, "--dry-run", "--json"], [*deploy, "--json"])
     if route != "command":  # it is part of the image, which is always the same here
-        run_all(*REPORTS)
-        for command in [*REPORTS, [*app(*ROUTES[route]), "--dry-run"]]:
+        run_all(DIFF)
+        for command in [DIFF, [*app(*ROUTES[route]), "--dry-run"]]:
             assert MARKER in run_cli(*command, "--show-secrets")[1], command
-    run_all([*app(), "--keep", "--timeout", "6s"], *REPORTS)
-    run_all([*app(), "--dry-run"], app(), *REPORTS, ["rollback", "app"], *REPORTS)
+    run_all([*app(), "--keep", "--timeout", "6s"], DIFF)
+    run_all([*app(), "--dry-run"], app(), DIFF, ["rollback", "app"], DIFF)
 
 
 def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
@@ -106,7 +103,6 @@ def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
     assert run_cli("diff", "app")[1].splitlines() == expected
     run_cli(*app(), "--keep", "--env", "A=newer")
     assert run_cli("diff", "app")[1] == "env.A: new → newer\n"
-    assert "DOTENV" not in run_cli("versions", "app", "--json")[1]
 
 
 def test_a_rollback_that_reopens_a_path_from_a_variable_masks_it(run_cli, app):
@@ -133,10 +129,10 @@ def test_masked_json_has_the_same_fields_and_types(run_cli, app):
 
     settings = f'replicas: "${{DOTENV}}"\nenv: [DOTENV]\n{ROUTES["mount"][0]}'
     run_cli(*app(settings, value="2"))
-    for command in (["versions", "app"], [*app(settings, value="3"), "--dry-run"]):
-        masked, whole = (run_cli(*command, "--json", *more)[1] for more in ([], ["--show-secrets"]))
-        assert masked != whole
-        assert types(json.loads(masked)) == types(json.loads(whole))
+    command = [*app(settings, value="3"), "--dry-run", "--json"]
+    masked, whole = (run_cli(*command, *more)[1] for more in ([], ["--show-secrets"]))
+    assert masked != whole
+    assert types(json.loads(masked)) == types(json.loads(whole))
 
 
 @pytest.mark.parametrize(
@@ -153,7 +149,7 @@ def test_values_of_unknown_origin_are_masked(run_cli, fake_backend, app, label):
     elif label != "unchanged":
         labels[origins.LABEL] = label
     fake_backend.deploy(spec.changed(labels=labels, env={"A": MARKER}, release_command=MARKER))
-    for command in (*REPORTS, [*app(), "--dry-run"], [*app(), "--keep", "--timeout", "6s"], app()):
+    for command in (DIFF, [*app(), "--dry-run"], [*app(), "--keep", "--timeout", "6s"], app()):
         assert MARKER not in "".join(run_cli(*command)[1:]), command
     assert "timeout: 5s → 6s\n" in run_cli("diff", "app", "2", "3")[1]
 
@@ -235,7 +231,6 @@ def test_what_a_build_or_a_backend_reports_is_masked(
         printed = "".join(run_cli(*command, "--json")[1:])
         assert "RUN login (hidden)" in printed
         assert MARKER not in printed
-    assert MARKER not in run_cli("versions", "app", "--json")[1]
     assert value in run_cli(*words, "--show-secrets")[2]
 
 
@@ -275,6 +270,7 @@ def test_a_deploy_with_a_key_passes_the_origins_on(
     deploy = app('env: {A: written, B: "${DOTENV}"}')
     code, _, err = run_cli(*deploy, "--key", "ci.key", "--registry", "registry.example")
     assert code == 0, err
-    (version,) = json.loads(run_cli("versions", "app", "--json")[1])
-    assert version["spec"]["env"] == {"A": literal, "B": "(hidden)"}
+    removed = run_cli(*app(), "--dry-run")[1]
+    assert f"env.A: {literal} →" in removed
+    assert "env.B: (hidden) →" in removed
     assert fake_backend.specs["app"].env["B"] == f"{MARKER}1"

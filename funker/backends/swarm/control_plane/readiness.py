@@ -24,7 +24,7 @@ from funker.backends.swarm.services.service_reader import desired_replicas, vari
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     TaskWatch,
-    addresses_on,
+    addresses_of,
     error_of,
     is_wanted,
     state_of,
@@ -108,7 +108,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     }.get(component)
     if not port:
         return True
-    addresses = addresses_on(task, NETWORK)
+    addresses = addresses_of(task, [NETWORK])
     try:
         components.run_in_anchor(engine, "python3", "-c", _PROBE, *addresses[:1], port, component)
     except BackendError:

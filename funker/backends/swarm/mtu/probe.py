@@ -19,7 +19,7 @@ from funker.backends.swarm.mtu.findings import Result
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import NETWORK, REGISTRY_NETWORK, find_network
 from funker.backends.swarm.services.placement import hostname, is_down
-from funker.backends.swarm.services.tasks import addresses_on, is_wanted, state_of
+from funker.backends.swarm.services.tasks import addresses_of, is_wanted, state_of
 
 #: The component that sends the packets on each network.
 _SENDERS = {NETWORK: "anchor", REGISTRY_NETWORK: "registry-door"}
@@ -76,7 +76,7 @@ def _address(node: Node, network: str, tasks: Sequence[Task]) -> str:
         if task.get("NodeID") == node["ID"] and is_wanted(task) and state_of(task) == "running"
     ]
     running.sort(key=lambda task: task["CreatedAt"])
-    addresses = (address for task in running for address in addresses_on(task, network))
+    addresses = (address for task in running for address in addresses_of(task, [network]))
     return "" if is_down(node) else next(addresses, "")
 
 

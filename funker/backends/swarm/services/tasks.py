@@ -210,16 +210,6 @@ def addresses_of(task: Task, networks: Container[str]) -> list[str]:
     ]
 
 
-def addresses_on(task: Task, network: str) -> list[str]:
-    """Return the task's IP addresses on the network with this name."""
-    return [
-        address.partition("/")[0]
-        for attachment in task.get("NetworksAttachments") or ()
-        if attachment["Network"]["Spec"]["Name"] == network
-        for address in attachment.get("Addresses") or ()
-    ]
-
-
 def is_port_in_use(task: Task) -> bool:
     """Whether the task's error is the engine's or the swarm's for a port that is in use."""
     return any(fragment in error_of(task) for fragment in ("already in use", "already allocated"))
