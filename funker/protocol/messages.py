@@ -401,7 +401,7 @@ class Cancel(Message, kind="CANCEL"):
 
 
 class Withdraw(Message, kind="WITHDRAW"):
-    """Cancel a call that waits at the router. One that a replica has may end, but isn't retried.
+    """Cancel a call only if it is queued at the router and has never started.
 
     This isn't a field of CANCEL, because a router up to release 0.2.0-3 would ignore it and stop a
     running call.

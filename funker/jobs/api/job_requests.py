@@ -89,8 +89,8 @@ class Submit(JobsRequest):
     #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = Field(default="", max_length=255)
     at_once: int | None = Field(default=None, ge=1, le=MAX_CONCURRENCY_LIMIT)
-    #: The debounce key. Cancels the caller's jobs with the same key, unless they are running
-    #: or suspended, and prevents their retries.
+    #: The debounce key. Cancels the caller's jobs with the same key that wait for their start or
+    #: a retry, and waits for those in progress.
     debounce: str = Field(default="", max_length=255)
 
     @model_validator(mode="wrap")

@@ -69,8 +69,10 @@ jobs = sa.Table(
     sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
     sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("debounce", sa.Text, nullable=False, server_default=""),
-    # Whether a later job with the same debounce key was submitted. This one is then not retried.
+    # Whether a later job with the same debounce key was submitted.
     sa.Column("is_superseded", sa.Boolean, nullable=False, server_default=sa.false()),
+    # Whether `due_at` was postponed for an earlier job with the same debounce key.
+    sa.Column("awaits_predecessor", sa.Boolean, nullable=False, server_default=sa.false()),
     # The answers of `funker.patched`, and the images that got the true ones, both as JSON. See
     # `funker.jobs.queue.patches`.
     sa.Column("patches", sa.Text, nullable=False, server_default=""),

@@ -29,7 +29,7 @@ from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, patches, retries, steps
 from funker.jobs.queue.hidden_errors import hide_in_transition, must_hide
 from funker.jobs.queue.lease import Lease
-from funker.jobs.queue.scheduling import expiry, rounds
+from funker.jobs.queue.scheduling import expiry, predecessors, rounds
 from funker.jobs.queue.scheduling.capacities import Capacities
 from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import FINAL, Job, State, Store
@@ -212,7 +212,7 @@ class Runner:
             self._router.cancel(retries.call_id(job))
 
     def withdraw(self, job: Job) -> None:
-        """Cancel a running job of any process once its call waits at the router for an attempt."""
+        """Cancel a running job of any process if its call is still queued at the router."""
         self._router.report(Withdraw(id=retries.call_id(job)))
 
     async def _reconcile(self) -> None:
@@ -304,7 +304,9 @@ class Runner:
             owned = job._replace(caller=stored.caller) if stored else job
             visible = hide_in_transition(ended, job) if is_hidden else ended
             callback = callbacks.create(owned, visible, now, max_body=max_body())
-            return ended.state, store.end(job, ended, now, callback)
+            is_stored = store.end(job, ended, now, callback)
+            predecessors.wake_successor(store, job, now)
+            return ended.state, is_stored
 
         state, is_stored = await self._store_outcome(job, end)
         if is_stored:

@@ -62,6 +62,8 @@ def _activity(job: Job) -> str:
     if job.state == State.WAITING:
         if job.is_held:
             return f"waits for its turn in {job.share}"
+        if job.awaits_predecessor:
+            return "waits for an earlier debounced job"
         if job.awaits:
             return f"waits for {job.awaits}"
         if job.is_paused and (count := job.open_children):

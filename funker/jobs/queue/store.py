@@ -112,8 +112,8 @@ class NewJob(NamedTuple):
     #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = ""
     at_once: int = 0
-    #: The debounce key. The job replaces the caller's jobs with the same key that haven't started,
-    #: and the retries of the others.
+    #: The debounce key. The job replaces the caller's jobs with the same key that wait for their
+    #: start or a retry, and waits for those in progress. See `scheduling.predecessors`.
     debounce: str = ""
 
 
@@ -163,6 +163,7 @@ class Job(NamedTuple):
     open_children: int = 0
     debounce: str = ""
     is_in_canary: bool = False
+    awaits_predecessor: bool = False
 
 
 class DueJob(NamedTuple):
@@ -175,6 +176,7 @@ class DueJob(NamedTuple):
     due_at: float = 0.0
     caller: str = ""
     expires_at: float | None = None
+    debounce: str = ""
 
 
 class Transition(NamedTuple):
@@ -200,9 +202,14 @@ IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape
 _has_step_in_backoff = sa.exists().where(
     steps.c.job == _c.id, steps.c.state == State.WAITING, steps.c.failures > 0
 )
-#: Debouncing replaces a job's first call and its retries, but not the rest of a workflow that
-#: sleeps, or waits for a signal or a child.
-_is_replaceable = ~_c.is_paused | _has_step_in_backoff
+#: Matches jobs whose next call is their first or a retry, and not the end of a sleep or a wait.
+WAITS_FOR_ATTEMPT = ~_c.is_paused | _has_step_in_backoff
+_is_finished_step = sa.and_(
+    steps.c.kind.in_(["step", "wait"]), steps.c.state.in_([State.DONE, State.DEAD])
+)
+#: A workflow that has finished a step or started a child must get to its end, or to compensation.
+_is_halfway = sa.exists().where(steps.c.job == _c.id, _is_finished_step | (steps.c.kind == "child"))
+_is_replaceable = WAITS_FOR_ATTEMPT & ~_is_halfway
 _job_columns = [_c[name] for name in Job._fields]
 _without_bodies = [
     sa.null().label(column.name) if column.name in ("body", "answer") else column
@@ -237,7 +244,7 @@ _newly_due = (
 _mark_due = Prepared(
     jobs.update()
     .where(_c.id.in_(_newly_due))
-    .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY)
+    .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY, awaits_predecessor=False)
     .returning(_c.function, _c.share)
 )
 _functions_due = Prepared(distinct_values(_c.function, IS_DUE))
@@ -335,7 +342,8 @@ class Store(Database):
 
         That happens after the clock is set back. Delayed and suspended jobs aren't affected.
         """
-        overlong_backoff = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
+        is_backoff = ((_c.attempt > 1) & ~_c.is_paused) | _c.awaits_predecessor
+        overlong_backoff = (is_backoff, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
             connection.execute(
                 jobs.update().where(IS_SCHEDULED, *overlong_backoff).values(due_at=now)
@@ -464,10 +472,10 @@ class Store(Database):
         return any(row.unwanted for row in self.execute(_select_unwanted, id=id))
 
     def unless_superseded(self, job: Job, ended: Transition) -> Transition:
-        """Return `ended`, or a cancellation if it is a retry of a job that has a successor."""
+        """Return `ended`, or a cancellation if it is a retry that a successor replaces."""
         if not job.debounce or ended.state != State.WAITING:
             return ended
-        query = sa.select(_c.id).where(_c.id == job.id, _c.is_superseded)
+        query = sa.select(_c.id).where(_c.id == job.id, _c.is_superseded, ~_is_halfway)
         with self.transaction() as connection:
             if connection.scalar(query.where(_has_step_in_backoff) if ended.is_paused else query):
                 return Transition(State.CANCELLED, failures=ended.failures)
@@ -498,7 +506,7 @@ class Store(Database):
             "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
             "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
-            "is_paused": False, "awaits": "", "is_superseded": False,
+            "is_paused": False, "awaits": "", "is_superseded": False, "awaits_predecessor": False,
             "patch_images": sa.case((has_unasked_patch, ""), else_=_c.patch_images),
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
@@ -574,12 +582,14 @@ class Store(Database):
         `due_at` is 0 if the job's start time may have been overwritten since.
         """
         names = NewJob._fields[2:]
-        query = sa.select(_c.function, _c.attempt, _c.created_at, *(_c[name] for name in names))
+        is_rescheduled = (_c.attempt > 1) | HAS_CONCURRENCY_KEY | _c.awaits_predecessor
+        columns = (_c.function, _c.created_at, is_rescheduled.label("is_rescheduled"))
+        query = sa.select(*columns, *(_c[name] for name in names))
         with self.transaction() as connection:
             if (row := connection.execute(query.where(_c.id == id)).first()) is None:
                 return None
         job = NewJob(row.function, b"", **{name: getattr(row, name) for name in names})
-        return job._replace(due_at=0.0) if row.attempt > 1 or row.share else job, row.created_at
+        return job._replace(due_at=0.0) if row.is_rescheduled else job, row.created_at
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
@@ -604,7 +614,7 @@ class Store(Database):
             return [*connection.scalars(query.with_for_update())]
 
     def dispatched_before(self, job: NewJob) -> list[Job]:
-        """Return the jobs with this job's debounce key that a router must not start or retry."""
+        """Return the jobs with this job's debounce key whose call a router should not start."""
         if not job.debounce:
             return []
         query = sa.select(*_without_bodies).where(IS_RUNNING, *_same_debounce_key(job))

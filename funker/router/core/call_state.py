@@ -264,14 +264,8 @@ class CallStates:
 
     def on_withdraw(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
-        if call is None:
-            return
-        if not self._access.is_same_owner(peer, call.caller.peer):
-            self._access.refused += 1
-        elif call.phase in (Phase.QUEUED, Phase.RETRYING):
+        if call is not None and call.phase is Phase.QUEUED and not call.may_have_started:
             self.on_cancel(peer, id, now)
-        else:
-            call.withdrawn = True
 
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         """Finish a call whose outcome the caller has received, possibly by another route."""
@@ -490,7 +484,7 @@ class CallStates:
             return
         enter(call, Phase.QUEUED)
         call.replica = None
-        if call.cancelled or call.withdrawn:
+        if call.cancelled:
             self._fail_cancelled(call, now)
         elif now >= call.deadline:
             self._fail(call, self._scheduler.expired_error(call, now), now)
@@ -822,7 +816,7 @@ class CallStates:
         call.failure = error
         call.may_have_started = call.may_have_started or not error.retry_safe
         call.attempt += 1
-        self._deadlines.set(call.id, now if call.withdrawn else retry_at)  # `_requeue` cancels it
+        self._deadlines.set(call.id, retry_at)
         return True
 
     # Recovery of calls from a previous router

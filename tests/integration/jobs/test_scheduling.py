@@ -96,27 +96,70 @@ def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(running_
     assert starts(runs_dir) == ["call", "second"]
 
 
-#: The job "old" fails once its gate exists.
-OLD_FAILS = (
-    GATED
-    + """    if label == "old":
+#: The first write of the job "old" waits for its gate, and fails. Its retry succeeds.
+SAVES = """
+import contextvars, os, threading, time, funker
+
+def record(runs_dir, text):
+    with open(os.path.join(runs_dir, "starts"), "a") as file:
+        print(text, file=file)
+
+def write(runs_dir, label):
+    if label == "old" and not os.path.exists(os.path.join(runs_dir, "open")):
+        record(runs_dir, "failing")
+        while not os.path.exists(os.path.join(runs_dir, "open")):
+            time.sleep(0.05)
         raise ConnectionError("the database is down")
+    record(runs_dir, label)
+
+def handle(runs_dir, label, shape="plain"):
+    step = funker.Step("write", retries=1, backoff=1)
+    if shape == "plain":
+        write(runs_dir, label)
+    elif shape == "resumed":
+        funker.sleep(0.1)
+        write(runs_dir, label)
+    elif shape == "halfway":
+        funker.step("charge", int)
+        funker.step(step, write, runs_dir, label)
+    elif shape == "parallel":
+        has_written = threading.Event()
+        other_step = (funker.step, "other", has_written.wait)
+        branch = threading.Thread(target=contextvars.copy_context().run, args=other_step)
+        branch.start()
+        funker.step(step, write, runs_dir, label)
+        has_written.set()
+        branch.join()
 """
+
+
+@pytest.mark.parametrize(
+    ("shape", "retried_by", "restarts_router"),
+    [
+        pytest.param("plain", "job", False, id="job"),
+        pytest.param("plain", "function", True, id="function after a router restart"),
+        pytest.param("resumed", "function", False, id="function of a resumed workflow"),
+        pytest.param("parallel", "step", False, id="step beside a running branch"),
+        pytest.param("halfway", "step", False, id="step after a completed step"),
+    ],
 )
-
-
-@pytest.mark.parametrize("retried_by", ["job", "function"])
-def test_a_debounced_job_that_fails_is_not_retried_after_its_successor(
-    running_machine, runs_dir, retried_by
+def test_the_retry_of_a_debounced_job_does_not_overwrite_its_successor(
+    running_machine, runs_dir, shape, retried_by, restarts_router
 ):
-    policy = CallPolicy(retries=20, idempotent=True) if retried_by == "function" else CallPolicy()
-    options = {"retries": 20} if retried_by == "job" else {}
-    running_machine.deploy(OLD_FAILS, "save", isolation="none", replicas=1, slots=2, calls=policy)
-    old = submit(runs_dir, "save", "old", gate="open", debounce="customer", **options)
+    policy = CallPolicy(retries=1, idempotent=True) if retried_by == "function" else CallPolicy()
+    running_machine.deploy(SAVES, "save", isolation="none", replicas=1, slots=2, calls=policy)
+    options = {"retries": 1} if retried_by == "job" else {}
+    save = funker.function("save").later(debounce="customer", **options)
+    old = save.submit(runs_dir=str(runs_dir), label="old", shape=shape)
     until(lambda: starts(runs_dir), "the older job")
-    submit(runs_dir, "save", "new", debounce="customer").result(timeout=WAIT_TIMEOUT_S)
-    assert old.status()["state"] == "running"
+    new = save.submit(runs_dir=str(runs_dir), label="new")
+    until(lambda: new.status()["says"] or "new" in starts(runs_dir), "the newer job's turn")
+    if restarts_router:
+        kill(running_machine.status()["children"]["router"])
     (runs_dir / "open").touch()
-    with pytest.raises(funker.Cancelled):
-        old.result(timeout=WAIT_TIMEOUT_S)
-    assert starts(runs_dir) == ["old", "new"]
+    new.result(timeout=WAIT_TIMEOUT_S)
+    until(lambda: old.status()["ended_at"], "the end of the older job")
+    if retried_by == "job":
+        assert (old.status()["state"], starts(runs_dir)) == ("cancelled", ["failing", "new"])
+    else:
+        assert (old.status()["state"], starts(runs_dir)) == ("done", ["failing", "old", "new"])

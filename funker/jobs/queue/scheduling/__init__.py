@@ -1,7 +1,8 @@
 """Decides when waiting jobs start or expire.
 
-selection   which due jobs to start, given each function's capacity
-rounds      one transaction that fails expired jobs, and marks the selected ones as running
-capacities  reports backlogs to the router, and learns how many jobs each function can take
-expiry      fails the waiting jobs whose deadline has passed
+selection     which due jobs to start, given each function's capacity
+rounds        one transaction that fails expired jobs, and marks the selected ones as running
+capacities    reports backlogs to the router, and learns how many jobs each function can take
+expiry        fails the waiting jobs whose deadline has passed
+predecessors  postpones a debounced job while an earlier one is in progress
 """

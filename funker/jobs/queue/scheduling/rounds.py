@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from funker.jobs.queue.scheduling import expiry
+from funker.jobs.queue.scheduling import expiry, predecessors
 from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import DueJob, Job, Store
 
@@ -47,11 +47,14 @@ def begin(
             for function, head in heads.items()
         }
     ids = selection.choose(heads)
+    chosen = {*ids}
+    chosen_jobs = (job for job in due if job.id in chosen)
+    postponed = predecessors.postpone_successors(store, chosen_jobs, now)
+    ids = [id for id in ids if id not in postponed]
     started = store.begin(ids, now, routers) if ids else []
     if len(started) < len(ids) or (has_expired_head and not expired):
         return Round(started, due, expired, now + CONTENTION_DELAY_S)
-    chosen = {*ids}
-    may_have_more = has_expired_head or any(
+    may_have_more = bool(has_expired_head or postponed) or any(
         len(head) == selection.candidates(function) and head[-1].id in chosen
         for function, head in heads.items()
     )

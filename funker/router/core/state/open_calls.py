@@ -85,7 +85,6 @@ class OpenCall:
         "size",
         "started_at",
         "streaming_since",
-        "withdrawn",
     )  # fmt: skip
 
     def __init__(self, message: Call, caller: Caller, size: int, now: float) -> None:
@@ -134,8 +133,6 @@ class OpenCall:
         #: the call. That router may have dispatched the call to a different replica.
         self.deferred_resend: Call | None = None
         self.cancelled = False
-        #: Whether the call is cancelled if it returns to the queue.
-        self.withdrawn = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
         self.hard_deadline = self.deadline + OUTCOME_GRACE_S
         #: During recovery, when the router began waiting for the call's replica.

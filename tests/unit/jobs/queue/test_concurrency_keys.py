@@ -76,6 +76,31 @@ def test_a_debounced_job_is_not_retried_once_it_has_a_successor(store, successor
         assert store.get(job.id).state == (State.CANCELLED if is_cancelled else ended.state), name
 
 
+@pytest.mark.parametrize("successor_arrives", ["during the call", "after the call"])
+def test_debouncing_does_not_abandon_a_workflow_halfway(store, successor_arrives):
+    earlier_steps = {
+        ("step", State.DONE): True,
+        ("step", State.DEAD): True,  # the handler may be compensating
+        ("wait", State.DONE): True,
+        ("child", State.WAITING): True,
+        ("sleep", State.DONE): False,
+        ("", State.DONE): False,  # a signal that the handler hasn't reached
+    }
+    for (kind, state), continues in earlier_steps.items():
+        for retry in ("retry", "retry of a step"):
+            new = DEBOUNCED._replace(debounce=f"{kind} {state} {retry}")
+            (job,) = store.begin(store.add([new], NOW), NOW, {})
+            step_rows.put(store, None, step_rows.Step(job.id, "earlier", kind, state))
+            assert bool(store.dispatched_before(new)) != continues
+            if successor_arrives == "during the call":
+                store.add([new], NOW)
+            end(store, job, *ENDS[retry][:2])
+            if successor_arrives == "after the call":
+                store.add([new], NOW)
+            expected = State.WAITING if continues else State.CANCELLED
+            assert store.get(job.id).state == expected, new.debounce
+
+
 def test_a_workflow_that_slept_through_its_successor_is_retried_only_by_a_person(store):
     ids = store.add([DEBOUNCED], NOW)
     end(store, *store.begin(ids, NOW, {}), ENDS["sleep"][0])

@@ -10,7 +10,8 @@ import pytest
 
 from funker.jobs.queue import waiting_places
 from funker.jobs.queue.scheduling import expiry
-from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
+from funker.jobs.queue.scheduling.predecessors import postpone_successors, wake_successor
+from funker.jobs.queue.store import DueJob, Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
 from tests.due_jobs import due_jobs
 
@@ -187,6 +188,9 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
     assert store.trim("ann", 0) == 2024
 
 
+DEBOUNCED = DueJob("1", "add", 2, debounce="page")
+
+
 @pytest.mark.parametrize(
     ("work", "index"),
     [
@@ -197,6 +201,8 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
         (lambda store: store.count_due("add", 9), "jobs_turn"),
         (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
         (Store.claim_running, "jobs_running"),
+        (lambda store: postpone_successors(store, [DEBOUNCED], NOW), "jobs_debounced"),
+        (lambda store: wake_successor(store, DEBOUNCED, NOW), "jobs_debounced"),
         (lambda store: waiting_places.workflows(store, "add"), "jobs_retrying"),
         (lambda store: waiting_places.count(store, "add"), "jobs_retrying"),
         (lambda store: store.last_ended(1), "jobs_done"),

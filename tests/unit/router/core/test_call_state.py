@@ -219,28 +219,14 @@ def test_a_queued_call_is_withdrawn() -> None:
     assert dispatched(router.join_replica()) == []
 
 
-def test_a_withdrawn_call_that_is_running_may_finish():
-    router = with_sent_call()
+def test_a_call_that_may_have_started_is_not_withdrawn() -> None:
+    router = with_sent_call(retries=1, backoff=0.1, idempotent=True)
     assert router.receive(CALLER, Withdraw(id=ID)) == []
-    assert errors(router.receive(REPLICA_1, CRASHED)) == [(CALLER, "function_crashed", False)]
-
-
-def test_a_withdrawn_call_that_fails_is_cancelled_instead_of_being_retried():
-    router = with_sent_call(retries=1, backoff=30, idempotent=True)
-    assert router.receive(CALLER, Withdraw(id=ID)) == []
-    sent = router.receive(REPLICA_1, CRASHED) + router.advance_with_pings(1, CALLER)
-    assert errors(sent) == [(CALLER, "cancelled", False)]
-    assert dispatched(router.join_replica(REPLICA_2)) == []
-
-
-@pytest.mark.parametrize(("backoff", "phase"), [(30, "retrying"), (0.1, "queued")])
-def test_a_call_that_waits_for_a_retry_is_withdrawn(backoff, phase):
-    router = with_sent_call(retries=1, backoff=backoff, idempotent=True)
     router.receive(REPLICA_1, CRASHED)
     router.advance_with_pings(1, CALLER)
-    assert router.phase() == phase
-    assert errors(router.receive(CALLER, Withdraw(id=ID))) == [(CALLER, "cancelled", False)]
-    assert dispatched(router.join_replica(REPLICA_2)) == []
+    assert router.phase() == "queued"
+    assert router.receive(CALLER, Withdraw(id=ID)) == []
+    assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, ID)]
 
 
 def test_a_call_that_waits_for_its_next_attempt_is_cancelled_at_once() -> None:
