@@ -15,7 +15,7 @@ from funker.backends import traefik_labels
 from funker.backends.access_change import require_enforceable
 from funker.backends.base import Backend, Permit
 from funker.backends.deployment import needs_release
-from funker.backends.errors import NameOfAdoptedService, NameTaken, Unsupported
+from funker.backends.errors import NameOfAdoptedService, NameTaken, Overtaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
@@ -25,6 +25,7 @@ from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
 from funker.deploy.replay_check import check_replays
+from funker.deploy.rollback import withdraw_canary
 from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_warnings import warnings_of
 from funker.images.errors import SourceError
@@ -183,7 +184,7 @@ class Deployer:
         before = self.before.get(spec.name)
         self._require_names(spec, checks)
         if before is not None and _is_up_to_date(before, spec):
-            return False
+            return self._is_canary(canary_of(spec.name))
         try:
             self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack:
@@ -236,12 +237,16 @@ class Deployer:
         warnings = self._require_names(spec, checks)
         self._remove_temporary(spec)
         expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
+        mode = config.replay_check if config else "warn"
+        if canary := self._canary_to_withdraw(spec):
+            warnings += check_replays(self.backend, spec, canary, mode)
+            self._withdraw_canary(spec)
+            warnings += (f"the canary {canary.name} was removed, so its version gets no calls",)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         url_check = self._url_check(spec) if config and config.url_check else None
         if deployment is None:
             self._require_not_rolled_back(spec, expected)
             # Before the release command, so that a refused version has changed nothing.
-            mode = config.replay_check if config else "warn"
             warnings += check_replays(self.backend, spec, expected.spec, mode)
             deployment = self._roll_out(spec, expected, checks, url_check, about or self.about)
         elif url_check:  # the command prints the URL all the same
@@ -249,7 +254,23 @@ class Deployer:
         warnings += tuple(url_check.warnings) if url_check else ()
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
-        return replace(deployment, warnings=(*warnings, *deployment.warnings))
+        outcome = "updated" if canary else deployment.outcome
+        return replace(deployment, outcome=outcome, warnings=(*warnings, *deployment.warnings))
+
+    def _canary_to_withdraw(self, spec: FunctionSpec) -> FunctionSpec | None:
+        """Return the function's canary if `spec` is the current version, which it would replace."""
+        name = canary_of(spec.name)
+        is_current = is_same(self.before.get(spec.name), spec)
+        return self.before[name] if is_current and self._is_canary(name) else None
+
+    def _withdraw_canary(self, spec: FunctionSpec) -> None:
+        """Raises `Overtaken` if the canary's promotion has begun, for example during the build."""
+        withdraw_canary(self.backend, spec.name)
+        if not is_same(self.backend.deployed().get(spec.name), spec):
+            raise Overtaken(
+                f"{spec.name} has got another version since this deploy began, probably its canary",
+                hint="Deploy again.",
+            )
 
     def _url_check(self, spec: FunctionSpec) -> UrlCheck | None:
         if spec.port is None or not spec.public or spec.health_path:
@@ -390,17 +411,21 @@ class Deployer:
         changes = diff_specs(before, after)
         if before.scale and self.backend.find(name).pinned:  # a deploy resumes autoscaling
             changes += (Difference("pinned", before=True, after=False),)
-        if not changes:
+        has_canary = self._is_canary(canary_of(name))
+        if not (changes or has_canary):
             return Change(name, "unchanged", warnings=warnings)
         try:
             self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack as error:
             return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
         warnings += self._canary_warnings(spec)
+        if has_canary:
+            changes += (Difference("canary", before=canary_of(name), after="(removed)"),)
+        replaced = self._canary_to_withdraw(spec) or before
         obstacle = "a dry run doesn't store its new secrets and configs" if new_contents else ""
         with progress_prefix(name):
             warnings += check_replays(
-                self.backend, spec, before, config.replay_check, obstacle=obstacle
+                self.backend, spec, replaced, config.replay_check, obstacle=obstacle
             )
         return Change(name, "update", changes, warnings=warnings)
 

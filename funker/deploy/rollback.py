@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections.abc import Callable
 from dataclasses import replace
 
 from funker.backends import propagation
@@ -54,27 +55,48 @@ def abort_canary(backend: Backend, name: str, about: DeployInfo) -> RolloutRecor
 
     Needs no reconciler. Raises `Overtaken` if the canary is already being promoted.
     """
+
+    def abort(record: RolloutRecord) -> RolloutRecord:
+        record = replace(record, decided_by=about.by)
+        return record.decide("aborting", about.message or "canary aborted", record.started)
+
+    return _end_canary(backend, name, abort, next_step="roll back")
+
+
+def withdraw_canary(backend: Backend, name: str) -> None:
+    """Like `abort_canary`, but the canary's version isn't rejected, so it may be deployed again."""
+
+    def withdraw(record: RolloutRecord) -> RolloutRecord:
+        record = replace(record, outcome="withdrawn")
+        return record.decide("removing", "the current version was deployed again", record.started)
+
+    _end_canary(backend, name, withdraw, next_step="deploy again")
+
+
+def _end_canary(
+    backend: Backend, name: str, decide: Callable[[RolloutRecord], RolloutRecord], *, next_step: str
+) -> RolloutRecord | None:
+    """Store a decision, which keeps the reconciler from promoting the canary, and carry it out."""
     spec = backend.deployed().get(canary_of(name))
     if spec is None or not (id := canary_id(spec.labels)):
         return None
     now = time.time()
     record = next((each for each in backend.rollouts(name) if each.is_canary), None)
     while record is None or record.id != id or not record.has_step:
-        decision = RolloutRecord(
+        undecided = RolloutRecord(
             function=name,
             kind="canary",
             id=id,
             phase="watching",
             started=now,
             access=Access.of(spec),
-            decided_by=about.by,
             revision=record.revision if record else 0,
-        ).decide("aborting", about.message or "canary aborted", now)
-        record = rollout_steps.save(backend, decision)
+        )
+        record = rollout_steps.save(backend, decide(undecided))
     if record.phase == "promoting" or record.outcome == "promoted":
         raise Overtaken(
             f"the canary of {name} is already being promoted",
-            hint=f"Wait until `funker ls` no longer lists {canary_of(name)}, and roll back then.",
+            hint=f"Wait until `funker ls` no longer lists {canary_of(name)}, and {next_step} then.",
         )
     while record.id == id and record.has_step:
         stored = rollout_steps.advance(

@@ -274,6 +274,22 @@ def test_a_canary_is_neither_pruned_nor_replaced_but_goes_with_the_next_version(
     assert "thumb--next" not in shop.deployed()
 
 
+@pytest.mark.parametrize("words", [(), ("thumb",), ("--prune",), ("--image", "other:1", "single")])
+def test_deploying_the_current_version_withdraws_its_canary(run_cli, shop, words):
+    name = "single" if "single" in words else "thumb"
+    run_cli("deploy", *words)
+    current = shop.deployed()[name]
+    shop.deploy(as_canary(current.changed(timeout=7), 0.2))
+    code, out, _ = run_cli("deploy", *words, "--dry-run")
+    assert (code, f"canary: {name}--next → (removed)" in out) == (CHANGES_PENDING, True)
+    code, _, err = run_cli("deploy", *words)
+    assert (code, f"the canary {name}--next was removed" in err) == (0, True)
+    assert (shop.deployed()[name], canary_of(name) in shop.deployed()) == (current, False)
+    assert [record.outcome for record in shop.rollouts(name)] == ["withdrawn"]
+    assert len(shop.versions(name)) == 1, "the canary's version isn't rejected"
+    assert run_cli("deploy", *words, "--dry-run")[0] == 0
+
+
 def test_a_concurrent_deploy_is_not_overwritten(run_cli, shop, monkeypatch):
     run_cli("deploy")
     prepare = shop.prepare

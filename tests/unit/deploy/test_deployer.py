@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.errors import DeployFailed
+from funker.backends.errors import DeployFailed, Overtaken
 from funker.deploy.deployer import Deployer
 from funker.names.canaries import canary_of
 from funker.progress_log import progress_handler
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.canary import as_canary
+from funker.spec.rollout import RolloutRecord, canary_id
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
@@ -86,3 +87,20 @@ def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhil
     backend.remove(canary_of("add"))  # while the image is built
     assert deployer.deploy_spec(NEW).outcome == "updated"
     assert backend.deployed() == {"add": NEW}
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_deploying_the_current_version_fails_if_its_canary_is_promoted_meanwhile(is_finished):
+    backend = FakeBackend()
+    backend.deploy(LOCAL)
+    backend.deploy(canary := as_canary(NEW, 0.1))
+    deployer = Deployer(backend, is_guarded=False)
+    id = canary_id(canary.labels)
+    backend.save_rollout(
+        RolloutRecord(function="add", kind="canary", id=id, phase="promoting", started=0)
+    )
+    if is_finished:
+        backend.deploy(NEW)
+        backend.remove(canary.name)
+    with pytest.raises(Overtaken):
+        deployer.deploy_spec(LOCAL)
