@@ -24,7 +24,7 @@ from funker.backends.errors import NoController
 from funker.backends.job_stores import StoreReport
 from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
-from funker.backends.local.control_plane import lifecycle
+from funker.backends.local.control_plane import lifecycle, stalled_processes
 from funker.backends.local.control_plane.caddy_process import CaddyProcess
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.control_plane.job_store import LocalJobStores
@@ -292,6 +292,7 @@ class LocalController(Controller):
         yield lifecycle, "_stop_agent", self._stop_agent
         yield LocalJobStores, "run", _no_old_store
         yield lifecycle, "wait_for_router", _noop
+        yield stalled_processes, "_conditions", lambda *_: []
         yield lifecycle, "_wait_for_https", lambda _: 443
 
     def _start(self, state: StateDirectory, environ: Mapping[str, str], _: object) -> None:
@@ -317,7 +318,7 @@ class LocalController(Controller):
             self._address = fields["address"]
         http = {"address": self._address, "refused": "", "problem": ""}
         status = {"pid": 1, "leaving": False, "program": program_version(), "http": http}
-        return {**status, "remote_deploy": False}
+        return {**status, "remote_deploy": False, "children": {}}
 
     def details(self) -> Details:
         return {**self._details, " address": self._address}

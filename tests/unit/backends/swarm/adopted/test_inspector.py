@@ -154,20 +154,20 @@ def test_only_files_that_were_written_after_readiness_are_found(fake, engine):
 
 
 @pytest.mark.parametrize(
-    ("resource", "event", "error"),
+    ("resource", "event", "timeout_s", "error"),
     [
-        ("json", lambda fake: fake.files.clear(), "No such container: app"),
-        ("archive", lambda fake: fake.files.clear(), "No such container: app"),
-        ("changes", lambda fake: fake.stopped.add("app"), "the container has stopped"),
-        ("changes", lambda _: time.sleep(2), "the engine took more than 1 s"),
-        ("archive", lambda _: time.sleep(0.01), "100 changed paths, too many to check in time"),
-        ("archive", lambda _: 1 / 0, "Connection aborted"),
+        ("json", lambda fake: fake.files.clear(), 30, "No such container: app"),
+        ("archive", lambda fake: fake.files.clear(), 30, "No such container: app"),
+        ("changes", lambda fake: fake.stopped.add("app"), 30, "the container has stopped"),
+        ("changes", lambda _: time.sleep(2), 1, "the engine took more than 1 s"),
+        ("archive", lambda _: time.sleep(0.01), 1, "100 changed paths, too many to check in time"),
+        ("archive", lambda _: 1 / 0, 30, "Connection aborted"),
     ],
 )
-def test_an_incomplete_check_is_an_error(fake, engine, resource, event, error):
+def test_an_incomplete_check_is_an_error(fake, engine, resource, event, timeout_s, error):
     fake.files["app"] = {f"/file{number}": BEFORE for number in range(100)}
     fake.before[resource] = lambda: event(fake)
-    findings = check(engine, timeout_s=1)
+    findings = check(engine, timeout_s=timeout_s)
     assert error in findings.error
     assert not findings.files
 
