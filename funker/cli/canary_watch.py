@@ -162,4 +162,6 @@ def _format_metrics(functions: dict[str, FunctionStatus], name: str) -> str:
     recent = status.recent
     median = milliseconds(None if recent.median_s is None else recent.median_s * 1000)
     refused = f", {recent.client_errors} got a 4xx status" if recent.client_errors else ""
-    return f"{recent.calls} calls, {recent.errors} failed{refused}, p50 {median}"
+    abandoned = f", {recent.abandoned} got no response" if recent.abandoned else ""
+    failed = recent.errors + recent.step_failures
+    return f"{recent.calls} calls, {failed} failed{refused}{abandoned}, p50 {median}"

@@ -410,6 +410,15 @@ class Withdraw(Message, kind="WITHDRAW"):
     id: Id
 
 
+class Faulted(Message, kind="FAULTED"):
+    """The job service's report that a step has failed in a job's running call.
+
+    The call's outcome doesn't show that: to wait for the step's retry, it ends with a RESULT.
+    """
+
+    id: Id
+
+
 class Lease(Message, kind="LEASE"):
     """From a router to a replica: connect to this gateway, and accept its calls for a while."""
 

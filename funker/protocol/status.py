@@ -73,6 +73,10 @@ class RecentCalls(_NestedStatus):
     errors: int = 0
     #: Number of HTTP responses with a 4xx status.
     client_errors: int = 0
+    #: Number of calls in which a workflow's step failed. They aren't among `errors`.
+    step_failures: int = 0
+    #: Number of HTTP requests whose client left before a response began.
+    abandoned: int = 0
     #: The first line of the most recent error message.
     error: str = ""
     #: The method and path pattern with the most errors. Empty if no HTTP request has failed.
@@ -206,6 +210,8 @@ class FunctionStatus:
     #: Failures caused by the function itself: handler errors, and HTTP responses that have a 5xx
     #: status or break off. Excludes calls that the router has lost with their node.
     faults: int = 0
+    #: Number of calls in which a workflow's step failed. They aren't among `errors` or `faults`.
+    step_failures: int = 0
     #: Number of calls that got a 4xx status, or would have over HTTP.
     client_errors: int = 0
     #: Number of other calls without a response of the function: their caller gave up, for example.

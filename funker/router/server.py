@@ -323,7 +323,7 @@ class RouterServer:
             elif type(action) is LogDispatch:
                 self._pending_dispatches.append(action)
             elif type(action) is LogCall:
-                record, header, downstream_ms, sample, age_s = action
+                record, header, downstream_ms, sample, age_s, has_failed_step = action
                 self._log.add(
                     record,
                     at=time.time(),
@@ -331,6 +331,7 @@ class RouterServer:
                     downstream_ms=downstream_ms,
                     sample=sample,
                     age_s=age_s,
+                    has_failed_step=has_failed_step,
                 )
                 self._core.long_polls.changed("calls", record.function)
             elif type(action) is CountCalls:

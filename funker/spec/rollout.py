@@ -37,6 +37,8 @@ FORMAT = 1
 AUTHOR = "reconciler"
 #: How long a step is retried after transient errors, in seconds.
 STEP_TIMEOUT_S = 600.0
+#: The fields of a record that hold a `CallCount`. Up to release 0.2.0-5, it has only the first two.
+COUNT_FIELDS = ("new", "old", "new_4xx", "old_4xx", "new_unanswered", "old_unanswered")
 
 #: Who has brought the version: `funker deploy`, `docker stack deploy`, or `funker deploy --canary`.
 Kind = Literal["deploy", "stack", "canary"]
@@ -105,6 +107,9 @@ class RolloutRecord:
     #: For a canary: the same calls, with client errors in place of failures.
     new_4xx: CallCount = field(default_factory=CallCount)
     old_4xx: CallCount = field(default_factory=CallCount)
+    #: For a canary: all calls, and those without a response, which the counts above leave out.
+    new_unanswered: CallCount = field(default_factory=CallCount)
+    old_unanswered: CallCount = field(default_factory=CallCount)
     #: For a stack: the id of the version to roll back to, and that of the last one seen working.
     fallback: str = ""
     last_good: str = ""
@@ -155,9 +160,7 @@ class RolloutRecord:
             raise ValueError("the record is from a later release")
         values = {each.name: stored[each.name] for each in fields(cls) if each.name in stored}
         values["access"] = Access.from_json(dict(stored["access"]))
-        values["new"] = CallCount(*stored["new"])
-        values["old"] = CallCount(*stored["old"])
-        for name in ("new_4xx", "old_4xx"):  # missing up to release 0.2.0-5
+        for name in COUNT_FIELDS:
             values[name] = CallCount(*stored.get(name, ()))
         return cls(**values)
 

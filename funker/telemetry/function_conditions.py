@@ -61,6 +61,8 @@ Kind = Literal[
     "circle",  # a deadlock
     "errors",
     "refused",  # all responses have a status of 4xx
+    "abandoned",  # most clients leave without a response
+    "steps",  # a workflow's steps fail
     "schedule",
     "due",
     "jobs",
@@ -149,6 +151,7 @@ def diagnose_functions(
             *_check_health(state),
             *_check_deadlock(name, state),
             *_check_errors(name, state, latency, failing),
+            *_check_abandoned(state),
             *_check_reports(report for report in reports if report.function == name),
             *_check_failed_jobs(dead_jobs.get(name, 0)),
             *_check_push(unpushed.get(name)),
@@ -162,6 +165,7 @@ def diagnose_functions(
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
         by_function[name] = function_conditions or [*_check_no_replicas(state)]
         by_function[name] += _check_refusals(state)
+        by_function[name] += _check_steps(state)
         by_function[name] += _check_kept_awake(state)
         if state.adopted and state.warned and state.problem:
             warning = one_line(state.problem)
@@ -281,6 +285,21 @@ def _check_refusals(state: FunctionStatus) -> Iterator[Condition]:
     calls = state.recent.calls
     if calls >= MIN_ERRORS and state.recent.client_errors == calls:
         yield Condition("note", "refused", f"All {calls} requests got a status of 4xx")
+
+
+def _check_abandoned(state: FunctionStatus) -> Iterator[Condition]:
+    abandoned, calls = state.recent.abandoned, state.recent.calls
+    if abandoned >= MIN_ERRORS and 2 * abandoned > calls:
+        message = f"{abandoned} of {calls} requests got no response"
+        yield Condition("bad" if calls >= MIN_SAMPLES else "note", "abandoned", message)
+
+
+def _check_steps(state: FunctionStatus) -> Iterator[Condition]:
+    """Only a note, because a workflow may expect a step's error, and handle it."""
+    failures, calls = state.recent.step_failures, state.recent.calls
+    if failures and (calls < MIN_SAMPLES or is_failing(failures, calls)):
+        total = f"{calls} call{'' if calls == 1 else 's'}"
+        yield Condition("note", "steps", f"A step failed in {failures} of {total}")
 
 
 def _has_recovered(state: FunctionStatus) -> bool:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import json
+import select
 import socket
 import time
 
@@ -79,6 +81,44 @@ def test_a_function_s_canary_that_refuses_its_calls_is_removed(platform, stateme
     with platform.funker.started("deploy", source, *options, "--canary", "50%") as command:
         code, messages = outcome_of(command, call)
     assert (code, "calls got a 4xx status, 0 of" in messages) == (1, True), messages
+
+
+@pytest.mark.parametrize("options", [(), ROUTED], ids=["leased", "routed"])
+def test_a_canary_with_a_page_that_hangs_is_removed(platform, app, options):
+    options = ("--public", "--drain-timeout", "1s", *options)
+    app.deploy(*options)
+    host, _, port = platform.url.removeprefix("http://").partition(":")
+
+    def visit():
+        for path in ("/", "/cart"):
+            with socket.create_connection((host, int(port)), WAIT_TIMEOUT_S) as client:
+                client.sendall(f"GET {path} HTTP/1.1\r\nHost: {app.host}\r\n\r\n".encode())
+                select.select([client], [], [], 0.3)
+
+    canary = (*options, "-e", "HANGING_PATH=/cart", "--canary", "50%")
+    with platform.funker.started("deploy", *app.arguments, *canary) as command:
+        code, messages = outcome_of(command, visit)
+    assert (code, "calls got no response, " in messages) == (1, True), messages
+
+
+def test_a_canary_whose_step_fails_is_removed_and_its_jobs_say_why_they_wait(platform):
+    options = ("--workflow", "--isolation", "none")
+    handler = """
+import funker
+def handle(): return funker.step(funker.Step("charge", retries=5, backoff="1h"), lambda: {})
+"""
+    platform.funker.ok("deploy", platform.write(handler.format("1"), "charge"), *options)
+    source = platform.write(handler.format("{}['price']"), "charge")
+    with platform.funker.started("deploy", source, *options, "--canary", "50%") as command:
+        code, messages = outcome_of(command, funker.function("charge").submit)
+    assert (code, "calls failed, 0 of" in messages) == (1, True), messages
+    jobs = platform.funker.ok("jobs", "ls", "charge", "-o", "json", "-n", "1000").stdout
+    assert {(job["says"], job["error"]) for job in json.loads(jobs) if job["error"]} == {
+        ("waits for a retry", "function_error: the step 'charge' failed: KeyError: 'price'")
+    }
+    platform.funker.ok("deploy", source, *options)
+    funker.function("charge").submit()
+    until(lambda: "A step failed in 1 of " in platform.funker.ok("ls").stdout)
 
 
 def test_a_dry_run_says_that_a_private_canary_would_close_the_app(app):

@@ -11,7 +11,16 @@ from funker.spec.environments import EnvironmentLabel, read
 #: `funker ls` warns about environments that expire within this many seconds.
 EXPIRY_WARNING_S = 2 * 86_400
 #: The kinds of informational conditions with which a preview is neither `ok` nor `asleep`.
-_NOTABLE_KINDS = ("errors", "refused", "stopped", "starting", "unknown", "uncounted")
+_NOTABLE_KINDS = (
+    "errors",
+    "refused",
+    "abandoned",
+    "steps",
+    "stopped",
+    "starting",
+    "unknown",
+    "uncounted",
+)
 
 
 def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]]:

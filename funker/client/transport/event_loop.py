@@ -48,6 +48,7 @@ from funker.protocol.messages import (
     Call,
     Cancel,
     Error,
+    Faulted,
     Judged,
     Probed,
     Provided,
@@ -169,8 +170,10 @@ class LoopTransport:
     def cancel(self, id: str) -> None:
         self._on(CancelRequested(id))
 
-    def report(self, served: Served | Probed | Provided | Judged | Cancel | Withdraw) -> None:
-        """Send a gateway's report, or cancel another process's call. See `Reported`."""
+    def report(
+        self, served: Served | Probed | Provided | Judged | Cancel | Withdraw | Faulted
+    ) -> None:
+        """Send a report, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))
 
     def settle(self, id: str) -> None:

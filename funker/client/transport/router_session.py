@@ -45,6 +45,7 @@ from funker.protocol.messages import (
     Call,
     Cancel,
     Error,
+    Faulted,
     Judged,
     Message,
     More,
@@ -165,12 +166,12 @@ class HandedOff(NamedTuple):
 
 
 class Reported(NamedTuple):
-    """Send the router a lease's request stats, or cancel a call of another process with this key.
+    """Send the router a report, or cancel a call of another process with this key.
 
     Best effort: the message isn't resent if the router fails.
     """
 
-    served: Served | Probed | Provided | Judged | Cancel | Withdraw
+    served: Served | Probed | Provided | Judged | Cancel | Withdraw | Faulted
 
 
 class QuerySubmitted(NamedTuple):

@@ -220,7 +220,11 @@ class Fail(HandlerRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         await jobs.triggers.refresh_status()  # a deploy may just have changed the retries
-        return await super().handle(jobs, call)
+        step = await super().handle(jobs, call)
+        # Before the reply, for which the handler waits, so its call is still open at the router.
+        assert call.parent is not None
+        jobs.runner.report_failed_step(call.parent)
+        return step
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         return journal.entry(steps.fail(store, job, now, **self.model_dump(exclude={"id"})), now)

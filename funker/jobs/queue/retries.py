@@ -30,6 +30,8 @@ class Progress(NamedTuple):
     paused_until: float | None = None
     awaits: str = ""
     open_children: int = 0
+    #: The error of a step for whose retry the suspended job waits, or empty.
+    step_error: str = ""
     #: Whether the job has steps, or its function is declared a workflow.
     is_workflow: bool = False
     #: Whether a step finished during this call.
@@ -135,9 +137,11 @@ def _suspended(job: Job, progress: Progress, now: float) -> Transition:
             State.DEAD, error={"code": "deadline_exceeded", "message": "the job's deadline passed"}
         )
     due_at = min(progress.paused_until, job.expires_at or math.inf)
+    message = progress.step_error
     return Transition(
         State.WAITING,
         due_at=due_at,
+        error={"code": "function_error", "message": message} if message else None,
         is_paused=True,
         awaits=progress.awaits,
         open_children=progress.open_children,

@@ -40,7 +40,7 @@ from funker.jobs.queue.store_thread import (
     retry_until_available,
 )
 from funker.protocol.errors import NEVER_DISPATCHED, CallError, FunkerError
-from funker.protocol.messages import Call, Error, Result, Withdraw
+from funker.protocol.messages import Call, Error, Faulted, Result, Withdraw
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus
 from funker.telemetry.function_conditions import is_stopped
@@ -214,6 +214,10 @@ class Runner:
     def withdraw(self, job: Job) -> None:
         """Cancel a running job of any process if its call is still queued at the router."""
         self._router.report(Withdraw(id=retries.call_id(job)))
+
+    def report_failed_step(self, call_id: str) -> None:
+        """Have the router count a step's failure against the version that runs this call."""
+        self._router.report(Faulted(id=call_id))
 
     async def _reconcile(self) -> None:
         """Wait for the lease, and match the calls in flight to the jobs that this process owns."""

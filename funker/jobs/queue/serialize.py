@@ -68,6 +68,8 @@ def _activity(job: Job) -> str:
             return f"waits for {job.awaits}"
         if job.is_paused and (count := job.open_children):
             return f"waits for {count} child job{'s' * (count > 1)}"
+        if job.error:
+            return "waits for a retry"
         return "sleeps" if job.is_paused else ""
     if job.state != State.RUNNING or not job.progress:
         return ""

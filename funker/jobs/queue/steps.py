@@ -379,7 +379,12 @@ def _suspension(job: Job, job_steps: list[Step], body: bytes, now: float) -> Pro
         paused_until=resume_at,
         awaits=next((step.name for step in waiting if step.kind == "wait"), ""),
         open_children=len(open_children),
+        step_error=next((_describe_failure(step) for step in waiting if step.error), ""),
     )
+
+
+def _describe_failure(step: Step) -> str:
+    return f"the step {step.name!r} failed: {json.loads(step.error).get('message', '')}"
 
 
 def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:

@@ -1,8 +1,9 @@
 """Decides what becomes of a new version. Pure: a record and an observation give the next record.
 
-- **A canary** is aborted if its share of failures (5xx) or of client errors (4xx) is significantly
-  above that of the current version. While there is too little data to compare, it is neither
-  promoted nor aborted, unless all of its calls fail or its deadline passes.
+- **A canary** is aborted if its share of failures (5xx, or a failed step), of client errors (4xx)
+  or of calls without a response is significantly above that of the current version. While there is
+  too little data to compare, it is neither promoted nor aborted, unless all of its calls fail or
+  its deadline passes.
 - **A deployed version** has passed a preflight. It is rolled back during its watch period if it
   crash-loops, or if its handler stops loading. The period starts when its replicas have replaced
   the old ones, which the deploy itself supervises. Automatic rollbacks are never watched.
@@ -116,10 +117,16 @@ def _judge_canary(
     record = replace(
         record,
         previous=version_number_of(seen.function.labels),
-        new=record.new.updated(new_calls, new.faults, was_reset=was_reset),
-        old=record.old.updated(old_calls, old.faults, was_reset=was_reset),
+        new=record.new.updated(new_calls, new.faults + new.step_failures, was_reset=was_reset),
+        old=record.old.updated(old_calls, old.faults + old.step_failures, was_reset=was_reset),
         new_4xx=record.new_4xx.updated(new_calls, new.client_errors, was_reset=was_reset),
         old_4xx=record.old_4xx.updated(old_calls, old.client_errors, was_reset=was_reset),
+        new_unanswered=record.new_unanswered.updated(
+            new.calls, new.unanswered, was_reset=was_reset
+        ),
+        old_unanswered=record.old_unanswered.updated(
+            old.calls, old.unanswered, was_reset=was_reset
+        ),
         router_epoch=seen.router_epoch,
     )
     if new.crash_loop:
@@ -135,16 +142,23 @@ def _compare(record: RolloutRecord, now: float) -> RolloutRecord:
     fails_often = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
     if fails_often or _is_worse(new, old, is_overdue=is_overdue):
         return record.decide("aborting", _describe(new, old, "failed"), now)
-    new_4xx, old_4xx = record.new_4xx, record.old_4xx
-    if _is_worse(new_4xx, old_4xx, is_overdue=is_overdue):
-        return record.decide("aborting", _describe(new_4xx, old_4xx, "got a 4xx status"), now)
-    # Up to release 0.2.0-5, records lack the second count, so it may have begun later.
-    has_enough_calls = min(new.calls, new_4xx.calls) >= PROMOTION_CALLS
-    if has_enough_calls and not (_may_be_worse(new, old) or _may_be_worse(new_4xx, old_4xx)):
-        result = f"{new.errors} of {new.calls} calls failed"
-        if new_4xx.errors:
-            result += f"; {_describe(new_4xx, old_4xx, 'got a 4xx status')}"
-        return record.decide("promoting", result, now)
+    others = [
+        (record.new_4xx, record.old_4xx, "got a 4xx status"),
+        (record.new_unanswered, record.old_unanswered, "got no response"),
+    ]
+    for ours, theirs, result in others:
+        if _is_worse(ours, theirs, is_overdue=is_overdue):
+            return record.decide("aborting", _describe(ours, theirs, result), now)
+    # Up to release 0.2.0-5, records lack the other counts, so they may have begun later.
+    if all(
+        ours.calls >= PROMOTION_CALLS and not _may_be_worse(ours, theirs)
+        for ours, theirs, _ in [(new, old, "failed"), *others]
+    ):
+        results = [f"{new.errors} of {new.calls} calls failed"]
+        results += [
+            _describe(ours, theirs, result) for ours, theirs, result in others if ours.errors
+        ]
+        return record.decide("promoting", "; ".join(results), now)
     if is_overdue:
         reason = f"it had only {new.calls} calls in {CANARY_TIMEOUT_S / 60:.0f} minutes"
         return record.decide("aborting", reason, now)

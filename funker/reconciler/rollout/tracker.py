@@ -27,7 +27,7 @@ from funker.reconciler.rollout.judge import Observation, judge
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from funker.spec.access import AccessState
 from funker.spec.canary import is_canary
-from funker.spec.rollout import RolloutRecord
+from funker.spec.rollout import COUNT_FIELDS, RolloutRecord
 from funker.spec.versions import version_number_of
 
 #: Seconds before a command that has failed, or had nothing to do yet, is repeated.
@@ -199,8 +199,7 @@ def _has_new_state(record: RolloutRecord, stored: RolloutRecord | None) -> bool:
     """Whether a record differs from the stored one in more than its counts."""
     if stored is None:
         return True
-    record = replace(record, new_4xx=stored.new_4xx, old_4xx=stored.old_4xx)
-    return replace(record, new=stored.new, old=stored.old) != stored
+    return replace(record, **{name: getattr(stored, name) for name in COUNT_FIELDS}) != stored
 
 
 def _may_lift_access(seen: Observation) -> bool:

@@ -267,6 +267,11 @@ class CallStates:
         if call is not None and call.phase is Phase.QUEUED and not call.may_have_started:
             self.on_cancel(peer, id, now)
 
+    def on_faulted(self, peer: bytes, id: str) -> None:
+        call = self._open.get(id)
+        if call is not None and self._access.is_same_owner(peer, call.caller.peer):
+            call.has_failed_step = True
+
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         """Finish a call whose outcome the caller has received, possibly by another route."""
         replica = self._on_ack(peer, id, now)
@@ -1116,7 +1121,9 @@ class CallStates:
         sample = None
         if self._replicas.policy(call.function).record:
             sample = _payload_sample(call, error, frames)
-        self.actions.append(LogCall(ended, header, call.downstream_ms, sample))
+        self.actions.append(
+            LogCall(ended, header, call.downstream_ms, sample, 0.0, call.has_failed_step)
+        )
 
 
 def _grants_lease(call: OpenCall, peer: bytes, frames: Sequence[bytes]) -> bool:

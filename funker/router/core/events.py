@@ -69,6 +69,7 @@ class LogCall(NamedTuple):
     sample: RawPayloadSample | None = None
     #: Seconds since the call ended, if a gateway has reported it.
     age_s: float = 0.0
+    has_failed_step: bool = False
 
 
 class CountCalls(NamedTuple):

@@ -22,6 +22,7 @@ from funker.protocol.messages import (
     Crashed,
     Error,
     Failed,
+    Faulted,
     Health,
     Judged,
     Message,
@@ -371,6 +372,8 @@ class Router:
                 self._calls.on_cancel(peer, id, now)
             case Withdraw(id=id):
                 self._calls.on_withdraw(peer, id, now)
+            case Faulted(id=id):
+                self._calls.on_faulted(peer, id)
             case Query(what=what) if what == LEASE_QUERY:
                 self._calls.actions += self._call_leases.on_request(peer, message, now)
             case Served(for_calls=True, body=body) if self.access.acts_as_gateway(peer):

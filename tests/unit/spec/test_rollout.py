@@ -59,6 +59,8 @@ def test_a_record_is_stored_in_the_format_that_earlier_releases_read():
         "old": [0, 0, -1, -1],
         "new_4xx": [0, 0, -1, -1],
         "old_4xx": [0, 0, -1, -1],
+        "new_unanswered": [0, 0, -1, -1],
+        "old_unanswered": [0, 0, -1, -1],
         **dict.fromkeys(("deadline", "version", "previous", "decided", "failing_since"), 0),
         **dict.fromkeys(("outcome", "reason", "decided_by", "router_epoch"), ""),
         "fallback": "",

@@ -24,6 +24,16 @@ WORKER = {"adopted": {"kind": "worker"}, "problem": "no value"}
             {"recent": {"calls": 9, "client_errors": 9}},
             {"recent": {"calls": 9, "client_errors": 8}},
         ),
+        (
+            "abandoned",
+            {"recent": {"calls": 40, "abandoned": 21}},
+            {"recent": {"calls": 40, "abandoned": 20}},
+        ),
+        (
+            "steps",
+            {"recent": {"calls": 900, "step_failures": 90}},
+            {"recent": {"calls": 900, "step_failures": 2}},
+        ),
         ("circle", {"circle": ["shop"]}, {"queued": 9, "waiting_s": 9.0}),
         ("rollback", {"rolled_back": "Rolled back"}, {"rollout": {"outcome": "failed"}}),
         ("warning", WORKER | {"warned": True}, WORKER | {"running": 0}),

@@ -69,6 +69,7 @@ class OpenCall:
         "function",
         "hard_deadline",
         "has_body",
+        "has_failed_step",
         "id",
         "logged_dispatch",
         "may_have_started",
@@ -133,6 +134,8 @@ class OpenCall:
         #: the call. That router may have dispatched the call to a different replica.
         self.deferred_resend: Call | None = None
         self.cancelled = False
+        #: Whether the job service has reported that a step has failed in this call.
+        self.has_failed_step = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
         self.hard_deadline = self.deadline + OUTCOME_GRACE_S
         #: During recovery, when the router began waiting for the call's replica.

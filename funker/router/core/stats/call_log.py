@@ -169,6 +169,7 @@ class CallLog:
         downstream_ms: Mapping[str, int] = _NO_STATS,
         sample: RawPayloadSample | None = None,
         age_s: float = 0.0,
+        has_failed_step: bool = False,
     ) -> None:
         """Add a call that finished `age_s` before the current Unix time `at`.
 
@@ -189,7 +190,7 @@ class CallLog:
         calls.append(entry)
         self._by_id[record.id] = entry
         self._size += entry.size
-        self.count(record, at=at, downstream_ms=downstream_ms)
+        self.count(record, at=at, downstream_ms=downstream_ms, has_failed_step=has_failed_step)
         self._evict(calls)
 
     def count(
@@ -199,6 +200,7 @@ class CallLog:
         at: float,
         number: int = 1,
         downstream_ms: Mapping[str, int] = _NO_STATS,
+        has_failed_step: bool = False,
     ) -> None:
         """Add finished calls to the statistics without logging them."""
         self.end_minute(at)
@@ -206,7 +208,9 @@ class CallLog:
         if record.function not in self.totals:
             self.totals[record.function] = Totals()
             self._apply_report(record.function)
-        self.totals[record.function].add(record, number, downstream_ms)
+        self.totals[record.function].add(
+            record, number, downstream_ms, has_failed_step=has_failed_step
+        )
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
         """Move the current rollups to the outbox if `at` is in another minute, or if `is_last`."""
@@ -265,6 +269,7 @@ class CallLog:
             status.errors = totals.errors
             status.faults = totals.faults
             status.client_errors = totals.client_errors
+            status.step_failures = totals.step_failures
             status.unanswered = totals.unanswered
             status.recent = totals.recent(self._minute)
             if status.recent.errors and status.replicas:

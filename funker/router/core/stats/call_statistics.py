@@ -60,6 +60,8 @@ class Totals:
         self.outcomes: Counter[str] = Counter()
         #: Calls that failed because of the function, with an error or an HTTP 5xx status.
         self.faults = 0
+        #: Other calls in which a workflow's step failed, and that ended without an error.
+        self.step_failures = 0
         #: Calls that got a 4xx status, or that the function refused.
         self.client_errors = 0
         #: Other calls without a response of the function: their caller gave up, for example.
@@ -96,6 +98,8 @@ class Totals:
         record: CallRecord,
         number: int = 1,
         downstream_ms: Mapping[str, int] = _NO_DOWNSTREAM,
+        *,
+        has_failed_step: bool = False,
     ) -> None:
         """Add `number` identical finished calls.
 
@@ -111,12 +115,17 @@ class Totals:
         if record.replica:
             self.runs[outcome].add(run_ms / 1000, number)
         error = None if outcome in _NON_FAILURES else record.message or outcome
+        is_step_failure = has_failed_step and outcome == "ok"
+        is_abandoned_request = False
         if outcome != "ok" and _is_fault(record):
             self.faults += number
+        elif is_step_failure:
+            self.step_failures += number
         elif outcome in _REFUSALS or 400 <= (record.status or 0) < 500:
             self.client_errors += number
         elif outcome != "ok" and not _is_left_by_caller(record):
             self.unanswered += number
+            is_abandoned_request = outcome == Cancelled.code and bool(record.method)
         if outcome != FunctionNotFound.code:  # otherwise the function didn't exist yet
             image = record.image
             if not image or not self._digest or image == self._digest:
@@ -132,6 +141,10 @@ class Totals:
                     self._error = error
                     self._successes_since_error = 0
             minute.calls += number
+            if is_step_failure:
+                minute.step_failures += number
+            elif is_abandoned_request:
+                minute.abandoned += number
             if error is not None:
                 minute.errors += number
                 by_replica = minute.replica_errors
@@ -236,10 +249,14 @@ class Totals:
         """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
         client_errors = 0
+        step_failures = 0
+        abandoned = 0
         buckets = dict[int, int]()
         paths = PathStats()
         for counts in self._recent_counters(minute):
             client_errors += counts.statuses["4xx"]
+            step_failures += counts.step_failures
+            abandoned += counts.abandoned
             if counts.errors:
                 errors += counts.errors
                 paths.merge(counts.paths.most_failing())
@@ -254,6 +271,8 @@ class Totals:
             calls=calls,
             errors=errors,
             client_errors=client_errors,
+            step_failures=step_failures,
+            abandoned=abandoned,
             good=min(calls, self._successes_since_error),
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
@@ -321,6 +340,9 @@ class MinuteCounters:
         self.paths = PathStats()
         #: Errors by replica. They aren't stored, so `merge` leaves them out.
         self.replica_errors: Counter[str] = Counter()
+        #: As in `RecentCalls`. They aren't stored either.
+        self.step_failures = 0
+        self.abandoned = 0
 
     def merge(self, other: MinuteCounters) -> None:
         self.calls += other.calls

@@ -49,6 +49,8 @@ class EchoHandler(BaseHTTPRequestHandler):
 
     def respond(self):
         self.rfile.read(int(self.headers.get("content-length", 0)))
+        if self.path == os.environ.get("HANGING_PATH"):
+            return self.rfile.read()
         if self.path == "/events":
             return self.stream()
         if self.path.startswith("/download/"):

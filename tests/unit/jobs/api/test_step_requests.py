@@ -38,7 +38,10 @@ class RunningJob:
             return [FLEET] if caller == "operator" else ["*", JOBS]
 
         self.store, self.runner_woken = store, asyncio.Event()
-        runner = SimpleNamespace(wake=self.runner_woken.set, policies={})
+        self.faulted_calls = []
+        runner = SimpleNamespace(
+            wake=self.runner_woken.set, policies={}, report_failed_step=self.faulted_calls.append
+        )
         triggers = SimpleNamespace(refresh_status=lambda: asyncio.sleep(0))
         self._jobs = JobsContext(
             StoreThread(store), runner, triggers, SimpleNamespace(grants=grants), None
@@ -155,6 +158,14 @@ async def test_a_late_step_result_of_a_lost_job_is_stored(order):
     order.end_call(State.LOST)
     step = await order.send(Answer, name="charge", value=7)
     assert (step["state"], step["value"], step["job_state"]) == (State.DONE, 7, State.LOST)
+
+
+async def test_only_the_job_s_current_call_has_a_failed_step_counted(order):
+    await order.send(Begin, name="charge", run="a", passed=0)
+    with pytest.raises(StepRefused):
+        await order.send(Fail, "other", name="charge", run="a", failure=FAILURE)
+    await order.send(Fail, name="charge", run="a", failure=FAILURE)
+    assert order.faulted_calls == [order.first_call]
 
 
 async def test_the_list_has_the_failures_and_times_of_steps(order):

@@ -104,18 +104,42 @@ def test_a_canary_is_judged_by_its_share_of_4xx_responses_too(new, old, phase):
         assert judged(record, new, old, CANARY_TIMEOUT_S, "client_errors").phase == "aborting"
 
 
-def test_a_canary_whose_callers_all_give_up_is_not_promoted():
-    assert judged(started(), (80, 80), (80, 0), kind="unanswered").phase == "watching"
+@pytest.mark.parametrize(
+    ("new", "old", "phase"),
+    [
+        ((80, 80), (80, 0), "aborting"),
+        ((100, 50), (100, 0), "aborting"),  # one of two pages hangs
+        ((100, 50), (2, 0), "watching"),
+        ((80, 80), (80, 80), "watching"),  # no call has shown that it works
+        ((100, 50), (100, 50), "promoting"),  # clients of both versions end long polls
+        ((52, 2), (100, 0), "promoting"),
+    ],
+)
+def test_a_canary_is_judged_by_its_share_of_calls_without_a_response(new, old, phase):
+    record = judged(started(), new, old, kind="unanswered")
+    comparison = "{1} of {0} calls got no response, {3} of {2} in the current version"
+    assert (record.phase, comparison.format(*new, *old) in record.reason) == (
+        phase,
+        phase != "watching",
+    )
+
+
+@pytest.mark.parametrize(("old_failures", "phase"), [(0, "aborting"), (20, "promoting")])
+def test_a_call_in_which_a_step_has_failed_counts_as_failed(old_failures, phase):
+    record = judged(started(), (50, 20), (50, old_failures), kind="step_failures")
+    assert (record.phase, record.reason.startswith("20 of 50 calls failed")) == (phase, True)
 
 
 def test_calls_from_before_an_upgrade_do_not_vouch_for_the_share_of_4xx_responses():
     stored = json.loads(json.dumps(judged(started(), (49, 0), (0, 0)).to_json()))
-    del stored["new_4xx"], stored["old_4xx"]
+    del stored["new_4xx"], stored["old_4xx"], stored["new_unanswered"], stored["old_unanswered"]
     record = judged(RolloutRecord.from_json(stored), (50, 0), (0, 0))
     assert (record.phase, judged(record, (100, 0), (0, 0)).phase) == ("watching", "promoting")
 
 
-@pytest.mark.parametrize(("kind", "at_least"), [("faults", 38), ("client_errors", 50)])
+@pytest.mark.parametrize(
+    ("kind", "at_least"), [("faults", 38), ("client_errors", 50), ("unanswered", 50)]
+)
 @pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
 @pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
 def test_an_equally_good_version_is_promoted(share, failure_rate, kind, at_least):

@@ -99,6 +99,24 @@ def test_a_call_is_counted_by_what_its_caller_got(outcome: str, fields, counter:
         assert getattr(totals, name) == (2 if name == counter else 0), name
 
 
+@pytest.mark.parametrize(("outcome", "step_failures"), [("ok", 1), ("function_error", 0)])
+def test_a_call_with_a_failed_step_is_counted_once(outcome: str, step_failures: int) -> None:
+    totals = Totals()
+    totals.add(CallRecord("a", "add", outcome), has_failed_step=True)
+    assert totals.step_failures == totals.recent(0).step_failures == step_failures
+    assert totals.faults == totals.errors == totals.recent(0).errors == 1 - step_failures
+
+
+@pytest.mark.parametrize(
+    ("fields", "abandoned"),
+    [({"method": "GET"}, 1), ({"method": "GET", "status": 200}, 0), ({}, 0)],
+)
+def test_a_request_is_abandoned_if_its_client_leaves_before_a_response(fields, abandoned) -> None:
+    totals = Totals()
+    totals.add(CallRecord("a", "add", "cancelled", **fields))
+    assert totals.recent(0).abandoned == abandoned
+
+
 def test_recent_calls_are_counted_after_the_clock_is_set_back() -> None:
     totals = Totals()
     for _ in range(10):
