@@ -3,7 +3,8 @@
 - A preflight replica sends the request to its own server, before it replaces anything. Where no
   preflight does, the request goes through the router once the new replicas are up.
 - The deploy fails only if the new version responds with 500 twice, while the old one is awake and
-  responds with a status below 400. Any other problem is a warning.
+  responds with a status below 400. Any other problem is a warning, including a redirect to the URL
+  itself and a body that breaks off.
 - Redirects aren't followed, and no request wakes an app.
 """
 
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, Protocol
@@ -22,18 +24,22 @@ from funker.client.call_encoding import request
 from funker.client.transport.base import Transport
 from funker.client.transport.stream_reader import StreamReader
 from funker.progress_log import report_progress
-from funker.protocol.errors import FunkerError
+from funker.protocol.errors import Cancelled, FunkerError
 from funker.protocol.flow_control import WINDOW_BYTES
-from funker.protocol.messages import Error, HttpRequest
+from funker.protocol.messages import Error, HttpRequest, Result
 from funker.spec import FunctionSpec
 from funker.spec.function_url import urls_of
 from funker.telemetry.proxy_stats import ASLEEP
 from funker.util.url_statuses import (
+    BODY_TIMEOUT_S,
     INTERNAL_ERROR,
     NO_RESPONSE,
+    SELF_REDIRECT,
     TIMEOUT_S,
     TOTAL_TIMEOUT_S,
+    TRUNCATED,
     VARIABLE,
+    effective_status,
     statuses_of,
 )
 
@@ -45,6 +51,11 @@ _POLL_INTERVAL_S = 0.1
 #: How long the app's output takes to reach its log.
 _LOG_DELAY_S = 0.3
 _OUTPUT_LINES = 20
+_PROBLEMS = {
+    NO_RESPONSE: "no response",
+    TRUNCATED: "a response that breaks off",
+    SELF_REDIRECT: "a redirect to itself",
+}
 _OPTION_HINT = "`--health-path` checks another path instead, and `--no-url-check` turns this off."
 
 
@@ -65,13 +76,28 @@ def verdict(
     statuses: Sequence[int], old_works: Callable[[], bool]
 ) -> Literal["ok", "warn", "fail"]:
     """Judge the new version's statuses. `old_works` is called only if its result matters."""
-    if all(map(_is_success, statuses)):
+    if all(status < 400 and status not in _PROBLEMS for status in statuses):
         return "ok"
     return "fail" if [*statuses] == [INTERNAL_ERROR] * 2 and old_works() else "warn"
 
 
-def _is_success(status: int) -> bool:
-    return NO_RESPONSE < status < 400
+def _is_truncated(body: StreamReader) -> bool:
+    """Read a streamed response for at most `BODY_TIMEOUT_S`, and return whether it breaks off."""
+
+    def stop() -> None:
+        body.close()
+        body.put(Result(id=body.head.id))  # ends the loop even if the router has gone
+
+    timer = threading.Timer(BODY_TIMEOUT_S, stop)
+    timer.start()
+    try:
+        for _ in body:
+            pass
+    except FunkerError as error:
+        return not isinstance(error, Cancelled)
+    finally:
+        timer.cancel()
+    return False
 
 
 def request_for(url: str, *, keeps_prefix: bool) -> HttpRequest:
@@ -172,7 +198,7 @@ class UrlCheck:
         last_output = ""
         with contextlib.suppress(BackendError):  # some log drivers can't be read
             last_output = output()
-        responses = (f"status {status}" if status else "no response" for status in statuses)
+        responses = (_PROBLEMS.get(status, f"status {status}") for status in statuses)
         problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
         if result == "fail":
             raise UrlCheckFailed(
@@ -187,14 +213,16 @@ class UrlCheck:
         if self._old is None:
             return False
         try:
-            return _is_success(self._get(self._old.name, self._old, wait_s=0.0))
+            return NO_RESPONSE < self._get(self._old.name, self._old, wait_s=0.0) < 400
         except FunkerError:
             return False
 
     def _get(self, name: str, spec: FunctionSpec, *, wait_s: float) -> int:
         """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""
         deadline = time.monotonic() + wait_s
-        fields = {"http": self._request_to(spec), "probe": True, "stream": WINDOW_BYTES}
+        sent = self._request_to(spec)
+        is_truncated = False
+        fields = {"http": sent, "probe": True, "stream": WINDOW_BYTES}
         with self._backend.controller() as controller:
             while True:
                 outcome = controller.begin(request(name, b"", deadline=TIMEOUT_S).replace(**fields))
@@ -204,7 +232,7 @@ class UrlCheck:
                     raise _Asleep("no replica has joined the router")
                 time.sleep(_POLL_INTERVAL_S)
             if isinstance(outcome, StreamReader):
-                outcome.close()
+                is_truncated = _is_truncated(outcome)
                 http = outcome.head.http
             elif not isinstance(outcome, Error):
                 http = outcome.http
@@ -212,7 +240,9 @@ class UrlCheck:
                 raise outcome.exception()
             else:
                 return NO_RESPONSE
-        return int(http["status"]) if http else 200
+        status, headers = (int(http["status"]), http["headers"]) if http else (200, [])
+        location = next((value for name, value in headers if name.lower() == "location"), "")
+        return effective_status(sent, status, location, is_truncated=is_truncated)
 
     def _url_of(self, spec: FunctionSpec) -> str:
         urls = urls_of(spec.name, spec.address, self._gateway, hosts=self._hosts, https=self._https)

@@ -9,6 +9,7 @@ import pytest
 from funker.backends.propagation import router_status
 from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import DEPLOY
+from funker.spec.canary import as_canary
 from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.journeys.echo_app import EchoApp, continuous_requests
 from tests.journeys.hosting import lab_registry
@@ -100,6 +101,28 @@ def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning
     assert OUTPUT in finished.stderr
 
 
+@pytest.mark.parametrize(
+    ("page", "warning"),
+    [
+        ("loop", "a redirect to itself"),
+        ("cut", "a response that breaks off"),
+        ("short", "a response that breaks off"),
+        ("drop", "no response"),
+        ("chunked", ""),
+        ("unframed", ""),
+        ("endless", ""),
+    ],
+)
+def test_a_page_that_no_visitor_can_read_is_a_warning(app, page, warning):
+    options = ("--public", "-e", "FRONT_PAGE=200", "-e", f"RAW_PAGE={page}")
+    for version in (1, 2):  # through the router, and in a preflight
+        messages = app.deploy(*options, "-e", f"VERSION={version}").stderr
+        # A replica reads a small body whole, before it sends the router anything.
+        expected = "no response" if (page, version) == ("short", 1) else warning
+        assert (f" gives {expected}" in messages) == bool(warning), messages
+        assert (f"the front page of version {version}" in messages) == bool(warning)
+
+
 def test_a_sleeping_version_is_not_woken_and_does_not_stay(platform, app):
     options = ("--min", "0", "--idle", "1s")
     app.deploy("--public", *options, "-e", "FRONT_PAGE=200")
@@ -137,6 +160,11 @@ def test_a_deploy_with_a_key_is_checked_by_the_controller(platform, app):
     assert OUTPUT in warned.stderr
     unchecked = deploy(*BROKEN, "--no-url-check")
     assert (unchecked.code, "status 500" in unchecked.stderr) == (0, False), unchecked
+    spec = platform.backend.deployed()[app.name]
+    platform.backend.deploy(as_canary(spec.changed(env=spec.env | {"VERSION": "3"}), 0.5))
+    reverted = deploy(*BROKEN, "--no-url-check")
+    assert (reverted.code, "--next was removed" in reverted.stderr) == (0, True), reverted
+    assert canary_of(app.name) not in platform.backend.deployed()
     platform.funker.ok("keys", "rm", "ci")
 
 

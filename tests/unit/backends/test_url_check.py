@@ -62,6 +62,8 @@ def _without_delays(monkeypatch):
         ([200], "ok", "ok"),
         ([399], "ok", "ok"),
         ([500, 500], "fail", "warn"),
+        ([url_statuses.TRUNCATED], "warn", "warn"),
+        ([url_statuses.SELF_REDIRECT], "warn", "warn"),
         ([500, 200], "warn", "warn"),
         ([500, 503], "warn", "warn"),
         *(([status], "warn", "warn") for status in (0, 400, 401, 404, 501, 502, 503)),
@@ -92,6 +94,33 @@ def test_the_request_has_the_headers_that_the_gateway_would_add(url, keeps_prefi
     expected |= {"host": host, "user-agent": "funker-deploy", "accept": "*/*"}
     request = request_for(url, keeps_prefix=keeps_prefix)
     assert (request["method"], request["path"], dict(request["headers"])) == ("GET", path, expected)
+
+
+@pytest.mark.parametrize(
+    ("url", "location", "is_loop"),
+    [
+        ("https://shop.test", "/", True),
+        ("https://shop.test", "./#top", True),
+        ("https://shop.test", "https://Shop.test:443", True),
+        ("http://shop.test:8080", "//shop.test:8080/", True),
+        ("http://shop.test/function/app", "/function/app/", True),
+        ("http://shop.test", "https://shop.test/", False),
+        ("https://shop.test", "https://www.shop.test/", False),
+        ("https://shop.test", "/login", False),
+        ("https://shop.test", "/?lang=en", False),
+        ("https://shop.test", "http://[", False),
+        ("https://shop.test", "", False),
+    ],
+)
+def test_a_redirect_is_a_problem_only_if_it_leads_to_the_same_url(url, location, is_loop):
+    request = request_for(url, keeps_prefix=False)
+    status = url_statuses.effective_status(request, 302, location, is_truncated=False)
+    assert status == (url_statuses.SELF_REDIRECT if is_loop else 302)
+
+
+def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():
+    request = request_for("http://shop.test", keeps_prefix=False)
+    assert url_statuses.effective_status(request, 500, "", is_truncated=True) == 500
 
 
 @pytest.mark.parametrize("old", [500, 404, ASLEEP, TIMEOUT, NO_ROUTER])

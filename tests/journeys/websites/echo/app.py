@@ -15,6 +15,16 @@ VERSION = os.environ.get("VERSION", "1")
 SERVER = f"{socket.gethostname()}:{os.getpid()}"
 #: The statuses of the front page, of which the last one repeats. 0 drops the connection.
 FRONT_PAGE = [int(status) for status in os.environ.get("FRONT_PAGE", "").split()]
+_CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n6\r\n<html>\r\n"
+RAW_PAGES = {
+    "loop": b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n",
+    "short": b"HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\n<html>",
+    "cut": _CHUNKED,
+    "endless": _CHUNKED,
+    "chunked": _CHUNKED + b"0\r\n\r\n",
+    "unframed": b"HTTP/1.0 200 OK\r\n\r\n<html>",
+    "drop": b"",
+}
 
 
 def record_event(event):
@@ -61,6 +71,8 @@ class EchoHandler(BaseHTTPRequestHandler):
         if not status:
             self.close_connection = True
             return None
+        if self.path == "/" and os.environ.get("RAW_PAGE"):
+            return self.send_raw(os.environ["RAW_PAGE"])
         is_sick = (DATA / "database-down").exists() or (DATA / f"sick-{SERVER}").exists()
         if self.path == "/healthz" and is_sick:
             status = 500
@@ -96,6 +108,12 @@ class EchoHandler(BaseHTTPRequestHandler):
             file.write(json.dumps(headers) + "\n")
         print(f"the front page of version {VERSION} has the status {status}", flush=True)
         return status
+
+    def send_raw(self, kind):
+        self.wfile.write(RAW_PAGES[kind])
+        self.close_connection = True
+        if kind == "endless":
+            self.rfile.read()
 
     def websocket(self):
         self.send_response(101)

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from funker_runtime.handlers.web.leases import HOST
+
+if TYPE_CHECKING:
+    from http.client import HTTPResponse
+    from socket import socket
 
 #: The default path, which is that of OpenFaaS. Most servers don't have it, so a 404 counts as
 #: ready.
@@ -27,9 +32,16 @@ class ProbeResult(NamedTuple):
     status: int = 0
     #: Whether the server has sent bytes that aren't HTTP/1.
     is_other_protocol: bool = False
+    #: The response's `Location` header.
+    location: str = ""
+    #: Whether the server has closed the connection before the end of the body.
+    is_truncated: bool = False
 
 
-def get(port: int, path: str, headers: Mapping[str, str], *, timeout_s: float) -> ProbeResult:
+def get(
+    port: int, path: str, headers: Mapping[str, str], *, timeout_s: float, body_s: float = 0.0
+) -> ProbeResult:
+    """Send a GET. With `body_s`, read the body for at most that long, to see if it breaks off."""
     # Importing takes 20 ms, while the server starts.
     from http.client import BadStatusLine, HTTPConnection, HTTPException, RemoteDisconnected
 
@@ -37,7 +49,13 @@ def get(port: int, path: str, headers: Mapping[str, str], *, timeout_s: float) -
         connection = HTTPConnection(HOST, port, timeout=timeout_s)
         with contextlib.closing(connection):
             connection.request("GET", path, headers=headers)
+            sock = connection.sock  # `getresponse` may hand it over to the response
             response = connection.getresponse()
+            if body_s:
+                with response:
+                    is_truncated = _is_truncated(response, sock, time.monotonic() + body_s)
+                location = response.getheader("location", "")
+                return ProbeResult(response.status, location=location, is_truncated=is_truncated)
             # Closing with unread data resets the connection, which servers log as an error.
             if response.length is not None and response.length <= MAX_DRAINED_BYTES:
                 with contextlib.suppress(HTTPException, OSError):
@@ -49,6 +67,19 @@ def get(port: int, path: str, headers: Mapping[str, str], *, timeout_s: float) -
         return ProbeResult(is_other_protocol=True)
     except (HTTPException, OSError):
         return ProbeResult()
+
+
+def _is_truncated(response: HTTPResponse, sock: socket, deadline: float) -> bool:
+    from http.client import HTTPException
+
+    try:
+        while not response.isclosed() and (left_s := deadline - time.monotonic()) > 0:
+            sock.settimeout(left_s)
+            if not response.read1(MAX_DRAINED_BYTES):
+                return bool(response.length)
+    except (HTTPException, OSError) as error:
+        return not isinstance(error, TimeoutError)
+    return False
 
 
 class ReadinessProbe:

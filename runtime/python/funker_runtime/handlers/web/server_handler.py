@@ -193,8 +193,16 @@ class Server(SubprocessHandler):
         http = fast_json.loads(self._settings.url_check.encode())
 
         def get_status() -> int:
-            headers = dict(http["headers"])
-            return get(self._port, http["path"], headers, timeout_s=url_statuses.TIMEOUT_S).status
+            result = get(
+                self._port,
+                http["path"],
+                dict(http["headers"]),
+                timeout_s=url_statuses.TIMEOUT_S,
+                body_s=url_statuses.BODY_TIMEOUT_S,
+            )
+            return url_statuses.effective_status(
+                http, result.status, result.location, is_truncated=result.is_truncated
+            )
 
         threading.Thread(
             target=lambda: report(url_statuses.statuses_of(get_status)), name="url", daemon=True
