@@ -103,6 +103,27 @@ def test_jobs_left_in_the_old_store_can_be_moved_later_and_moved_back(machine, d
     assert job_ids(funker) == {first, second}
 
 
+def test_a_file_that_is_named_like_a_connection_string_can_only_be_left(machine, database):
+    mistaken = {"FUNKER_STORE": f"host=127.0.0.1 password={PASSWORD}"}
+    job = delayed_job(machine, FUNKER_STORE="earlier.db")
+    machine.down()
+    # This is what an earlier release makes of the connection string.
+    for file in machine.state.root.glob("earlier.db*"):
+        file.rename(file.with_name(file.name.replace("earlier.db", mistaken["FUNKER_STORE"])))
+    for file in (machine.state.options, machine.state.root / "job-stores.json"):
+        file.write_text(file.read_text().replace("earlier.db", mistaken["FUNKER_STORE"]))
+
+    assert "the jobs are in a local file" in output_of(machine.funker.ok(*UP))
+    assert job_ids(machine.funker.ok) == {job}
+    moved = machine.funker.ok(*UP, "--move-jobs", env={"FUNKER_STORE": database})
+    assert "moved 1 job (1 unfinished)" in output_of(moved)
+    refused = machine.funker(*UP, "--move-jobs", env=mistaken)
+    assert refused.code == 2
+    assert "Write postgresql://USER:PASSWORD@HOST" in output_of(refused)
+    assert job_ids(machine.funker.ok) == {job}
+    assert PASSWORD not in machine.state.agent_log.read_text()
+
+
 def test_an_unreachable_store_changes_nothing_or_is_reported(machine):
     job = delayed_job(machine)
     pid = machine.status()["pid"]

@@ -8,6 +8,7 @@ Processes that share a PostgreSQL database synchronize with `lock` (an advisory 
 from __future__ import annotations
 
 import contextlib
+import os
 import sqlite3
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -20,6 +21,7 @@ from sqlalchemy.dialects import postgresql, sqlite
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import migrate
 from funker.protocol.errors import FunkerError, QueueFull
+from funker.spec.parse.store_file import NOT_A_STORE, STORE_FORMS_HINT, is_mistaken_store
 from funker.spec.parse.values import SpecError
 
 #: How long an SQLite transaction waits for another process's lock.
@@ -75,6 +77,9 @@ class Database:
         error. Without `migrates`, the first transaction connects, and the tables stay as they are.
         """
         url = _url(location)
+        # Releases up to 0.2.0-5 create a file with such a name.
+        if is_mistaken_store(location) and not os.path.lexists(location):
+            raise BadStore(f"FUNKER_STORE: {NOT_A_STORE}", hint=STORE_FORMS_HINT)
         self.is_shared = url.get_backend_name() == "postgresql"
         self.name = name_of(location)
         self._lock = threading.RLock()
@@ -279,11 +284,18 @@ class Database:
 
 def name_of(location: str) -> str:
     """Return a store's path, or its URL without passwords, for messages. Raises `BadStore`."""
+    if file := file_of(location):
+        is_mistaken = is_mistaken_store(location)
+        return "the file that is named like a connection string" if is_mistaken else str(file)
     url = _url(location)
-    if url.get_backend_name() != "postgresql":
-        return str(url.database)
     shown_url = url.difference_update_query(("password", "sslpassword"))
     return shown_url.set(drivername="postgresql").render_as_string()
+
+
+def file_of(location: str) -> Path | None:
+    """Return an SQLite store's file, or None for PostgreSQL. Raises `BadStore`."""
+    url = _url(location)
+    return None if url.get_backend_name() == "postgresql" else Path(str(url.database))
 
 
 def distinct_values(
@@ -324,19 +336,17 @@ def _create_engine(url: sa.URL) -> sa.Engine:
 def _url(location: str) -> sa.URL:
     if "://" not in location:
         return sa.URL.create("sqlite", database=location)
-    scheme, _, rest = location.partition("://")
-    if scheme not in ("sqlite", "postgresql", "postgres"):
-        hint = "Give a file, or postgresql://USER:PASSWORD@HOST/DATABASE."
-        raise BadStore(f"FUNKER_STORE: {scheme} is not supported", hint=hint)
+    if is_mistaken_store(location):
+        raise BadStore(f"FUNKER_STORE: {NOT_A_STORE}", hint=STORE_FORMS_HINT)
     try:
-        url = sa.make_url(f"{scheme}://{rest}")
+        url = sa.make_url(location)
     except (sa.exc.ArgumentError, ValueError):
         url = None
     # With @ in a password, its end would be taken for the host, and appear in messages.
     if url is None or "@" in (url.host or ""):
         hint = "In a password, write /, @ and : as %2F, %40 and %3A."
         raise BadStore("FUNKER_STORE is not a valid URL", hint=hint)
-    return url if scheme == "sqlite" else url.set(drivername="postgresql+psycopg")
+    return url if url.drivername == "sqlite" else url.set(drivername="postgresql+psycopg")
 
 
 def _set_up_postgresql(connection: Any, _: object) -> None:

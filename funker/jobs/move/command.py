@@ -20,7 +20,7 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from funker.jobs.db.database import Database, name_of
+from funker.jobs.db.database import Database, file_of, name_of
 from funker.jobs.move import transfer
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.store_file import read_store_location
@@ -85,10 +85,10 @@ def _run(
         destination = opened(new, migrates=True)
     report["failed"] = "old"
     report["old"] = name_of(old)
-    if _is_same_name(report["old"], report["new"]):
+    if _is_same_name(old, new):
         report["is_same"] = True
         return
-    if "://" not in report["old"] and not Path(report["old"]).exists():
+    if (old_file := file_of(old)) and not old_file.exists():
         report["is_missing"] = True
         return
     source = opened(old, migrates=False)
@@ -97,7 +97,7 @@ def _run(
         return
     report["unfinished"] = transfer.count_unfinished(source)
     if action == "inspect":
-        if "://" in report["new"]:
+        if file_of(new) is None:
             with contextlib.suppress(FunkerError):  # the count is right without the new store
                 report["is_same"] = transfer.is_same_store(source, opened(new, migrates=False))
         return
@@ -109,9 +109,10 @@ def _run(
 
 
 def _is_same_name(old: str, new: str) -> bool:
-    if "://" in old or "://" in new:
-        return old == new
-    return Path(old).exists() and Path(new).exists() and Path(old).samefile(new)
+    old_file, new_file = file_of(old), file_of(new)
+    if old_file is None or new_file is None:
+        return name_of(old) == name_of(new)
+    return old_file.exists() and new_file.exists() and old_file.samefile(new_file)
 
 
 def _location(environ: Mapping[str, str], which: str) -> str:

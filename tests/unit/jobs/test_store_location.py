@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +15,8 @@ from funker.jobs.move import command
 from funker.jobs.queue.store import NewJob, State, Store
 from funker.jobs.watchdog import StoreErrors
 from funker.protocol.errors import FunkerError
+from funker.spec import SpecError
+from funker.spec.parse.store_file import is_mistaken_store
 
 #: The content of a file that names no store, and a part of the error. None for a missing file.
 BAD_FILES = [(b"\n", "is empty"), (b"/d\xe4ta/jobs.db", "isn't valid UTF-8"), (None, "can't read")]
@@ -75,3 +78,67 @@ async def test_the_job_service_waits_for_a_store_that_is_unavailable(tmp_path, m
     location.parent.mkdir()
     (await opening).close()
     assert location.exists()
+
+
+def check_location(directory, **settings):
+    state = StateDirectory(directory / "state")
+    LocalJobStores(state, {}, UpOptions(), UpOptions(settings=settings)).check_location()
+
+
+@pytest.mark.parametrize(
+    "location",
+    [
+        "host=127.0.0.1 port=1 password=hunter2",
+        "password = 'hunter2' host=/run/postgresql",
+        "host=127.0.0.1 password=hunter2://",
+        "dbname=jobs",
+        "Server=127.0.0.1;User Id=me;Password=hunter2",
+        "jdbc:postgresql://127.0.0.1:1/jobs?password=hunter2",
+        "jdbc:postgresql:jobs",
+        "postgresql+psycopg://me:hunter2@127.0.0.1:1/jobs",
+        "postgress://me:hunter2@127.0.0.1:1/jobs",
+        "postgresql:/me:hunter2@127.0.0.1:1/jobs",
+        "postgresql//me:hunter2@127.0.0.1:1/jobs",
+        '"postgresql://me:hunter2@127.0.0.1:1/jobs"',
+        " postgresql://me:hunter2@127.0.0.1:1/jobs",
+        "me:hunter2@127.0.0.1/jobs",
+        "me:hunter2/x@127.0.0.1",
+        "//me:hunter2@127.0.0.1/jobs",
+        "127.0.0.1:1/jobs",
+    ],
+)
+def test_a_connection_string_is_refused_and_not_quoted(tmp_path, monkeypatch, location):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(FunkerError) as in_job_service:
+        Store(location)
+    assert not [*tmp_path.iterdir()]
+    Path("secret").write_text("host=127.0.0.1 password=hunter2\n")
+    errors = [in_job_service.value]
+    for settings in (
+        {"FUNKER_STORE": location},
+        {"FUNKER_STORE_FILE": str(tmp_path / "secret")},
+        {"FUNKER_STORE_FILE": location},
+    ):
+        with pytest.raises(SpecError) as in_up:
+            check_location(tmp_path, **settings)
+        errors.append(in_up.value)
+    assert "postgresql://USER:PASSWORD@HOST" in errors[1].hint
+    assert not [error for error in errors if "hunter2" in error.message + error.hint]
+
+
+@pytest.mark.parametrize(
+    "location",
+    [
+        "jobs.db",
+        "my jobs.db",
+        "env=prod.db",
+        "postgres/jobs.db",
+        "me@work/12:00.db",
+        "/mnt/nas:data/me@work/jobs.db",
+        "./host=a.db",
+        "sqlite:///jobs.db",
+        "postgres://me:hunter2@127.0.0.1:1/jobs?sslmode=require",
+    ],
+)
+def test_paths_and_supported_urls_are_no_mistake(location):
+    assert not is_mistaken_store(location)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -19,9 +20,15 @@ from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreRepor
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
-from funker.progress_log import report_progress
-from funker.spec.parse.store_file import read_store_location
+from funker.progress_log import report_progress, report_warning
+from funker.spec.parse.store_file import (
+    NOT_A_STORE,
+    STORE_FORMS_HINT,
+    is_mistaken_store,
+    read_store_location,
+)
 from funker.spec.parse.text_files import TextError
+from funker.spec.parse.values import SpecError
 
 _VARIABLES = ("FUNKER_STORE", "FUNKER_STORE_FILE")
 
@@ -39,6 +46,24 @@ class LocalJobStores:
         self._file = state.root / "job-stores.json"
         self._lock_descriptors: tuple[int, ...] = ()
         self._stored = self._read()
+
+    def check_location(self) -> None:
+        """Raise `SpecError` if the new store is a connection string that Funker can't use."""
+        store = self._store_of(self._new)
+        if store is None:
+            file = self._new.settings["FUNKER_STORE_FILE"]
+            if "://" in file or is_mistaken_store(file):
+                hint = "Put the URL into a file, or into FUNKER_STORE."
+                raise SpecError("FUNKER_STORE_FILE", "expected a file's path", hint=hint)
+        elif is_mistaken_store(store):
+            # Releases up to 0.2.0-5 take it for a path, and that file has the jobs.
+            if self.has_new_store() or not os.path.lexists(self._state.root / store):
+                raise SpecError("FUNKER_STORE", NOT_A_STORE, hint=STORE_FORMS_HINT)
+            report_warning(
+                "FUNKER_STORE isn't a supported URL, so the jobs are in a local file with that "
+                "name. To move them: FUNKER_STORE=postgresql://USER:PASSWORD@HOST/DATABASE "
+                "funker up --move-jobs"
+            )
 
     def has_new_store(self) -> bool:
         return self._store_of(self._new) not in (None, self._history().in_use)

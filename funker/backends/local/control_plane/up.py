@@ -42,6 +42,7 @@ def prepare(
         "local", saved=saved.variables, environ=environ, overrides=overrides, reset=reset
     )
     plan = plan_up(config, saved, state.root, backup_key)
+    LocalJobStores(state, environ, plan.saved, plan.new).check_location()
     if plan.new.https:
         _require_caddy(plan.new, environ)
     if config.backups and plan.options.tests_backups:
