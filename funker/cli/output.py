@@ -178,7 +178,7 @@ def hide(values: Iterable[str]) -> None:
 def without_hidden(message: str) -> str:
     if not _hidden_values:
         return message
-    from funker.spec.parse.masking import mask_values
+    from funker.util.redaction import mask_values
 
     return mask_values(message, _hidden_values)
 

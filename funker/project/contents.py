@@ -14,7 +14,7 @@ from funker.progress_log import report_warning
 from funker.project.yaml_document import Document, Path_
 from funker.spec import Config, FunctionConfig, Secret
 from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has_stray_line_break
-from funker.spec.parse.dotenv import TRUNCATED_HINT, Truncated
+from funker.spec.parse.dotenv import Truncated
 
 if TYPE_CHECKING:
     from funker.images.files.selection import SourceFile
@@ -71,7 +71,7 @@ class Content(NamedTuple):
                 raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
             value = self.environ[variable]
             if self.kind == "secret" and isinstance(value, Truncated):
-                raise self.document.error_at(error_path, value.problem, hint=TRUNCATED_HINT)
+                raise self.document.error_at(error_path, value.problem, hint=value.hint)
             content = os.fsencode(value)
         else:
             file = self._file()
@@ -93,6 +93,10 @@ class Content(NamedTuple):
         if self.file:
             remedy = f"To store it without: printf %s 'VALUE' > {shlex.quote(str(self.file))}"
         return self.document.with_position(self.path, f"{LINE_BREAK_WARNING}. {remedy}")
+
+    def empty_warning(self) -> str:
+        problem = f"{self.file or self.origin['environment']} is empty, and so is the secret"
+        return self.document.with_position(self.path, f"{problem}. A swarm refuses an empty secret")
 
     def require_outside(self, source: Iterable[SourceFile]) -> None:
         """Raise `FileError` if a secret's file is in the source, and would leak into the image."""
@@ -141,6 +145,8 @@ class ContentCache:
                 content = origin.read()
                 if kind == "secret" and has_stray_line_break(content):
                     report_warning(origin.line_break_warning())
+                if kind == "secret" and not content:
+                    report_warning(origin.empty_warning())
                 name, is_new = self._results[kind, base_name] = self._store(
                     kind, base_name, content, create=create
                 )

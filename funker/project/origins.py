@@ -23,7 +23,6 @@ from funker.spec.export import export_settings, leaves
 from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.build_options import ARGS_FIELD, parse_build_arg
 from funker.spec.parse.masking import (
-    MIN_DISTINCT_CHARS,
     NAMING_FIELDS,
     Hidden,
     exported_values_in,
@@ -31,6 +30,7 @@ from funker.spec.parse.masking import (
     hidden_values,
     map_texts,
 )
+from funker.util.redaction import distinct_lines
 
 LABEL = "io.funker.origins"
 _FORMAT = 1
@@ -92,8 +92,7 @@ def values_to_hide(settings: Fields, name: str, environ: Mapping[str, str]) -> l
         variable, value = parse_build_arg(argument)
         if value is None or isinstance(argument, Hidden):
             values.append(value or environ.get(variable, ""))
-    lines = (line.strip() for value in values for line in value.splitlines())
-    return [line for line in lines if len(line) >= MIN_DISTINCT_CHARS and line not in name]
+    return distinct_lines(values, name=name)
 
 
 def to_request(settings: Fields) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.parse.masking import hidden
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
 from funker.spec.parse.values import SpecError
+from funker.spec.parse.wrapped_values import continuation_lines
 from funker.spec.reserved_variables import RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
 
@@ -112,9 +113,16 @@ def parse_env_file(
             warn(f"{path}:{number}: the line has no `=` and names no variable, so it is left out")
 
     variables: dict[str, str] = {}
+    continuations = continuation_lines(text, environ)
     for number, line in enumerate(text.split("\n"), start=1):  # `splitlines` would split values
         entry = line.lstrip()
-        if entry and not entry.startswith("#"):
+        if number in continuations:
+            if number - 1 not in continuations:
+                warn(
+                    f"{path}:{number}: the line seems to continue a value, so it is left out. "
+                    "An env file's values have one line: use a secret for a longer one"
+                )
+        elif entry and not entry.startswith("#"):
             entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
             try:
                 variables |= parse_env([entry], environ, warn=partial(warn_unset, number, entry))

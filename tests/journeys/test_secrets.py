@@ -39,6 +39,20 @@ def test_a_replacement_that_was_killed_before_its_restarts_is_completed(platform
 
 
 @on_both_backends
+def test_a_load_error_has_no_variable_in_the_status_and_is_whole_in_the_log(platform):
+    source = platform.write("import os\nint(os.environ['DB'])\ndef handle(): pass", "parse")
+    file = platform.sources / "parse.env"
+    file.write_text(f"DB={MARKER}\n")
+    funker = platform.funker
+    assert funker("deploy", source, "--env-file", file).code == 1
+    until(lambda: "base 10: '(hidden)'" in funker("ls", "--json").stdout, "the masked error")
+    listed = funker("ls")
+    assert MARKER not in listed.stdout + listed.stderr
+    assert MARKER in funker.ok("logs", "parse").stderr
+    funker.ok("rm", "-y", "parse")
+
+
+@on_both_backends
 def test_passwords_change_with_a_deploy_and_are_never_printed(platform):
     platform.write(HANDLER, "hook")
     file = platform.sources / "funker.yaml"
@@ -66,5 +80,6 @@ def test_passwords_change_with_a_deploy_and_are_never_printed(platform):
     assert run("call", "hook").stdout.strip() == "fresh"
     assert "1 function unchanged" in deploy(password="new", webhook="fresh").stderr
     run("rollback", "hook")
-    assert run("versions", "hook", "--json").json[0]["spec"]["env"]["GREETING"] == "Hello"
+    versions = platform.funker.ok("versions", "hook", "--json").json
+    assert versions[0]["spec"]["env"]["GREETING"] == "Hello"
     run("rm", "-y", "hook")

@@ -9,7 +9,7 @@ from pathlib import Path
 from funker.images.errors import SourceError
 from funker.images.files.selection import SourceFile
 from funker.spec.parse.build_options import IN_SOURCE, BuildSecret
-from funker.spec.parse.dotenv import TRUNCATED_HINT, Truncated, parse_dotenv
+from funker.spec.parse.dotenv import Truncated, parse_dotenv
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_bytes, read_text
 
 
@@ -60,7 +60,7 @@ def read_secret(secret: BuildSecret) -> bytes:
         )
     value = variables[secret.env]
     if isinstance(value, Truncated):
-        raise SourceError(f"the build secret {secret.id}: {value.problem}", hint=TRUNCATED_HINT)
+        raise SourceError(f"the build secret {secret.id}: {value.problem}", hint=value.hint)
     return os.fsencode(value)
 
 

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 
 from funker.spec.parse.interpolation import check_expansion, interpolate_variables, variable_names
 from funker.spec.parse.values import SpecError
+from funker.spec.parse.wrapped_values import continuation_lines, ends_with_pem_header
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
 #: Matches `[export] NAME` and the `=` or `:` after it, if any. Captures the name and separator.
@@ -28,17 +29,26 @@ _ESCAPE = re.compile(r"""\\(?:([abfnrtv$"\\])|0([0-3][0-7]{2}))""")
 #: Replacement for each escape character. `$` becomes `$$`, because interpolation runs afterwards.
 _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), "$": "$$"}
 
-TRUNCATED_HINT = "To keep a `$`, put the value in single quotes. For a variable, write `${NAME}`."
+_DOLLAR_HINT = "To keep a `$`, put the value in single quotes. For a variable, write `${NAME}`."
+_QUOTES_HINT = "Put a value of several lines in quotes."
 
 
 class Truncated(str):
-    """A value that has lost a part, because of an unset `$NAME` without braces.
+    """A value that has lost a part: its further lines, or an unset `$NAME` without braces.
 
-    That is usually a `$` in a password, so the name is a part of it, and is never quoted.
+    The latter is usually a `$` in a password, so the name is a part of it, and is never quoted.
     """
 
     #: Names the line and its key.
     problem: str
+    hint: str
+
+
+def _truncated(value: str, problem: str, hint: str) -> Truncated:
+    marked = Truncated(value)
+    marked.problem = problem
+    marked.hint = hint
+    return marked
 
 
 def parse_dotenv(
@@ -46,11 +56,12 @@ def parse_dotenv(
 ) -> dict[str, str]:
     """Return the file's variables. During interpolation, `environ` takes precedence over the file.
 
-    `warn` is called for unset variables. Raises `SpecError` with `where` and the line number.
-    Neither quotes a value.
+    `warn` is called for unset variables and cut values. Raises `SpecError` with `where` and the
+    line number. Neither quotes a value.
     """
     variables: dict[str, str] = {}
     scope = ChainMap(dict(environ), variables)
+    continuations = continuation_lines(text, environ)
     expanded_chars = 0
     line = 1
     start = 0
@@ -65,8 +76,14 @@ def parse_dotenv(
         key, place, position = name[1], f"{where}:{line}: {name[1]}", name.end()
         if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
             try:
+                is_quoted = text.startswith(("'", '"'), position)
                 template, position = _value(text, position)
                 variables[key] = _interpolated(template, scope, place, warn)
+                is_cut = line + 1 in continuations or ends_with_pem_header(template)
+                if is_cut and not is_quoted and line not in continuations:
+                    problem = f"{place} gets only the first line of its value"
+                    warn(f"{problem}. {_QUOTES_HINT}".removesuffix("."))
+                    variables[key] = _truncated(variables[key], problem, _QUOTES_HINT)
                 expanded_chars += len(variables[key])
                 check_expansion(expanded_chars, field="")
             except SpecError as error:
@@ -87,14 +104,13 @@ def _interpolated(
     interpolate_variables(template, scope, bare=False, missing=unset_in_braces.append)
     for name in unset_in_braces:
         warn(f"{place}: the variable {name} isn't set and counts as empty")
-    included = map(scope.get, variable_names(template))
-    problem = next((part.problem for part in included if isinstance(part, Truncated)), "")
     if len(unset) > len(unset_in_braces):
         problem = f"{place} loses a part of its value, because a `$` in it names an unset variable"
-        warn(f"{problem}. {TRUNCATED_HINT}".removesuffix("."))
-    if problem:
-        value = Truncated(value)
-        value.problem = problem
+        warn(f"{problem}. {_DOLLAR_HINT}".removesuffix("."))
+        return _truncated(value, problem, _DOLLAR_HINT)
+    for part in map(scope.get, variable_names(template)):
+        if isinstance(part, Truncated):
+            return _truncated(value, part.problem, part.hint)
     return value
 
 

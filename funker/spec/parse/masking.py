@@ -6,20 +6,15 @@ changed, validated or stored.
 
 from __future__ import annotations
 
-import itertools
-import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from funker.spec.parse.interpolation import interpolate_variables, variable_names
+from funker.util.redaction import MASK, MIN_DISTINCT_CHARS, mask_values
 
-#: Stands for a value that isn't shown.
-MASK = "(hidden)"
 #: The settings that name a function or its code. Most commands print them, so they aren't masked.
 NAMING_FIELDS = ("name", "suffix", "context", "source", "dockerfile", "image", "base", "registry")
-#: A shorter value, such as `true` or `prod`, may occur in any text by chance.
-MIN_DISTINCT_CHARS = 6
 #: Matches a word that is long enough to reveal something of a value.
 _WORD = re.compile(r"\w{4,}")
 
@@ -72,35 +67,6 @@ def map_texts(setting: Any, change: Callable[[str], str]) -> Any:
 def masked(setting: Any) -> Any:
     """Return a setting of the same shape, with a mask in place of each marked text."""
     return map_texts(setting, lambda text: MASK if isinstance(text, Hidden) else text)
-
-
-def mask_values(message: str, values: Iterable[str]) -> str:
-    """Mask each occurrence of the values in a message. A short one only counts as a whole word."""
-    quoted = {
-        part
-        for value in values
-        if value.strip()
-        for spelling in {value, json.dumps(value, ensure_ascii=False)[1:-1], repr(value)[1:-1]}
-        for part in _quoted_parts(spelling, message)
-    }
-    patterns = [
-        re.escape(part) if len(part) >= MIN_DISTINCT_CHARS else rf"(?<!\w){re.escape(part)}(?!\w)"
-        for part in sorted(quoted, key=len, reverse=True)
-    ]
-    return re.sub("|".join(patterns), MASK, message) if patterns else message
-
-
-def _quoted_parts(value: str, message: str) -> Iterator[str]:
-    """Yield the value if the message has it, and its ends if the message has shortened it."""
-    if value in message:
-        yield value
-    for before, after in itertools.pairwise(message.split("…")):
-        start = before.rfind(value[:MIN_DISTINCT_CHARS])
-        if start >= 0 and value.startswith(before[start:]):
-            yield before[start:]
-        head, end, _ = after.partition(value[-MIN_DISTINCT_CHARS:])
-        if end and value.endswith(head + end):
-            yield head + end
 
 
 def mask_quotes(message: str, setting: Any) -> str:

@@ -13,6 +13,7 @@ leases              the leases under which gateways send calls without the route
 parent_pipe         the connection to the process that started the replica
 scratch_copy        a writable copy of the source, for replicas without a container
 health              the readiness signal for a container's health check
+hidden_values       masks variables and secrets in a load failure's message
 log, worker_output  the workers' output, logged line by line with the call's id
 streams             streamed request bodies to workers, and streamed results from workers
 isolation           the worker processes: one per call, or one long-lived process

@@ -90,6 +90,7 @@ class MainLoop:
             now=time.monotonic(),
             supervised=self._parent_pipe is not None,
             health_check="" if self._parent_pipe else health.command(),
+            mask=_masked,
         )
         self._workers = workers
         self._log = log
@@ -361,6 +362,12 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
                 print(f"funker: can't listen on {settings.listen}: {error}", file=sys.stderr)
                 os._exit(1)
             time.sleep(0.05)
+
+
+def _masked(message: str) -> str:
+    from funker_runtime import hidden_values  # imported lazily, so that a replica starts faster
+
+    return hidden_values.masked(message, os.environ)
 
 
 def _signal_descriptor() -> int:

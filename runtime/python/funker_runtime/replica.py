@@ -40,7 +40,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
@@ -163,7 +163,7 @@ class Replica:
     All times are seconds on one monotonic clock. `wakeup` returns when the next `Tick` is due.
     `supervised` means that a parent process starts the next replica and applies the restart
     backoff, so a failed replica needn't wait before it exits. `health_check` is the command that
-    the replica recommends for its container.
+    the replica recommends for its container. `mask` hides secrets in a load failure's message.
     """
 
     def __init__(
@@ -174,6 +174,7 @@ class Replica:
         now: float,
         supervised: bool = False,
         health_check: str = "",
+        mask: Callable[[str], str] = str,
     ) -> None:
         # BOOT, DRAINING, FAILED, or IDLE for any replica in service. `state` refines IDLE.
         self._stage = State.BOOT
@@ -188,6 +189,7 @@ class Replica:
         #: Whether the replica exits after a single call.
         self._once = settings.isolation == "container"
         self._health_check = health_check
+        self._mask = mask
         self._sandbox_status = ""
         self._exit_status = 0  # the exit status
         self._actions: list[Action] = []
@@ -865,7 +867,7 @@ class Replica:
     def _fail(self, failure: LoadFailed, now: float) -> None:
         self._send_bye(now)
         self._stage = State.FAILED
-        self._failure = failure
+        self._failure = LoadFailed(self._mask(failure.message), failure.traceback, failure.killed)
         self._failed_until = now + (
             KILLED_EXIT_DELAY_S if failure.killed and self._supervised else LOAD_FAILURE_DELAY_S
         )

@@ -111,6 +111,22 @@ def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
     assert [err.count("ends with a line break") for err in errors] == [warnings] * 3
 
 
+@pytest.mark.parametrize("text", ["PASS=", "PASS=''", "PASS=${UNSET}"])
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_an_empty_secret_gets_a_warning(run_cli, project, text, options):
+    Path(".env").write_text(text)
+    assert run_cli("deploy", *options)[2].count("PASS is empty, and so is the secret") == 1
+
+
+def test_a_secret_of_several_lines_without_quotes_stops_the_deploy(run_cli, fake_backend, project):
+    Path(".env").write_text("PASS=-----BEGIN PRIVATE KEY-----\nMIIEvZq7abcdef\nZq7last==\n")
+    code, out, err = run_cli("deploy")
+    assert code == 2
+    assert ".env:1: PASS gets only the first line of its value" in err
+    assert "Zq7" not in out + err
+    assert "hook" not in fake_backend.deployed()
+
+
 @pytest.mark.parametrize("options", [[], ["--dry-run"], ["hook"]])
 def test_a_dollar_sign_that_cuts_a_secret_stops_the_deploy(run_cli, fake_backend, project, options):
     Path(".env").write_text("PASS=pre$Zq7hidden")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.spec import SpecError
+from funker.spec import SpecError, parse_env_file
 from funker.spec.parse.dotenv import Truncated, parse_dotenv
 
 
@@ -94,3 +94,48 @@ def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
 def test_an_invalid_line_is_refused_with_its_number(text: str, problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         parse_dotenv(text, {}, where="p/.env")
+
+
+FULL_LINE = "Zq7a" * 16
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "-----BEGIN PRIVATE KEY-----\nMIIEvZq7abcdef\nZq7last==",
+        "-----BEGIN PRIVATE KEY-----\r\nZq7a\r\nZq7last=\r\n",
+        "\nMIIEvZq7abcdef\nZq7lastline9Qw==",
+        "\nMIIEvZq7abcdef\nZQ7==",
+        f"{FULL_LINE}\nZq7last=",
+        f"{FULL_LINE}\n{FULL_LINE}\nZq7a",
+        "short\nZq7last==",
+    ],
+)
+def test_a_key_of_several_lines_without_quotes_is_reported_and_not_quoted(tmp_path, value) -> None:
+    text = f"V={value}\nNEXT=\n"
+    warnings: list[str] = []
+    variables = parse_dotenv(text, {}, where=".env", warn=warnings.append)
+    assert variables["V"].problem == ".env:1: V gets only the first line of its value"
+    (file := tmp_path / "env").write_text(text)
+    assert [*parse_env_file(file, {}, warn=warnings.append)] == ["V", "NEXT"]
+    in_dotenv, in_env_file = warnings
+    assert "in quotes" in in_dotenv
+    assert "env:2: the line seems to continue a value" in in_env_file
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"V={FULL_LINE}\nDEBUG=\nhttp_proxy=\nHOST",
+        f"V={FULL_LINE}\nLogging__Level=",
+        "V=1\nSEPARATOR==\nmyLongOptionName=\nmyName",
+        "V=1\nnameFromTheShell",
+        "V=c2VjcmV0Zq==\nW=c2VjcmV0Zq==",
+        "V='-----BEGIN KEY-----\nMIIEvZq7abcdef\nZq7last=='",
+        r"V=-----BEGIN KEY-----\nZq7last==\n-----END KEY-----",
+    ],
+)
+def test_ordinary_lines_do_not_continue_a_value(text) -> None:
+    warnings: list[str] = []
+    parse_dotenv(text, {"nameFromTheShell": "1"}, where=".env", warn=warnings.append)
+    assert not warnings
