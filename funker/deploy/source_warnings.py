@@ -8,6 +8,7 @@ from funker.images.source.handler_arguments import (
     has_hidden_definition,
     missing_without_a_body,
     signature_of,
+    unreadable_decorator,
 )
 from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
@@ -40,6 +41,12 @@ def warnings_of(
             f"{name} is missing from /openapi.json and the MCP tools: {source.handler} isn't a "
             "top-level `def` that this Python can read. Make it one, or add `--description` or "
             "`--parameter`"
+        )
+    if not config.parameters and (decorator := unreadable_decorator(source)):
+        warnings.append(
+            f"{name}: `@{decorator}` may change the parameters of {source.handler}, but "
+            "/openapi.json and its MCP tool show those of its `def`. Declare what callers pass "
+            "with `--parameter`"
         )
     if config.triggers.schedule:
         warnings += _missing_argument_warnings(name, source, signature)

@@ -3,9 +3,18 @@
 from __future__ import annotations
 
 import ast
+import copy
 import json
 from typing import TYPE_CHECKING, Any
 
+from funker.images.source.decorators import (
+    Function,
+    Wrapper,
+    decorators_of,
+    effect_of,
+    parameter_names,
+)
+from funker.images.source.python_modules import parse_file
 from funker.images.source.typed_usage import has_typed_result, is_typed
 from funker.spec.parse.python_syntax import parse_module
 from funker.spec.parse.values import SpecError
@@ -20,7 +29,13 @@ if TYPE_CHECKING:
 def arguments_of(source: Source) -> ast.arguments | None:
     """Return the handler's parameters, or None if its definition can't be found or parsed."""
     function = _handler(source)
-    return function.args if function else None
+    return _decorated(source, function)[0] if function else None
+
+
+def unreadable_decorator(source: Source) -> str:
+    """Return a decorator after which the handler's parameters aren't known, or ""."""
+    function = _handler(source) if source.runtime == "python" else None
+    return _decorated(source, function)[1] if function else ""
 
 
 def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
@@ -28,7 +43,8 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
     signature = Signature(tool=config.tool)
     if source is not None and source.runtime == "python" and (function := _handler(source)):
         signature = _with_parameters(
-            signature._replace(doc=ast.get_docstring(function) or ""), function.args
+            signature._replace(doc=ast.get_docstring(function) or ""),
+            _decorated(source, function)[0],
         )
         annotation_texts = [parameter.type for parameter in signature.parameters or ()]
         module = _module(source)
@@ -133,7 +149,40 @@ def is_annotated(argument: ast.arg, types: tuple[str, ...]) -> bool:
     )
 
 
-def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+def _decorated(source: Source, function: Function) -> tuple[ast.arguments, str]:
+    """Return the parameters that calls are bound to, and any decorator that may change them."""
+    module = _module(source)
+    arguments, unreadable = function.args, ""
+    for decorator in decorators_of(function, module):
+        effect = effect_of(decorator, source, source.handler_file or "")
+        if effect == "unchanged":
+            continue
+        if isinstance(effect, Wrapper):
+            if parameter_names(effect.arguments) == parameter_names(arguments) and effect.has_wraps:
+                continue
+            # With `wraps`, the runtime decodes a body for the inner function. It surely passes the
+            # fields by name only if that function requires several.
+            is_bound_by_name = not effect.has_wraps or len(required(arguments)) > 1
+            if is_bound_by_name and not is_typed(function, module):
+                arguments = _with_annotations(effect, arguments)
+                unreadable = ""
+                continue
+        unreadable = ast.unparse(decorator).partition("(")[0]
+    return arguments, unreadable
+
+
+def _with_annotations(wrapper: Wrapper, inner: ast.arguments) -> ast.arguments:
+    """Return a wrapper's parameters, with the annotations that the runtime sees."""
+    if not wrapper.has_wraps:
+        return wrapper.arguments
+    annotations = {argument.arg: argument.annotation for argument, _ in with_defaults(inner)}
+    annotated = copy.deepcopy(wrapper.arguments)
+    for argument, _ in with_defaults(annotated):
+        argument.annotation = argument.annotation or annotations.get(argument.arg)
+    return annotated
+
+
+def _handler(source: Source) -> Function | None:
     name = source.handler.partition(":")[2]
     for node in reversed(_module(source).body):  # the last definition counts, as with overloads
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == name:
@@ -149,15 +198,6 @@ def _is_lambda_adapter(decorator: ast.expr) -> bool:
 
 def _module(source: Source) -> ast.Module:
     return parse_file(source, source.handler_file)
-
-
-def parse_file(source: Source, path: str | None) -> ast.Module:
-    """Parse one of the source's files. A missing or invalid file gives an empty module."""
-    file = next((candidate for candidate in source.files if candidate.path == path), None)
-    try:
-        return parse_module(file.location.read_bytes() if file else "")
-    except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors
-        return parse_module("")
 
 
 def _value(default: ast.expr | None) -> Any:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import ast
 import contextlib
 from collections.abc import Iterator
-from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
-from funker.images.source.handler_arguments import parse_file, with_defaults
+from funker.images.source.handler_arguments import with_defaults
+from funker.images.source.python_modules import imported_file, parse_file
 from funker.images.source.typed_usage import is_typed
 from funker.spec.parse.python_syntax import last_name, parse_expression
 
@@ -113,14 +113,7 @@ class _Types:
 
     def _imported(self, module_name: str, level: int) -> _Types | None:
         """Return the types of a module, or None if it isn't part of the source."""
-        parents = PurePosixPath(self._path).parents
-        root = PurePosixPath(self._source.function_dir)
-        roots = parents[level - 1 : level] if level else (root, root / "src")
-        paths = {file.path for file in self._source.files}
-        for directory in roots:
-            stem = directory.joinpath(*module_name.split("."))
-            for path in (f"{stem}.py", f"{stem}/__init__.py"):
-                if path in paths:
-                    module = parse_file(self._source, path)
-                    return _Types(self._source, path, module, self._depth + 1)
-        return None
+        path = imported_file(self._source, self._path, module_name, level)
+        if path is None:
+            return None
+        return _Types(self._source, path, parse_file(self._source, path), self._depth + 1)
