@@ -30,6 +30,7 @@ STALLED_RECONCILER = LOCAL, "a_stalled_reconciler_is_reported_by_the_commands_th
 STALLED_JOB_SERVICE = LOCAL, "ls_says_unknown_while_the_job_service_is_stalled"
 STALLED_PROCESS = LOCAL, "up_restarts_a_stalled_process"
 STALLED_REPLICA = LOCAL, "a_function_whose_only_replica_is_stalled_is_not_ok"
+UNCONFIRMED_CANCEL = LOCAL, "cancel_warns_if_a_stalled_replica_may_still_run_the_job"
 ERROR_STATUS = LOCAL, "a_response_with_an_error_status_is_no_success"
 JOB_ERROR_STATUS = LOCAL, "a_job_that_responded_with_an_error_status_says_so"
 NOTHING_DONE = LOCAL, "the_commands_for_jobs_say_that_they_have_done_nothing"
@@ -53,6 +54,10 @@ STEP_LABEL = "unit/jobs/queue/test_step_status.py", "what_has_run_is_never_shown
 REPLICA_ROWS = (
     "unit/jobs/dashboard/test_replica_list.py",
     "tasks_are_joined_with_the_router_s_replicas_and_problems_come_first",
+)
+UNLISTED_TASK = (
+    "unit/jobs/dashboard/test_replica_list.py",
+    "a_task_that_the_router_lacks_is_running_only_if_it_needs_no_router",
 )
 NODE_REPORT = (
     "unit/backends/swarm/services/test_node_status.py",
@@ -124,7 +129,13 @@ COMMANDS: Table = {
             "the_exit_code_is_true_if_nobody_reads_the_output",
         ),
     },
-    "call": {"the function has succeeded, in each call of --repeat": ERROR_STATUS},
+    "call": {
+        "the function has succeeded, in each call of --repeat": ERROR_STATUS,
+        "`queue_full`: so many calls have started meanwhile": (
+            "unit/router/core/scheduling/test_load_shedding.py",
+            "a_call_that_has_moved_to_another_queue_is_not_told_of_an_overload",
+        ),
+    },
     "logs": {
         "--call: the output is that of this call": (
             "unit/cli/test_logs.py",
@@ -237,6 +248,7 @@ COMMANDS: Table = {
     "jobs cancel": {
         "this command has ended the job": NOTHING_DONE,
         "the job has stopped": (IN_PROCESS, "cancel_says_that_a_job_has_not_stopped_in_time"),
+        "`cancelled`: the handler no longer runs": UNCONFIRMED_CANCEL,
     },
     "jobs retry": {"so many jobs run again": NOTHING_DONE},
     "jobs transfer": {"the key has the jobs": NOTHING_DONE},
@@ -480,7 +492,13 @@ JOB_STATES: Table = {
     "waiting": {"it may still run": JOB_OUTCOME},
     "running": {"its call hasn't ended": JOB_OUTCOME},
     "done": {"it has returned a result": JOB_OUTCOME, "that is no error": JOB_ERROR_STATUS},
-    "cancelled": {"it hadn't finished before": NOTHING_DONE},
+    "cancelled": {
+        "it hadn't finished before": NOTHING_DONE,
+        "without a note: its handler has stopped": (
+            "unit/jobs/queue/test_retries.py",
+            "a_cancelled_job_says_if_its_handler_may_have_kept_running",
+        ),
+    },
     "dead": {"it has failed, and has no retry left": JOB_OUTCOME},
     "lost": {"it may have run, and must not run twice": JOB_OUTCOME},
 }
@@ -488,7 +506,11 @@ JOB_STATES: Table = {
 #: The states in the dashboard's list of replicas.
 REPLICA_STATES: Table = {
     "starting": {"its task is still wanted": REPLICA_ROWS},
-    "running": {"it is neither silent, nor on a lost node": REPLICA_ROWS},
+    "running": {
+        "it is neither silent, nor on a lost node": REPLICA_ROWS,
+        "the router hasn't lost it": UNLISTED_TASK,
+    },
+    "not connected": {"it is meant to join the router": UNLISTED_TASK},
     "stopping": {"its task hasn't ended": REPLICA_ROWS},
     "unresponsive": {"it isn't merely busy": REPLICA_ROWS},
 }

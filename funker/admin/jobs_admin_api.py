@@ -31,6 +31,8 @@ class Retried(TypedDict):
 class Cancelled(TypedDict):
     cancelled: int
     cancelled_children: NotRequired[int]
+    #: How many of all these aren't known to have stopped. Missing if there are none.
+    unconfirmed: NotRequired[int]
 
 
 class Removed(TypedDict):

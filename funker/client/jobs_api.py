@@ -61,6 +61,8 @@ class JobStatus(TypedDict):
     says: str
     #: After a cancellation with `children`: the number of descendants that were cancelled.
     cancelled_children: NotRequired[int]
+    #: How many of those aren't known to have stopped. Missing if there are none.
+    unconfirmed: NotRequired[int]
 
 
 class _Outcome(TypedDict):

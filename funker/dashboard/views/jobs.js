@@ -67,9 +67,9 @@ const retry = (ids, reload) => async () => {
 };
 
 const cancel = (id, reload) => async () => {
-  const { state, ended_at } = await callBuiltin("jobs", { do: "cancel", id });
+  const { state, ended_at, says } = await callBuiltin("jobs", { do: "cancel", id });
   await reload();
-  if (state === "cancelled") return "Cancelled";
+  if (state === "cancelled") return says ? "Cancelled, but it may still run" : "Cancelled";
   return ended_at ? "It had already ended" : "It hasn’t stopped yet";
 };
 

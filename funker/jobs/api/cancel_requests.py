@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections import Counter
 from collections.abc import Sequence
 
 from pydantic import Field
@@ -16,7 +17,7 @@ from funker.jobs.api.context import (
     in_batches,
 )
 from funker.jobs.queue import callbacks, descendants, serialize
-from funker.jobs.queue.store import FINAL, State, Store, Transition
+from funker.jobs.queue.store import FINAL, Job, State, Store, Transition
 from funker.protocol.messages import Call
 
 #: How long a cancel request waits for running jobs to stop.
@@ -27,6 +28,7 @@ class Cancel(SingleJobRequest):
     """Cancel a job, and return its status.
 
     With `children`, also cancels its descendants, and counts them in `cancelled_children`.
+    `unconfirmed` is the number of counted jobs that aren't known to have stopped, if there are any.
     """
 
     do = "cancel"
@@ -35,17 +37,15 @@ class Cancel(SingleJobRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         deadline = time.monotonic() + CANCEL_TIMEOUT_S
-        await _cancel(jobs, [job.id], deadline)
-        counts = {}
-        if self.children:
-            counts["cancelled_children"] = await _cancel_descendants(jobs, [job.id], deadline)
+        await _cancel(jobs, [job.id], deadline, count_as="cancelled")
+        counts = await _cancel_descendants(jobs, [job.id], deadline) if self.children else {}
         return serialize.describe(await jobs.find(job.id, call.caller)) | counts
 
 
 class CancelAll(JobsRequest):
     """Cancel a function's unfinished jobs, and return how many were `cancelled`.
 
-    `children` is as in `Cancel`.
+    `children` and `unconfirmed` are as in `Cancel`.
     """
 
     do = "cancel_all"
@@ -64,10 +64,10 @@ class CancelAll(JobsRequest):
 
         ids = await jobs.store_thread.run(unfinished)
         deadline = time.monotonic() + CANCEL_TIMEOUT_S
-        counts = {"cancelled": await _cancel(jobs, ids, deadline)}
+        counts = await _cancel(jobs, ids, deadline, count_as="cancelled")
         if self.children:
-            counts["cancelled_children"] = await _cancel_descendants(jobs, ids, deadline)
-        return counts
+            counts.update(await _cancel_descendants(jobs, ids, deadline))
+        return dict(counts)
 
 
 class CancelWaiting(JobsRequest):
@@ -92,20 +92,24 @@ class CancelWaiting(JobsRequest):
         return {"cancelled": len(cancelled)}
 
 
-async def _cancel_descendants(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int:
+async def _cancel_descendants(
+    jobs: JobsContext, ids: Sequence[str], deadline: float
+) -> Counter[str]:
     """Cancel one generation after the other, so that no parent reacts to a cancelled child."""
-    count = 0
+    counts = Counter(cancelled_children=0)
     known = set(ids)
     while ids:
         batches = await in_batches(jobs, ids, descendants.children_of)
         ids = [*dict.fromkeys(id for batch in batches for id in batch if id not in known)]
         known.update(ids)
-        count += await _cancel(jobs, ids, deadline)
-    return count
+        counts.update(await _cancel(jobs, ids, deadline, count_as="cancelled_children"))
+    return counts
 
 
-async def _cancel(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int:
-    """Cancel jobs, wait until the running ones have stopped, and return how many were cancelled.
+async def _cancel(
+    jobs: JobsContext, ids: Sequence[str], deadline: float, *, count_as: str
+) -> Counter[str]:
+    """Cancel jobs, wait for the running ones, and return the counts `count_as` and `unconfirmed`.
 
     A job that has finished before its cancellation arrived doesn't count. `deadline` limits the
     wait, by the monotonic clock.
@@ -134,10 +138,15 @@ async def _cancel(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int
         if (wait_s := deadline - time.monotonic()) > 0:
             with contextlib.suppress(NoSuchJob):
                 await jobs.wait_until_finished(id, "", wait_s)
-    return len(cancelled) - sum(await in_batches(jobs, running, _count_finished))
+    batches = await in_batches(jobs, running, _read)
+    counts = Counter({count_as: len(cancelled)})
+    for job in (job for batch in batches for job in batch):
+        if job.state not in FINAL or serialize.is_cancellation_unconfirmed(job):
+            counts["unconfirmed"] += 1
+        elif job.state != State.CANCELLED:
+            counts[count_as] -= 1
+    return counts
 
 
-def _count_finished(store: Store, ids: Sequence[str]) -> int:
-    """Count the jobs that have ended otherwise than by a cancellation."""
-    states = (job.state for job in map(store.locked, ids) if job is not None)
-    return sum(state in FINAL and state != State.CANCELLED for state in states)
+def _read(store: Store, ids: Sequence[str]) -> list[Job]:
+    return [job for job in map(store.locked, ids) if job is not None]

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, TypedDict
 
-from funker.protocol.status import ReplicaStatus
+from funker.protocol.status import FunctionStatus, ReplicaStatus
 
-State = Literal["starting", "running", "stopping", "unresponsive"]
+State = Literal["starting", "running", "stopping", "unresponsive", "not connected"]
 
 #: The states of a swarm's task that has ended.
 _ENDED_STATES = ("complete", "failed", "shutdown", "rejected", "orphaned", "remove")
@@ -26,16 +26,19 @@ class ReplicaRow(TypedDict):
     problem: str
 
 
-def list_replicas(
-    tasks: Sequence[Mapping[str, Any]], connected: Sequence[ReplicaStatus]
-) -> list[ReplicaRow]:
+def list_replicas(tasks: Sequence[Mapping[str, Any]], status: FunctionStatus) -> list[ReplicaRow]:
     """Return the replicas, those with problems first. `tasks` are from `Backend.inspect`.
 
     The tasks may be some seconds old, so the router's view takes precedence.
     """
     tasks_by_name = {_name_of(task): task for task in tasks}
-    rows = {name: _from_task(task) for name, task in tasks_by_name.items() if _is_alive(task)}
-    for replica in connected:
+    joins_router = bool(status.http) if status.adopted else status.routed is not False
+    rows = {
+        name: _from_task(task, joins_router=joins_router)
+        for name, task in tasks_by_name.items()
+        if _is_alive(task)
+    }
+    for replica in status.replicas:
         task = tasks_by_name.get(replica.replica, {})
         rows[replica.replica] = ReplicaRow(
             name=replica.replica,
@@ -63,10 +66,14 @@ def _is_alive(task: Mapping[str, Any]) -> bool:
     return task["state"] not in _ENDED_STATES and task.get("wanted") not in _ENDED_STATES
 
 
-def _from_task(task: Mapping[str, Any]) -> ReplicaRow:
+def _from_task(task: Mapping[str, Any], *, joins_router: bool) -> ReplicaRow:
+    """Return the row of a task that the router doesn't list: it may be loading, or lost."""
     # On a swarm, `ready` precedes the start of the container.
     running_state = "running" if "id" in task else "ready"
-    states: Mapping[str, State] = {running_state: "running", "stopping": "stopping"}
+    states: Mapping[str, State] = {
+        running_state: "not connected" if joins_router else "running",
+        "stopping": "stopping",
+    }
     return ReplicaRow(
         name=_name_of(task),
         node=task.get("node", ""),

@@ -142,7 +142,7 @@ class Function(DashboardRequest):
         }
         if viewer.can_see(FLEET):
             tasks = info["config"].get("tasks", ()) if info else ()
-            details["replicas"] = list_replicas(tasks, snapshot.functions[name].replicas)
+            details["replicas"] = list_replicas(tasks, snapshot.functions[name])
         if is_adopted:
             details["is_proxied"] = bool(snapshot.functions[name].http)
             if viewer.can_see(FLEET):

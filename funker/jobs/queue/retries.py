@@ -118,13 +118,15 @@ def after_call(
         )
         if retry_delay_s is None and is_interrupted and failures < REPLICA_LOST_MAX_ATTEMPTS:
             retry_delay_s = backoff_delay(job.id, failures, INITIAL_BACKOFF_S)
+    is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
     if retry_delay_s is not None and cancel_requested:
-        return Transition(State.CANCELLED, failures=failures)
+        # The handler may still run in a lost replica, and the error records that.
+        unconfirmed = {"code": "cancelled", "message": outcome.message} if is_lost else None
+        return Transition(State.CANCELLED, failures=failures, error=unconfirmed)
     if retry_delay_s is not None and (
         job.expires_at is None or now + retry_delay_s < job.expires_at
     ):
         return Transition(State.WAITING, due_at=now + retry_delay_s, failures=failures, error=error)
-    is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
     if is_lost and not progress.is_workflow:
         error["message"] = f"{outcome.message}\n{_WORKFLOW_ADVICE}"
     return Transition(State.LOST if is_lost else State.DEAD, failures=failures, error=error)

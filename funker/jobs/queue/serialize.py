@@ -54,8 +54,19 @@ def input_preview(job: Job) -> str:
     return "" if "\0" in text or "\ufffd" in text else text
 
 
+def is_cancellation_unconfirmed(job: Job) -> bool:
+    """Whether a job is cancelled, although no replica has reported the end of its call."""
+    if job.state != State.CANCELLED or not job.error:
+        return False
+    # The router and the client end such a call after a timeout. Their errors name no replica.
+    error = json.loads(job.error)
+    return not (error.get("replica") or error.get("retry_safe"))
+
+
 def _activity(job: Job) -> str:
-    """Return a human-readable description of what a job is doing, or of its error status."""
+    """Return a human-readable description of what a job is doing, or of an unusual outcome."""
+    if is_cancellation_unconfirmed(job):
+        return "no replica confirmed the cancellation, so the handler may have kept running"
     if job.state == State.DONE and job.answer_http:
         status = json.loads(job.answer_http)["status"]
         return f"responded with status {status}" if status >= 400 else ""

@@ -187,6 +187,32 @@ def test_a_function_whose_only_replica_is_stalled_is_not_ok(machine, funker):
     until(lambda: status_of(funker) == "ok", "the recovery")
 
 
+@pytest.mark.parametrize(
+    ("words", "stdout", "warning"),
+    [
+        ("{job}", "cancelled\n", "the handler may have kept running"),
+        ("-y --function add --children", "1\n", "1 of the cancelled jobs may still run"),
+    ],
+)
+def test_cancel_warns_if_a_stalled_replica_may_still_run_the_job(
+    machine, funker, tmp_path, words, stdout, warning
+):
+    machine.deploy("import os, time\ndef handle(path): os.mkdir(path); time.sleep(60)")
+
+    def start_job(path):
+        job = funker("submit", "add", f"path={path}").stdout.strip()
+        until(path.exists, "the handler's start")
+        return words.format(job=job).split()
+
+    confirmed = funker("jobs", "cancel", *start_job(tmp_path / "first"))
+    assert (confirmed.stdout, "warning" in confirmed.stderr) == (stdout, False)
+    selection = start_job(tmp_path / "second")
+    with stalled(machine.replicas()[0]["pid"]):
+        unconfirmed = funker("jobs", "cancel", *selection)
+    assert (unconfirmed.code, unconfirmed.stdout) == (0, stdout)
+    assert warning in unconfirmed.stderr
+
+
 def test_a_deploy_is_not_unchanged_and_successful_while_the_function_fails(machine, funker):
     source = machine.write("raise OSError")
     assert [funker("deploy", source).code for _ in range(2)] == [1, 1]

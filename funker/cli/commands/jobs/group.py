@@ -346,6 +346,10 @@ def cancel(
             output.warn(f"the job hasn't stopped yet; `funker jobs inspect {id}` shows its state")
         elif reply["state"] != "cancelled":
             output.warn(f"the job wasn't cancelled, because it is already {reply['state']}")
+        elif detail := reply.get("says"):
+            output.warn(detail)
+    if count := reply.get("unconfirmed"):
+        output.warn(f"{count} of the cancelled jobs may still run: no replica confirmed the stop")
     if children:
         output.note(f"Cancelled child jobs: {reply.get('cancelled_children', 0)}.")
     output.data(render_one(reply, output_format, key="cancelled" if id is None else "state"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.jobs.queue import retries, steps
+from funker.jobs.queue import retries, serialize, steps
 from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import Error, Result
 from funker.protocol.retry_policy import CallPolicy
@@ -29,6 +29,24 @@ def test_any_content_type_can_be_stored(store: Store, kind: str) -> None:
     result = Result(body=b"3", id="1d" * 16, content_type=kind)
     assert store.end(job, retries.after_call(job, result, NOW), NOW)
     assert [job.state for job in store.ls()] == [State.DONE]
+
+
+@pytest.mark.parametrize(
+    ("fields", "may_run"),
+    [
+        ({"code": "cancelled", "replica": "add.1"}, False),
+        ({"code": "cancelled", "retry_safe": True}, False),
+        ({"code": "function_error", "replica": "add.1"}, False),
+        ({"code": "cancelled"}, True),
+        ({"code": "replica_lost"}, True),
+    ],
+)
+def test_a_cancelled_job_says_if_its_handler_may_have_kept_running(store, fields, may_run):
+    job = a_job(store, retries=3)
+    ended = retries.after_call(job, Error(message="oh", **fields), NOW, cancel_requested=True)
+    store.end(job, ended, NOW)
+    (status,) = map(serialize.describe, store.ls())
+    assert (status["state"], "may have kept running" in status["says"]) == ("cancelled", may_run)
 
 
 def test_a_cancelled_job_is_not_retried(store: Store) -> None:

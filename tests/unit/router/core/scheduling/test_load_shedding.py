@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.messages import Result
-from funker.router.core.events import Tick
+from funker.router.core.events import Catalogue, Tick
 from tests.unit.router.core.harness import CALLER, REPLICA_1, RouterHarness, error, errors
 
 IDS = [f"{n:032x}" for n in range(40)]
@@ -60,6 +60,16 @@ def test_a_call_that_expires_in_a_moving_queue_is_told_of_the_overload():
     assert errors(sent) == [(CALLER, "queue_full", True)]
     assert (error(sent).id, error(sent).function) == (IDS[3], "add")
     assert "2 have started in 20 s" in error(sent).message
+
+
+def test_a_call_that_has_moved_to_another_queue_is_not_told_of_an_overload():
+    router, queued_at = with_backlog(run_s=1, served=0, calls=2)
+    for second in range(1, 12):  # the replica is silent until it is lost
+        router.attach_caller()
+        sweep_at(router, queued_at + second)
+    router.feed(Catalogue({"shop_add": ("add",)}))
+    expired = error(sweep_at(router, queued_at + 20))
+    assert (expired.function, expired.code) == ("shop_add", "deadline_exceeded")
 
 
 @pytest.mark.parametrize(("served", "fields"), [(0, {}), (1, {"keep_ms": 60_000})])
