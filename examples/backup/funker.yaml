@@ -25,4 +25,4 @@ functions:
   shop-restore:
     handler: handler:restore
     mounts: [{type: volume, source: shop_uploads, target: /data}]
-    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]   # to restore owners and modes
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID]   # to restore owners and modes

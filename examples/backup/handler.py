@@ -44,9 +44,12 @@ def restore(snapshot: str = "latest") -> str:
         raise BackupError("the volume isn't empty: restore into a new one")
     if int(run("psql", "--tuples-only", f"--command={COUNT_TABLES}")):
         raise BackupError("the database has tables: restore into a new one")
-    run("restic", "restore", snapshot, f"--tag={COMPLETE}", "--target=/", "--verify")
+    extract = ("restic", "restore", snapshot, f"--tag={COMPLETE}", "--target=/", "--verify")
+    # The database comes first. If it fails, as for a missing role, both are still empty.
+    run(*extract, f"--include={DUMP}")
     database = os.environ["PGDATABASE"]
     run("pg_restore", "--single-transaction", "--no-owner", f"--dbname={database}", DUMP)
+    run(*extract, f"--include={VOLUME}")
     return "restored the volume and the database"
 
 

@@ -31,7 +31,11 @@ RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qqy \
 CMD service postgresql start && su postgres -c "psql -f /setup.sql" && exec sleep infinity
 """
 #: A private file of the app's user, which root can read only with a capability.
-UPLOAD = "mkdir /data/ü && echo photo > /data/ü/1.jpg && chown -R 33:33 /data && chmod -R go= /data"
+UPLOAD = """
+mkdir /data/ü && echo photo > /data/ü/1.jpg && chown -R 33:33 /data && chmod -R go= /data \
+&& chmod g+s /data/ü
+"""
+CREATE_READER = "su postgres -c 'createuser reader'"
 LIST_FILES = "find /data -printf '%p %U:%G %m\\n' && cat /data/*/*"
 BUILD_TIMEOUT_S = 600
 
@@ -124,7 +128,8 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
             server.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
             assert "restic has failed" in error_of(backup), "it creates no repository by itself"
             funker.ok("call", backup, "init=true")
-            server.sql("INSERT INTO orders VALUES (1001)")
+            server.shell(CREATE_READER)
+            server.sql("INSERT INTO orders VALUES (1001); GRANT SELECT ON orders TO reader")
             job = funker.ok("jobs", "run", backup).stdout.strip()
             assert "complete" in funker.ok("jobs", "result", job).stdout
             files = server.shell(LIST_FILES)
@@ -141,6 +146,8 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
             server.sql("CREATE TABLE new_orders (id int)")
             assert "the database has tables" in error_of(restore)
             server.sql("DROP TABLE new_orders")
+            assert 'role "reader" does not exist' in error_of(restore)
+            server.shell(CREATE_READER)
             assert "restored the volume and the database" in funker.ok("call", restore).stdout
             assert server.sql("SELECT count(*) FROM orders") == "1001"
             assert server.shell(LIST_FILES) == files

@@ -74,7 +74,7 @@ def declares_result(source: Source) -> bool:
 
 def has_hidden_definition(source: Source) -> bool:
     """Whether a Python handler, other than one from Lambda, has no `def` that can be read."""
-    if source.runtime != "python" or _handler(source) is not None:
+    if source.runtime != "python" or source.handler_file is None or _handler(source) is not None:
         return False
     names = (
         node for node in ast.walk(_module(source)) if isinstance(node, ast.Name | ast.Attribute)
