@@ -139,6 +139,12 @@ def coverage(
             f"the replay check can't see the steps that {running} running "
             f"job{'s' * (running > 1)} of {function} may still take in the old version"
         )
+    notes += [
+        f"the job {place['id']} of {function} passes the replay check with a caveat: "
+        f"{verdict.reason}. That is harmless if it has lost a race, or was never awaited"
+        for place, verdict in judged
+        if verdict.result == "compatible" and verdict.reason
+    ]
     return notes
 
 

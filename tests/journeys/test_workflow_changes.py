@@ -393,13 +393,18 @@ def test_a_patched_job_stops_in_older_code_until_it_is_retried(local_platform, l
     stopped, kept = (waiting_order(local_platform, name) for _ in range(2))
 
     assert "has taken the new path of the patch 'fraud'" in funker.ok("rollback", name).stderr
+    hotfix = f"{OLD} run:Promise.resolve()" if language == "mjs" else f"{OLD} run:0"
+    options = ("--replay-check", "error")
+    refused = deploy(local_platform, name, hotfix, *options, isolation=isolation)
+    assert (refused.code != 0, "has taken the new path" in refused.stderr) == (True, True), refused
+    assert deploy(local_platform, name, hotfix, isolation=isolation).code == 0
     approve(local_platform, stopped)
     assert "`funker jobs retry" in until_job(local_platform, stopped, state="dead")["error"]
     funker.ok("jobs", "retry", stopped)
     assert result(local_platform, stopped) == "reserve charge ship"
 
-    # Newer code may remove the call, and keep its new path.
-    options = ("--replay-check", "error")
+    # A successor of the patched version may remove the call, and keep its new path.
+    succeeds_quietly(deploy(local_platform, name, PATCHED, *options, isolation=isolation))
     succeeds_quietly(deploy(local_platform, name, ADDED, *options, isolation=isolation))
     approve(local_platform, kept)
     assert result(local_platform, kept) == "reserve charge fraud ship"

@@ -219,12 +219,15 @@ notes = sa.Table(
     sa.Column("value", sa.Text, nullable=False),
 )
 
-#: When each image of a function was first deployed. See `funker.jobs.db.images`.
-images = sa.Table(
-    "images",
+#: The ancestry of each function's images. See `funker.jobs.db.images`.
+function_images = sa.Table(
+    "function_images",
     metadata,
+    sa.Column("function", sa.Text, primary_key=True),
     sa.Column("digest", sa.Text, primary_key=True),
-    sa.Column("deployed_at", sa.Double, nullable=False),
+    sa.Column("parent", sa.Text, nullable=False),
+    # When it last became the function's image. 0 if it has only been a canary.
+    sa.Column("deployed_at", sa.Double, nullable=False, server_default="0"),
 )
 
 #: The leases of the processes that share the database.

@@ -1,8 +1,8 @@
 """The recorded answers of `funker.patched`, by job. The first answer for a name wins.
 
 They are stored beside the steps, so code without the call replays a job as if they didn't exist.
-That is right for newer code, which has removed the call and kept its new path. Older code would
-take the old path, so each true answer also records the image that got it (see `required`).
+That is right for code that has removed the call and kept its new path. Code that has never had the
+call would take the old path, so each true answer also records the images that got it (`required`).
 Callers lock the job's row and stay within one transaction.
 """
 
@@ -28,7 +28,7 @@ MAX_PATCHES = 1000
 
 _of_job = jobs.c.id == sa.bindparam("of_job")
 _select = Prepared(sa.select(jobs.c.patches).where(_of_job))
-_select_images = Prepared(sa.select(jobs.c.patch_images).where(_of_job))
+_select_images = Prepared(sa.select(jobs.c.function, jobs.c.patch_images).where(_of_job))
 _update = Prepared(jobs.update().where(_of_job))
 
 
@@ -38,9 +38,10 @@ def _stored(store: Store, id: str) -> dict[str, tuple[bool, float]]:
     return dict(json.loads(rows[0][0])) if rows and rows[0][0] else {}
 
 
-def _images(store: Store, id: str) -> dict[str, str]:
+def _images(store: Store, id: str) -> tuple[str, dict[str, list[str]]]:
+    """Return a job's function, and for each true patch the images that have asked for it."""
     rows = store.execute(_select_images, of_job=id)
-    return dict(json.loads(rows[0][0])) if rows and rows[0][0] else {}
+    return (rows[0].function, json.loads(rows[0].patch_images or "{}")) if rows else ("", {})
 
 
 def answers(store: Store, id: str) -> dict[str, bool]:
@@ -50,21 +51,23 @@ def answers(store: Store, id: str) -> dict[str, bool]:
 def required(store: Store, id: str, image: str | None) -> dict[str, str]:
     """Return the patches that an image must ask for, each with the error if it doesn't.
 
-    They are those that a newer image has found true. `image` is None for a runtime
-    up to release 0.2.0-5, which counts as older. `Store.restart` lifts the requirement after such
-    an error.
+    They are the true ones, unless the image is or descends from one that has got that answer.
+    `image` is None for a runtime up to release 0.2.0-5, which descends from none. `Store.restart`
+    lifts the requirement after such an error.
     """
+    function, askers = _images(store, id)
+    ancestry = images.ancestry(store, function, image) if image and askers else set()
     return {
-        name: f"the job {id}{UNASKED_PATCH} {name!r}, but this version is older, and hasn't called "
-        f"`patched` with that name. Once it has stopped, `funker jobs retry {id}` continues it in "
-        "the version that is deployed then"
-        for name, recorder in _images(store, id).items()
-        if image is None or images.is_older(store, image, recorder)
+        name: f"the job {id}{UNASKED_PATCH} {name!r}, but this version hasn't called `patched` "
+        "with that name, and doesn't descend from the version that has. Once the job has stopped, "
+        f"`funker jobs retry {id}` continues it in the version that is deployed then"
+        for name, digests in askers.items()
+        if ancestry.isdisjoint(digests)
     }
 
 
 def during_rollout(store: Store, job: Job, ended: Transition, now: float) -> Transition:
-    """Retry a job that older code has stopped, because a newer replica may get its next call."""
+    """Retry a job that code without its patch has stopped, because a new replica may be next."""
     is_stopped = job.id + UNASKED_PATCH in (ended.error or {}).get("message", "")
     if ended.state != State.DEAD or not is_stopped or store.is_cancel_requested(job.id):
         return ended
@@ -83,9 +86,13 @@ def record(
     if len(stored) > MAX_PATCHES:
         hint = "In a loop, use one name for many iterations."
         raise SpecError("patched", f"the job has more than {MAX_PATCHES} patches", hint=hint)
-    recorders = {name: image for name in new_answers if image and stored[name][0]}
-    patch_images = json.dumps(recorders | _images(store, id))
-    store.execute(_update, of_job=id, patches=json.dumps(stored), patch_images=patch_images)
+    function, askers = _images(store, id)
+    if image:
+        ancestry = images.ancestry(store, function, image)
+        for name in new_answers:
+            if stored[name][0] and ancestry.isdisjoint(askers.get(name, ())):
+                askers.setdefault(name, []).append(image)
+    store.execute(_update, of_job=id, patches=json.dumps(stored), patch_images=json.dumps(askers))
 
 
 def describe(store: Store, id: str) -> list[dict[str, Any]]:

@@ -30,6 +30,7 @@ from funker.jobs.triggers.cron import (
     missed_runs,
 )
 from funker.jobs.triggers.events import read_event, subscribers
+from funker.names.canaries import canary_of
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call
@@ -54,7 +55,8 @@ class TriggeredJobs:
         self._runner = runner
         self._router = router
         self._functions: dict[str, Triggers] = {}
-        self._recorded_images: set[str] = set()
+        #: By function, its image and its canary's, as last given to `images.record`.
+        self._recorded_images: dict[str, tuple[str, str]] = {}
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
@@ -224,11 +226,18 @@ class TriggeredJobs:
         self._has_functions.set()
 
     async def _record_images(self, status: RouterStatus) -> None:
-        deployed = {function.digest for function in status.functions.values() if function.digest}
-        if new := deployed - self._recorded_images:
-            with contextlib.suppress(FunkerError):  # a later status has the image, too
-                await self._store_thread.run(lambda store: images.record(store, new, time.time()))
-                self._recorded_images |= new
+        digests = {name: each.digest for name, each in status.functions.items() if each.digest}
+        deployed = {name: (own, digests.get(canary_of(name), "")) for name, own in digests.items()}
+
+        def record(store: Store) -> None:
+            with store.transaction():
+                for name, (digest, canary) in sorted(changed):
+                    images.record(store, name, digest, time.time(), canary=canary)
+
+        if changed := deployed.items() - self._recorded_images.items():
+            with contextlib.suppress(FunkerError):  # a later status has the images, too
+                await self._store_thread.run(record)
+                self._recorded_images = deployed
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

@@ -80,6 +80,10 @@ class Order:
         (self.id,) = store.add([NewJob(secrets.token_hex(4))], self._now)
         self.job = store.get(self.id)
         self._held_step = None
+        #: If set, the only children that end.
+        self._ending = None
+        #: The steps of `slow` that no longer fail.
+        self._recovered = set()
 
     @property
     def _now(self):
@@ -106,6 +110,25 @@ class Order:
         while self.job.state not in FINAL:
             self._resume(code, hold="")
         return json.loads(self.job.answer or "null")
+
+    def wait_in(self, code, *, after=()):
+        """Run the code until the job waits. Only the operations named in `after` ever end."""
+        self._ending = after
+        self._run(code, hold="")
+        for name in after:
+            self._recovered.add(name)
+            step = step_rows.find(self._store, self.id, name)
+            if step.kind == "wait":
+                self._apply({"do": "answer", "id": self.id, "name": name, "value": "signal"})
+            elif step.state == State.WAITING:
+                self._skipped_s += max(step.until - self._now, 0)
+            if not step.sequence:
+                self._run(code, hold="")
+
+    def deploy(self, image, *, canary=""):
+        self._skipped_s += 1
+        images.record(self._store, self.job.function, image, self._now, canary=canary)
+        self.image = canary or image
 
     def retry(self):
         self._store.restart([self.id], self._now)
@@ -153,6 +176,9 @@ class Order:
         if name := self.job.awaits:
             self._apply({"do": "answer", "id": self.id, "name": name, "value": f"signal {name}"})
         self._skipped_s += max(self._store.get(self.id).due_at - self._now, 0)
+        self._run(code, hold=hold)
+
+    def _run(self, code, *, hold):
         (self.job,) = self._store.begin([self.id], self._now, {})
         self._start(retries.call_id(self.job), code)
         self._serve(hold=hold)
@@ -176,6 +202,9 @@ class Order:
                 self._interpreter.send(id=message["id"], **self._apply(message["request"]))
 
     def _complete(self, step):
+        if step["effect"].startswith("slow") and step["effect"] not in self._recovered:
+            self._interpreter.send(id=step["id"], error="not yet")
+            return
         self.effects[step["effect"]] += 1
         self._interpreter.send(id=step["id"], value=f"result of {step['effect']}")
 
@@ -207,7 +236,9 @@ class Order:
         answer = json.dumps(f"{request['function']}({value})").encode()
         self.effects[answer] += 1
         (child,) = self._store.begin(self._store.add([NewJob("part")], self._now), self._now, {})
-        self._store.end(child, Transition(State.DONE, answer=answer, answer_type=JSON), self._now)
+        if self._ending is None or value in self._ending:
+            done = Transition(State.DONE, answer=answer, answer_type=JSON)
+            self._store.end(child, done, self._now)
         return {"id": child.id}
 
 
@@ -231,8 +262,6 @@ def new_order(request, tmp_path_factory):
         contextlib.closing(Interpreter(COMMANDS[request.param], directory / "log")) as interpreter,
         contextlib.closing(Store(location)) as store,
     ):
-        for at, image in enumerate(("old", "new", "newest")):
-            images.record(store, [image], at)
         yield lambda: Order(interpreter, store)
 
 
@@ -340,29 +369,118 @@ def test_a_second_wait_for_a_signal_points_to_the_guide(new_order):
     assert "docs/guides/workflows.md#reminders" in order.job.error
 
 
-FRAUD = operation("step", "fraud")
+def group(kind, *branches, cancels=False):
+    return {"kind": kind, "name": kind, "children": branches, "cancels": cancels}
+
+
+def slow(kind, name):
+    """Return an operation that stays open. A step does so by failing, and waiting for a retry."""
+    return operation(kind, name, input=name, inputs=[name], hours=1000, retries=9)
+
+
+OPEN_KINDS = ("step", "sleep", "wait", "child")
+
+
+@pytest.mark.parametrize("other", OPEN_KINDS)
+@pytest.mark.parametrize("removed", [*OPEN_KINDS, "children"])
+@pytest.mark.parametrize("kind", ["race", "gather"])
+@pytest.mark.parametrize("is_first", [True, False], ids=["first", "last"])
+def test_the_check_reports_an_open_operation_that_is_removed_from_a_group(
+    new_order, is_first, kind, removed, other
+):
+    order, it, kept = new_order(), slow(removed, "slow it"), slow(other, "slow other")
+    old = [FIRST, group(kind, *([it, kept] if is_first else [kept, it]))]
+    new = [FIRST, group(kind, kept)]
+    order.wait_in(old)
+    assert order.check(old).result == "compatible"
+    assert order.check([FIRST, group(kind, it, kept)]).result == "compatible"
+    assert order.check([patched(new, old)]).result == "compatible"
+    verdict = order.check(new)
+    assert (verdict.result, "slow it" in verdict.reason) == ("diverged", True), verdict
+
+
+@pytest.mark.parametrize("cancels", [False, True], ids=["left open", "cancelled"])
+@pytest.mark.parametrize("winner", OPEN_KINDS)
+@pytest.mark.parametrize("loser", OPEN_KINDS)
+def test_the_loser_of_an_earlier_race_may_be_removed(new_order, request, loser, winner, cancels):
+    order, won = new_order(), slow(winner, "slow winner") | {"hours": 1}
+    order.wait_in(
+        [group("race", slow(loser, "slow it"), won, cancels=cancels), APPROVED], after=[won["name"]]
+    )
+    # JavaScript can't cancel, and a child stays open if only the wait for it is cancelled.
+    is_cancelled = cancels and "javascript" not in request.node.name and loser != "child"
+    # That journal is also the one of a wait beside a branch that goes on after its step.
+    is_reported = (loser, winner) == ("wait", "step") and not is_cancelled
+    verdict = order.check([won, APPROVED])
+    assert verdict.result == ("diverged" if is_reported else "compatible"), verdict
+    assert ("no longer reaches it" in verdict.reason) != is_cancelled
+
+
+GO, ASK = operation("wait", "go"), operation("step", "ask")
+ROUNDS = sequence(operation("sleep", "pause 0"), ASK, operation("sleep", "pause 1"))
 
 
 @pytest.mark.parametrize(
-    ("new_path", "image", "code", "stops"),
+    ("branch", "other", "ended"),
     [
-        pytest.param([FRAUD], "old", END, True, id="older code"),
-        pytest.param([], "old", END, True, id="older code, and a patch without a step"),
-        pytest.param([], "old", END[:1], True, id="older code that returns early"),
-        pytest.param(
-            [FRAUD], "old", [patched([FRAUD], []), *END], False, id="older code that asks"
-        ),
-        pytest.param([FRAUD], "newest", [FRAUD, *END], False, id="newer code without the call"),
+        pytest.param([GO], sequence(ASK, APPROVED), [], id="beside a step and a wait"),
+        pytest.param([FIRST, GO], sequence(ASK, APPROVED), [], id="each after a step"),
+        pytest.param([GO], ROUNDS, ["pause 0"], id="beside reminders"),
     ],
 )
-def test_a_patched_job_stops_only_in_older_code_that_does_not_ask(
-    new_order, new_path, image, code, stops
+def test_the_check_reports_a_removed_wait_whose_sibling_has_gone_on(
+    new_order, branch, other, ended
 ):
     order = new_order()
-    order.image = "new"
+    order.wait_in([group("gather", sequence(*branch), other)], after=ended)
+    verdict = order.check([group("gather", sequence(*branch[:-1]), other)])
+    assert (verdict.result, "'go'" in verdict.reason) == ("diverged", True), verdict
+
+
+def test_a_child_that_the_job_does_not_wait_for_may_be_removed(new_order):
+    order = new_order()
+    order.wait_in([slow("child", "slow it") | {"is_awaited": False}, APPROVED])
+    assert order.check([APPROVED]).result == "compatible"
+
+
+def test_an_open_wait_may_move_behind_a_finished_step(new_order):
+    order = new_order()
+    order.wait_in([group("gather", GO, sequence(ASK, APPROVED))])
+    assert order.check([ASK, group("gather", GO, APPROVED)]).result == "compatible"
+
+
+FRAUD = operation("step", "fraud")
+ASKING = [patched([FRAUD], []), *END]
+
+
+@pytest.mark.parametrize(
+    ("new_path", "later_images", "code", "stops"),
+    [
+        pytest.param([FRAUD], ["old"], END, True, id="rollback"),
+        pytest.param([], ["old"], END, True, id="rollback, and a patch without a step"),
+        pytest.param([], ["old"], END[:1], True, id="rollback to code that returns early"),
+        pytest.param([FRAUD], ["old"], ASKING, False, id="rollback to code that asks"),
+        pytest.param([FRAUD], ["old", "hotfix"], END, True, id="hotfix after a rollback"),
+        pytest.param([FRAUD], ["old", "hotfix", "rebuilt"], END, True, id="rebuilt hotfix"),
+        pytest.param([FRAUD], ["old", "fixed"], ASKING, False, id="fixed patch after a rollback"),
+        pytest.param([FRAUD], ["retired"], [FRAUD, *END], False, id="successor without the call"),
+        pytest.param(
+            [FRAUD], ["old", "new", "retired"], [FRAUD, *END], False, id="patch deployed again"
+        ),
+    ],
+)
+def test_a_patched_job_stops_only_in_code_that_neither_asks_nor_descends_from_its_patch(
+    new_order, new_path, later_images, code, stops
+):
+    order = new_order()
+    order.deploy("old")
+    order.deploy("new")
     order.advance_to("waiting", [patched(new_path, []), *END])
-    order.image = image
+    for image in later_images[:-1]:
+        order.deploy(image)
+    order.image = later_images[-1]
     assert ("has taken the new path" in order.check(code).reason) == stops
+    order.deploy(order.image)
     order.finish(code)
     if stops:
         assert "has taken the new path" in order.job.error
@@ -370,3 +488,17 @@ def test_a_patched_job_stops_only_in_older_code_that_does_not_ask(
         order.retry()
         order.finish(code)
     assert order.job.state == State.DONE, order.job.error
+
+
+@pytest.mark.parametrize(("winner", "stops"), [("old", True), ("new", False)])
+def test_the_successor_of_a_canary_may_omit_its_patch_only_after_a_promotion(
+    new_order, winner, stops
+):
+    order = new_order()
+    order.deploy("old", canary="new")
+    order.advance_to("waiting", ASKING)
+    order.deploy(winner)
+    order.deploy(winner, canary="next")
+    assert ("has taken the new path" in order.check(END).reason) == stops
+    order.finish(END)
+    assert order.job.state == (State.DEAD if stops else State.DONE)

@@ -73,7 +73,7 @@ function interpret(call, {workflow, hour_s: hourS}, {step, sleep, waitFor, start
     },
     async child(node, name, _, facts) {
       const child = await startChild(name, node.function, node.input)
-      return observe(facts, name, await child.result())
+      return node.is_awaited === false ? facts : observe(facts, name, await child.result())
     },
     async children(node, name, _, facts) {
       const children = await startChildren(name, node.function, node.inputs)

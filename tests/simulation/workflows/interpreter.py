@@ -106,7 +106,7 @@ class Interpreter:
 
     async def run_child(self, node, name, _suffix, facts):
         child = await aio.start_child(name, node["function"], node["input"])
-        return observe(facts, name, await child)
+        return observe(facts, name, await child) if node.get("is_awaited", True) else facts
 
     async def run_children(self, node, name, _suffix, facts):
         children = await aio.start_children(name, node["function"], node["inputs"])

@@ -158,3 +158,11 @@ def test_the_jobs_at_the_place_of_one_that_has_ended_meanwhile_are_outside_the_s
     outside, running = replay_check.coverage("order", {"places": places, "jobs": 9000}, judged)
     assert "8999 of 9000 unfinished jobs of order, 2 of them" in outside
     assert "5 running jobs of order" in running
+
+
+def test_a_caveat_of_a_compatible_replay_is_a_note_and_no_problem():
+    place = {"id": "a", "jobs": 1, "waits_for": "go"}
+    judged = [(place, replay_check.Verdict("compatible", "it omits 'go'"))]
+    (note,) = replay_check.coverage("order", {"places": [place]}, judged)
+    assert "the job a of order passes the replay check with a caveat: it omits 'go'" in note
+    assert replay_check.describe("order", judged) == []

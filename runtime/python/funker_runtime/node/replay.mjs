@@ -168,6 +168,7 @@ export class Replay {
     for (const operation of this.#newOperations()) {
       if (!this.#adoptSleep(operation)) this.#checkNew(operation)
     }
+    this.#checkAllReached()
     return [...this.#unbegun.values()].filter((each) => each.kind !== 'step' || !(now < each.dueAt && each.dueAt < Infinity))
   }
 
@@ -242,6 +243,14 @@ export class Replay {
           `\`funker jobs signal ${this.#jobId} '${name}'\`. Then run \`funker jobs retry ${this.#jobId}\``)
       }
     }
+  }
+
+  #checkAllReached() {
+    const omitted = [...this.#missing.values()].filter((entry) => 'must_be_reached' in entry)
+    const entry = omitted.find((each) => each.must_be_reached) ?? omitted[0]
+    if (!entry) return
+    throw permanentError(entry.must_be_reached ? 'ReplayDiverged' : 'LoserOmitted',
+      `the job has begun the ${entry.kind} '${entry.name}', but the handler no longer reaches it, and would ignore its outcome`)
   }
 
   #checkRemoved(missing) {

@@ -20,6 +20,7 @@ _JOURNAL_FIELDS = ("steps", "patches", "required_patches")
 class Verdict(NamedTuple):
     #: `resumed` if the job has ended, and so wasn't replayed.
     result: Literal["compatible", "diverged", "unknown", "resumed"]
+    #: For `compatible`, a caveat, if there is one.
     reason: str = ""
 
 
@@ -53,6 +54,8 @@ def of_outcome(job: Mapping[str, Any], outcome: Mapping[str, Any]) -> Verdict:
     if error := outcome.get("error"):
         if error.get("exception_type") == "InputChanged":
             return Verdict("unknown", error["message"].removeprefix("InputChanged: "))
+        if error.get("exception_type") == "LoserOmitted":
+            return Verdict("compatible", error["message"].removeprefix("LoserOmitted: "))
         if error.get("exception_type") != "ReplayDiverged":
             return Verdict("unknown", f"the handler has failed: {error['message']}")
         reason = _ADVICE.sub("", error["message"]).removeprefix("ReplayDiverged: ")

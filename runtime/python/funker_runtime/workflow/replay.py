@@ -29,6 +29,10 @@ class InputChanged(FunkerError):
     """Raised in a replay check if a child job has another input than the recorded one."""
 
 
+class LoserOmitted(FunkerError):
+    """Raised in a replay check if the handler omits an open operation that may have lost a race."""
+
+
 class Operation:
     """A step, sleep, wait or child job that the handler has reached."""
 
@@ -287,6 +291,7 @@ class Replay:
         for operation in self._new_operations():
             if not self._adopt_sleep(operation):
                 self._check_new(operation)
+        self._check_all_reached()
         return [
             operation
             for operation in self._unbegun.values()
@@ -366,6 +371,15 @@ class Replay:
                     f"same steps, or skip the new one with `funker jobs signal {self._job_id} "
                     f"{operation.name!r}`. Then run `funker jobs retry {self._job_id}`"
                 )
+
+    def _check_all_reached(self) -> None:
+        """Report code that omits an open operation. Only the replay check marks any."""
+        omitted = [entry for entry in self._missing.values() if "must_be_reached" in entry]
+        if entry := max(omitted, key=lambda entry: entry["must_be_reached"], default=None):
+            raise (ReplayDiverged if entry["must_be_reached"] else LoserOmitted)(
+                f"the job has begun the {entry['kind']} {entry['name']!r}, but the handler no "
+                "longer reaches it, and would ignore its outcome"
+            )
 
     def _check_removed(self, missing: Entry) -> None:
         """Accept a missing operation only if the handler has reached one that began no earlier."""

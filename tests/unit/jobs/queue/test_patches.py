@@ -15,21 +15,30 @@ NOW = 1_000_000.0
 
 @pytest.fixture
 def order(store):
-    """A running job, for which the second of three images has found `fraud` true."""
-    for at, image in enumerate(["first", "second", "third", "first"]):
-        images.record(store, [image], at)
+    """A running job, for which the second image has found `fraud` true before a rollback."""
+    for at, image in enumerate(["first", "second", "third", "first", "hotfix"], 1):
+        images.record(store, "order", image, at)
     (job,) = store.begin(store.add([NewJob("order")], NOW), NOW, {})
     patches.record(store, job.id, {"fraud": True, "vat": False}, NOW, "second")
     return job
 
 
-def test_only_an_older_image_must_ask_for_a_true_patch(store, order):
-    patches.record(store, order.id, {"fraud": True}, NOW, "third")
-    required = {
-        image: [*patches.required(store, order.id, image)]
-        for image in ("first", "second", "third", "unknown")
-    }
-    assert required == {"first": ["fraud"], "second": [], "third": [], "unknown": []}
+def must_ask(store, order):
+    known = ("first", "second", "third", "hotfix", "unknown")
+    return [image for image in known if patches.required(store, order.id, image)]
+
+
+def test_an_image_must_ask_for_a_true_patch_unless_it_descends_from_one_that_has(store, order):
+    assert [*patches.required(store, order.id, "first")] == ["fraud"]
+    assert must_ask(store, order) == ["first", "hotfix", "unknown"]
+    patches.record(store, order.id, {"fraud": True}, NOW, "hotfix")
+    assert must_ask(store, order) == ["first"]
+
+
+def test_the_images_of_another_function_are_no_ancestors(store, order):
+    for at, image in enumerate(["second", "unknown"], 10):
+        images.record(store, "staging", image, at)
+    assert "unknown" in must_ask(store, order)
 
 
 def test_an_earlier_runtime_is_refused_only_a_job_that_a_later_one_has_patched(store, order):
