@@ -15,7 +15,6 @@
 #     FUNKER_REGISTRY_PLACEMENT  a placement constraint for the registry, which stores images on its
 #                                node's disk
 #     FUNKER_REGISTRY_SUBNET     the subnet of the network between the registry and its proxies
-#     FUNKER_MTU                 the MTU of the links between the nodes, for a new network
 
 x-logging: &logging
   driver: json-file
@@ -128,8 +127,6 @@ networks:
   registry:
     name: funker-registry
     driver: overlay
-    driver_opts:
-      com.docker.network.driver.mtu: ${FUNKER_MTU:-1500}
     attachable: true
     ipam:
       config:

@@ -21,7 +21,6 @@
 #     FUNKER_PLACEMENT         a placement constraint for the controller's services
 #     FUNKER_GATEWAYS          the number of gateways and routers, each on a different node
 #     FUNKER_SUBNET            the subnet of the network `funker`
-#     FUNKER_MTU               the MTU of the links between the nodes, for a new network
 #     FUNKER_NETWORK_EXISTS    `true` if the network `funker` already exists
 #     FUNKER_DOCKER_SOCKET     the path of the Docker socket on a manager, for the reconciler
 #     FUNKER_HTTP              the gateway's published HTTP port, with compose.http.yaml
@@ -309,8 +308,6 @@ networks:
     name: funker
     external: ${FUNKER_NETWORK_EXISTS:-false}
     driver: overlay
-    driver_opts:
-      com.docker.network.driver.mtu: ${FUNKER_MTU:-1500}
     attachable: true
     # A /16, because each new replica takes an address, and the swarm frees addresses with a delay.
     ipam:

@@ -398,6 +398,9 @@ class ControllerManager(Protocol):
     def preview_up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Return the steps that `up` would take, without any secret. Change nothing."""
 
+    def stopped_by_mtu(self, mtu: int) -> list[str]:
+        """Return the names of the services that `up` would stop to give the networks this MTU."""
+
     def down(self) -> list[str]:
         """Stop the controller but keep the functions, and wake adopted services.
 

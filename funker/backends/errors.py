@@ -80,6 +80,16 @@ class NodeUnavailable(NoController):
         self.state = state
 
 
+class MtuChangeIncomplete(NoController):
+    """Raised while `up --mtu` has stopped the services on Funker's networks."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "a change of the networks' MTU is incomplete, so their services may be stopped",
+            hint="Unless `funker up` is still running, run it: that completes the change.",
+        )
+
+
 class NameTaken(BackendError):
     """Raised when a name is in use by something that Funker must not modify."""
 

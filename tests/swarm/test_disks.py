@@ -22,8 +22,8 @@ from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.backends.swarm.storage.monitor import StorageMonitor
+from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.images.builder import Image
 from funker.images.registry import push
 from funker.protocol.status import HealthReport

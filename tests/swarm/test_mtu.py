@@ -8,10 +8,14 @@ import json
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import docker
 import pytest
 
+from funker.backends.swarm.control_plane import mtu_change
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.services.network import MTU_OPTION
 from tests.cluster import Cluster
 from tests.swarm.test_nodes import registry_image
@@ -91,10 +95,23 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
             _, *remedy = warning.split("`")[1].split()
             assert remedy == ["up", "--mtu", str(LINK_MTU)]
 
-            assert "recreated the network funker with" in run(*remedy).stdout
+            assert "needs confirmation" in funker(*remedy, env=env).stderr
+            assert "recreated the network funker with" in run(*remedy, "-y").stdout
             assert mtus() == [remedy[-1]] * 2
             until(is_answered, "the function on the new network")
             assert request(text="x" * SIZE) == str(SIZE).encode()
             assert request(download=True) == b"x" * SIZE
             assert run("nodes", "--json").json[1]["large_packets"] == "ok"
             assert "nothing was changed" in run(*remedy).stdout
+
+        with (
+            contextlib.closing(Engine(Endpoint(two_nodes.hosts[0]))) as engine,
+            mock.patch.object(mtu_change, "_remove", side_effect=InterruptedError),
+            pytest.raises(InterruptedError),
+        ):
+            mtu_change.apply(engine, mtu_change.plan(engine, 1200))
+        for command in (["call", "big"], ["scale", "big=1"], ["nodes"]):
+            assert "MTU is incomplete" in funker(*command, env=env).stderr
+        assert "--mtu 1200" in run("up").stderr
+        assert mtus() == ["1200"] * 2
+        assert run("nodes", "--json").json[1]["large_packets"] == "ok"

@@ -483,6 +483,9 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         """Return None: the job service runs whenever the controller does."""
         return None
 
+    def stopped_by_mtu(self, mtu: int) -> list[str]:  # noqa: ARG002 - there are no networks
+        return []
+
     def down(self) -> list[str]:
         """Stop the controller and all replicas. Busy replicas finish their calls first."""
         changes = lifecycle.kill_stalled_agent(self._state) + lifecycle.down(self._state)

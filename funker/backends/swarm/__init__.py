@@ -13,6 +13,8 @@ relay               tunnels calls from the CLI into the overlay network
 backup              backups and restores
 images              builds, finds and pushes images
 image_distribution  pulls images on nodes in advance
+temporary_service   short-lived services: preflights, checks, and jobs on each node
+pull_watch          reports which nodes are pulling an image, and why a pull may hang
 node_exclusion      keeps functions off the nodes that can't get their images
 pruning_job         removes unused images on all nodes
 storage             keeps images on all nodes, and checks and cleans up the registry

@@ -43,7 +43,11 @@ from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, service_change, version_update
 from funker.backends.swarm.rollout.release import remove_releases
 from funker.backends.swarm.services import components, function_keys, logs, placement
-from funker.backends.swarm.services.availability import require_active, require_undrained
+from funker.backends.swarm.services.availability import (
+    require_active,
+    require_no_mtu_change,
+    require_undrained,
+)
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.node_status import node_reports
@@ -282,9 +286,9 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         with self._engine.errors():
             api = self._engine.api
             nodes, tasks, info = api.nodes(), api.tasks(), api.info()
+            require_no_mtu_change(nodes)
             reports = node_reports(nodes, api.services(), tasks)
-            others = [node for node in nodes if node["ID"] != info["Swarm"]["NodeID"]]
-            results = probe(self._engine, others, tasks)
+            results = probe(self._engine, info, nodes, tasks)
         return with_findings(reports, results, local_node=info["Name"])
 
     def inspect(self, name: str) -> dict[str, object]:
@@ -444,6 +448,13 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         require_complete(records.read_marker(self._engine))
         return command.dry_run(self._engine, overrides, reset=reset, backup_key=self.backup_key)
 
+    def stopped_by_mtu(self, mtu: int) -> list[str]:
+        from funker.backends.swarm.control_plane import mtu_change
+
+        self._engine.require_manager()
+        with self._engine.errors():
+            return mtu_change.services_to_stop(self._engine, mtu)
+
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack
 
@@ -496,7 +507,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     ) -> Summary:
         """Raises `NoController`, because the controller's image reads secrets and volumes."""
         from funker.backends.swarm.backup import exporter
-        from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
+        from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 
         prefix = SCHEDULED_BACKUP if scheduled else MANUAL_BACKUP
         return exporter.export(self._engine, archive, with_images=images, service_prefix=prefix)

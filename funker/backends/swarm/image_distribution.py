@@ -21,7 +21,7 @@ from funker.backends.swarm.services.exclusion_label import label_of
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.tasks import error_of, state_of
-from funker.backends.swarm.services.temporary_service import (
+from funker.backends.swarm.temporary_service import (
     ONE_OFF_RESOURCES,
     PREFLIGHT_LABEL,
     global_job_spec,

@@ -27,7 +27,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
-from funker.backends.swarm.services.temporary_service import (
+from funker.backends.swarm.temporary_service import (
     ONE_OFF_RESOURCES,
     available_name,
     container_like,

@@ -148,6 +148,11 @@ def up(
                 print_changes(error.changes, output_format, if_unchanged="")
             raise
 
+    if (mtu := variables.get("FUNKER_MTU")) and (stopped := backend.stopped_by_mtu(int(mtu))):
+        names = ", ".join(stopped)
+        output.confirm(
+            f"Recreate the networks with the MTU {mtu}, and stop {names} meanwhile", yes=yes
+        )
     traefiks.confirm(yes=yes)
     try:
         changes = start(variables)

@@ -273,6 +273,9 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         was_up, self._is_up = self._is_up, True
         return [] if was_up else ["the controller is up"]
 
+    def stopped_by_mtu(self, mtu: int) -> list[str]:
+        return []
+
     def down(self) -> list[str]:
         was_up, self._is_up = self._is_up, False
         return ["the controller is down"] if was_up else []

@@ -15,6 +15,7 @@ from typing import IO
 
 import zmq
 
+from funker.backends.swarm import temporary_service
 from funker.backends.swarm.backup import helper
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import (
@@ -25,7 +26,6 @@ from funker.backends.swarm.engine.objects import (
     Task,
     TaskTemplate,
 )
-from funker.backends.swarm.services import temporary_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of

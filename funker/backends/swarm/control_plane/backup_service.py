@@ -10,6 +10,7 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from funker.backends.swarm import temporary_service
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import (
     ContainerSpec,
@@ -18,7 +19,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     Task,
 )
-from funker.backends.swarm.services import components, logs, temporary_service
+from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import NETWORK, STACK, find_network

@@ -14,7 +14,7 @@ from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, Node, ServiceSpec
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
-from funker.backends.swarm.services.temporary_service import container_like, run_on_nodes
+from funker.backends.swarm.temporary_service import container_like, run_on_nodes
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that inspects the volumes.

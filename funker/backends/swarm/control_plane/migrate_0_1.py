@@ -14,7 +14,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, Node
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.temporary_service import run_on_nodes, secret_reference
+from funker.backends.swarm.temporary_service import run_on_nodes, secret_reference
 from funker.protocol.key_files import CLIENT_FILE
 
 #: The label up to release 0.1.0-1, with the same digest on both secrets.

@@ -5,6 +5,7 @@ is stopped and detached, and afterwards attached to the new networks and started
 
 Invariant: from before the first change until after the last, the saved settings have a record of
 the networks and services, from which `finish` completes the change. Every step can be repeated.
+For as long as the record exists, a node has `MTU_CHANGE_LABEL`, which makes other commands refuse.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     Task,
 )
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, node_labels
+from funker.backends.swarm.services.availability import MTU_CHANGE_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
@@ -116,8 +118,19 @@ def unfinished(engine: Engine) -> Record | None:
     return saved_settings.load(engine).get(_FIELD)
 
 
+def services_to_stop(engine: Engine, mtu: int) -> list[str]:
+    """Return the services that this MTU stops, unless it only completes an interrupted change."""
+    record = unfinished(engine)
+    if record and record["mtu"] == mtu:
+        return []
+    record = record or plan(engine, mtu)
+    return sorted(service["name"] for service in record["services"]) if record else []
+
+
 def apply(engine: Engine, record: Record) -> list[str]:
     """Return a line for each network. Raises `NetworkUnusable`, after restarting the services."""
+    local_node = engine.api.info()["Swarm"]["NodeID"]
+    node_labels.update(engine, local_node, lambda labels: {**labels, MTU_CHANGE_LABEL: "true"})
     saved_settings.save(engine, {_FIELD: record})
     return finish(engine)
 
@@ -125,6 +138,7 @@ def apply(engine: Engine, record: Record) -> list[str]:
 def finish(engine: Engine) -> list[str]:
     """Complete the change that is recorded, if any. Returns and raises like `apply`."""
     if (record := unfinished(engine)) is None:
+        _remove_label(engine)  # an interruption may have left only that
         return []
     try:
         new_ids, problem = _replace_networks(engine, record)
@@ -134,7 +148,11 @@ def finish(engine: Engine) -> list[str]:
             "the change of the MTU is incomplete, and services are stopped: run `funker up`"
         )
         raise
-    saved_settings.save(engine, {_FIELD: None})
+    settings = saved_settings.load(engine).get("settings", {})
+    if not problem:  # now, because the rest of `up` may fail, or run without the option
+        settings["FUNKER_MTU"] = str(record["mtu"])
+    saved_settings.save(engine, {_FIELD: None, "settings": settings})
+    _remove_label(engine)
     if problem:
         raise NetworkUnusable(
             problem, hint="The services run as before. Remove that, and try again."
@@ -199,6 +217,16 @@ def _with_constraints(
     if after != before:
         spec["TaskTemplate"].setdefault("Placement", {})["Constraints"] = after
     return spec
+
+
+def _remove_label(engine: Engine) -> None:
+    for node in engine.api.nodes():
+        if MTU_CHANGE_LABEL in (node["Spec"].get("Labels") or {}):
+            node_labels.update(
+                engine,
+                node["ID"],
+                lambda labels: {key: labels[key] for key in labels if key != MTU_CHANGE_LABEL},
+            )
 
 
 def _runs_once(service: Service) -> bool:

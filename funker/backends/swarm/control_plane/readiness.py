@@ -14,12 +14,13 @@ from funker.backends.errors import BackendError, ControllerFailed, DeployFailed,
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.image_distribution import PULL_TIMEOUT_S
+from funker.backends.swarm.pull_watch import PullWatch
 from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
@@ -41,8 +42,6 @@ from funker.protocol.status import RouterStatus
 _READY_TIMEOUT_S = 60.0
 #: How long the swarm may take to assign a new service's tasks to nodes.
 _SCHEDULING_TIMEOUT_S = 10.0
-#: The states of a task that has a node, but not yet its image.
-_PULLING_STATES = ("assigned", "accepted", "preparing")
 #: Status queries sent through one relay. Starting a relay for each would take CPU time from the
 #: components that are starting.
 _QUERIES_PER_RELAY = 10
@@ -262,28 +261,24 @@ def _wait_for_pulls(engine: Engine, service: Service) -> None:
     name = service["Spec"]["Name"]
     started_at = time.monotonic()
     awaited: set[str] = set()
-    reported = ""
+    pulls = PullWatch(engine, name)
     while True:
         elapsed_s = time.monotonic() - started_at
         tasks = Services(engine).tasks(service)
         awaited = awaited or {task["ID"] for task in tasks}  # a new service has no tasks yet
         tasks = [task for task in tasks if task["ID"] in awaited and is_wanted(task)]
-        pulling = {task["NodeID"] for task in tasks if state_of(task) in _PULLING_STATES}
+        pulling = pulls.observe(tasks)
         is_scheduled = awaited and all(
             state_of(task) not in ("new", "pending") or error_of(task) for task in tasks
         )
         if not pulling and (is_scheduled or elapsed_s > _SCHEDULING_TIMEOUT_S):
             return
-        nodes = ", ".join(sorted(hostname(n) for n in engine.api.nodes() if n["ID"] in pulling))
         if elapsed_s > PULL_TIMEOUT_S:
             raise ControllerFailed(
-                f"the image of {name} is still being pulled on {nodes} after {PULL_TIMEOUT_S:g}s",
+                f"the image of {name} is still being pulled on {pulling} after {PULL_TIMEOUT_S:g}s",
                 hint="The pull goes on, so `funker up` can be repeated later. `funker nodes` "
                 "shows whether a wrong MTU has stalled it.",
             )
-        if nodes and nodes != reported:
-            reported = nodes
-            report_progress(f"{name}: waiting for the image on {nodes}")
         time.sleep(POLL_INTERVAL_S)
 
 

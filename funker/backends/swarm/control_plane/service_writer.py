@@ -14,7 +14,7 @@ from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import networks_of, stack_of
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, error_of, is_port_in_use, state_of
-from funker.backends.swarm.services.temporary_service import (
+from funker.backends.swarm.temporary_service import (
     container_like,
     global_job_spec,
     poll_tasks,

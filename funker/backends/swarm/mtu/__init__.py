@@ -1,4 +1,4 @@
-"""Tests whether large packets pass between nodes, for `funker nodes`.
+"""Tests whether large packets pass between nodes, for `funker nodes` and for pulls that hang.
 
 probe     runs the test on Funker's networks
 echo      the program that sends the packets, in a container

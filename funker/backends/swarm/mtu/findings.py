@@ -41,6 +41,12 @@ def with_findings(
     return [*map(complete, reports)]
 
 
+def lost_packets_problem(results: Sequence[Result], *, local_node: str) -> str:
+    """Say where large packets are lost, and the remedy. Empty if none are."""
+    lost = [result for result in results if result.status == "lost"]
+    return _problem(lost, local_node) if lost else ""
+
+
 def _problem(results: Sequence[Result], local_node: str) -> str:
     nodes = ", ".join(sorted({result.node for result in results}))
     networks = " and ".join(sorted({result.network for result in results}))

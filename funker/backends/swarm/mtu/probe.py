@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Network, Node, Task
+from funker.backends.swarm.engine.objects import EngineInfo, Network, Node, Task
 from funker.backends.swarm.mtu import echo
 from funker.backends.swarm.mtu.findings import Result
 from funker.backends.swarm.services import components
@@ -27,8 +27,11 @@ _SENDERS = {NETWORK: "anchor", REGISTRY_NETWORK: "registry-door"}
 _VXLAN_BYTES, _IPSEC_BYTES = 50, 26
 
 
-def probe(engine: Engine, others: Sequence[Node], tasks: Sequence[Task]) -> list[Result]:
+def probe(
+    engine: Engine, info: EngineInfo, nodes: Sequence[Node], tasks: Sequence[Task]
+) -> list[Result]:
     """Return a result for each of the other nodes on each network. Raises Docker's errors."""
+    others = [node for node in nodes if node["ID"] != info["Swarm"]["NodeID"]]
     if not others:
         return []
     existing = engine.api.networks()

@@ -16,7 +16,7 @@ from funker.backends.swarm.rollout.release import release_spec
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, state_of
-from funker.backends.swarm.services.temporary_service import PREFLIGHT_LABEL, poll_tasks, running
+from funker.backends.swarm.temporary_service import PREFLIGHT_LABEL, poll_tasks, running
 from funker.spec.parse.values import MAX_NAME_CHARS
 
 

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified, UrlCheckFailed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
+from funker.backends.swarm.pull_watch import PullWatch
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
@@ -26,7 +27,7 @@ from funker.backends.swarm.services.references import ensure_function_network
 from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
-from funker.backends.swarm.services.temporary_service import PREFLIGHT_LABEL, running
+from funker.backends.swarm.temporary_service import PREFLIGHT_LABEL, running
 from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
@@ -62,10 +63,12 @@ def run_preflight(
         _attach(spec, ensure_function_network(engine, subnet=None))
     with running(engine, spec) as service:
         watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=1)
+        pulls = PullWatch(engine, name)
 
         def fetch() -> list[Task]:
             with contextlib.suppress(Overtaken):
                 tasks = Services(engine).tasks(service)
+                pulls.observe(tasks)
                 if tasks or not watch.tasks:
                     return tasks
             raise Overtaken(f"another deploy of {name} has started")

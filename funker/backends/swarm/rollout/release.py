@@ -24,7 +24,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.service_reader import unix_time, variables_of
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, error_of, state_of
-from funker.backends.swarm.services.temporary_service import available_name
+from funker.backends.swarm.temporary_service import available_name
 from funker.names.canaries import function_of_canary
 from funker.progress_log import report_progress
 from funker.spec.canary import is_canary

@@ -20,7 +20,6 @@ tasks              derives the state of replicas from tasks
 logs               reads a service's logs
 log_rotation       limits the size of container logs
 lint               finds settings that lose or delay calls
-temporary_service  short-lived services: preflights, checks, and jobs on each node
 components         finds the controller's services
 function_keys      the keys with which replicas authenticate to the router
 store              stores data as configs and secrets

@@ -15,6 +15,7 @@ from funker.backends.access_change import access_after_write
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, NotAFunction, Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
+from funker.backends.swarm.services.availability import require_no_mtu_change
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
 from funker.backends.swarm.services.placement import add_constraint, is_down
@@ -57,9 +58,13 @@ class Services:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        #: The nodes that were down at the last call of `functions` or `tasks`. The swarm still
-        #: reports their tasks as running.
-        self.lost_nodes: Sequence[Node] = ()
+        #: The nodes at the last call of `functions` or `tasks`.
+        self._nodes: Sequence[Node] = ()
+
+    @property
+    def lost_nodes(self) -> Sequence[Node]:
+        """The nodes that were last seen down. The swarm still reports their tasks as running."""
+        return [node for node in self._nodes if is_down(node)]
 
     def functions(self) -> list[Service]:
         """Return the functions' services with replica counts, excluding replicas on down nodes."""
@@ -67,7 +72,7 @@ class Services:
             services: list[Service] = self._engine.api.services(
                 filters={"label": FUNCTION_LABEL}, status=True
             )
-            self._find_lost_nodes()
+            self._nodes = self._engine.api.nodes()
             lost = Counter(
                 task["ServiceID"]
                 for node in self.lost_nodes
@@ -84,9 +89,10 @@ class Services:
         """Return the function with this full or short name.
 
         Raises `NotAFunction` for the full name of an adopted service, and for its short name unless
-        a function has that, too.
+        a function has that, too. Also raises like `require_no_mtu_change`.
         """
         functions = {service["Spec"]["Name"]: service for service in self.functions()}
+        require_no_mtu_change(self._nodes)
         if name in functions:
             return functions[name]
         with self._engine.errors():
@@ -128,11 +134,8 @@ class Services:
             tasks: list[Task] = self._engine.api.tasks(filters={"service": service["ID"]})
         except docker.errors.NotFound as exc:
             raise Removed(service["Spec"]["Name"]) from exc
-        self._find_lost_nodes()
+        self._nodes = self._engine.api.nodes()
         return mark_orphaned(tasks, {node["ID"] for node in self.lost_nodes})
-
-    def _find_lost_nodes(self) -> None:
-        self.lost_nodes = [node for node in self._engine.api.nodes() if is_down(node)]
 
     def create(self, desired_spec: ServiceSpec) -> None:
         try:

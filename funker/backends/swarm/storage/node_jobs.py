@@ -15,7 +15,7 @@ from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node,
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of, stack_of
-from funker.backends.swarm.services.temporary_service import (
+from funker.backends.swarm.temporary_service import (
     container_like,
     output_of_nodes,
     run_on_nodes,

@@ -16,8 +16,8 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import node_state
 from funker.backends.swarm.services.service_reader import container_of, stack_of, variables_of
 from funker.backends.swarm.services.tasks import state_of
-from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.images.plan import TAG_DIGITS
 from funker.images.unused_images import hashes, retention_s
 from funker.protocol import pause

@@ -2,17 +2,25 @@
 
 import contextlib
 import copy
+import io
+import sys
+from unittest import mock
 
 import pytest
 
 from funker import packaged
 from funker.backends.errors import BackendError, NetworkUnusable
+from funker.backends.swarm import pull_watch, temporary_service
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.backup import importer
-from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings
+from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings, stack
 from funker.backends.swarm.mtu import echo, probe
+from funker.backends.swarm.rollout import preflight
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import MTU_OPTION
 from funker.backends.swarm.services.references import ensure_function_network
+from funker.cli import main, session
+from funker.progress_log import progress_handler
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 
@@ -84,9 +92,10 @@ def test_restored_networks_fit_both_swarms_and_stay_encrypted(
 
 
 @pytest.mark.parametrize("file", ["compose.yaml", "compose.registry.yaml"])
-def test_the_stack_files_take_the_mtu(file):
-    (network,) = compose.load([packaged.text(file)], {"FUNKER_MTU": "1280"})["networks"].values()
-    assert network["driver_opts"] == {MTU_OPTION: "1280"}
+def test_the_stack_files_leave_the_mtu_to_the_engine(file):
+    # The option hides the engine's default even if it is 0, and an empty value is an error.
+    (network,) = compose.load([packaged.text(file)], {})["networks"].values()
+    assert MTU_OPTION not in network.get("driver_opts", {})
 
 
 @pytest.mark.parametrize("lost_round", [None, 0, 1, 2])
@@ -135,6 +144,48 @@ def test_a_node_is_only_ok_if_large_packets_have_passed_on_both_networks(
     assert bool(problem) == bool(other.network_problem)
 
 
+def wait_for_job(engine, spec):
+    with temporary_service.running(engine, spec) as job:
+        polls = iter([False, False, False, True])
+        temporary_service.poll_tasks(engine, job, lambda _: next(polls), 60, interval_s=0)
+
+
+def wait_for_preflight(engine, spec):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(preflight, "wait_for_preflight", lambda *args, **_: [args[3](), args[3]()])
+        preflight.run_preflight(engine, spec)
+
+
+@pytest.mark.parametrize("wait", [wait_for_job, wait_for_preflight])
+@pytest.mark.parametrize(
+    ("registry", "largest", "probe_after_s", "warning_count"),
+    [
+        ("127.0.0.1:5000", 1230, 0, 1),
+        ("127.0.0.1:5000", 1230, 60, 0),
+        ("127.0.0.1:5000", 1450, 0, 0),
+        ("127.0.0.1:9", 1230, 0, 0),
+    ],
+)
+def test_a_wait_names_the_pulling_node_and_warns_once_of_lost_packets(
+    swarm, monkeypatch, wait, registry, largest, probe_after_s, warning_count
+):
+    monkeypatch.setattr(pull_watch, "_REPORT_AFTER_S", 0)
+    monkeypatch.setattr(pull_watch, "_PROBE_AFTER_S", probe_after_s)
+    monkeypatch.setattr(probe, "_address", lambda *_: "10.0.0.2")
+    monkeypatch.setattr(probe, "_send", lambda *_: {"10.0.0.2": [largest, 1450]})
+    swarm.networks.append(overlay("funker-registry"))
+    swarm.task_overrides = {"node-2": ("preparing", "")}
+    spec = service("check")
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = f"{registry}/a@b"
+    spec["TaskTemplate"]["Placement"] = {"Constraints": ["node.id==node-2"]}
+    lines, warnings = [], []
+    with progress_handler(lines.append, warn=warnings.append):
+        wait(swarm.engine, spec)
+    assert sum(line.endswith("waiting for the image on two") for line in lines) == 1
+    assert len(warnings) == warning_count
+    assert all("`funker up --mtu 1280`" in warning for warning in warnings)
+
+
 @pytest.fixture
 def in_use(swarm, monkeypatch):
     monkeypatch.setattr(mtu_change, "POLL_INTERVAL_S", 0.0)
@@ -164,6 +215,7 @@ def test_a_change_restores_all_services_wherever_it_is_interrupted(
     in_use, monkeypatch, interrupted_write
 ):
     before, engine = specs(in_use), in_use.engine
+    saved_settings.save(engine, {"settings": {"FUNKER_MTU": "1400", "FUNKER_HTTP": "80"}})
     writes = iter(range(99))
 
     def interrupting(write):
@@ -185,6 +237,8 @@ def test_a_change_restores_all_services_wherever_it_is_interrupted(
         {"encrypted": "", MTU_OPTION: "1280"},
     ]
     assert (mtu_change.unfinished(engine), mtu_change.plan(engine, 1280)) == (None, None)
+    assert stack.previous_settings(engine, []) == {"FUNKER_MTU": "1280", "FUNKER_HTTP": "80"}
+    assert not any(node["Spec"]["Labels"] for node in in_use.nodes)
 
 
 def test_the_reconciler_stops_first_and_a_service_with_data_returns_to_its_node(in_use):
@@ -199,9 +253,79 @@ def test_the_services_start_again_if_the_network_can_t_be_removed(in_use):
     with pytest.raises(NetworkUnusable, match="the network funker can't be recreated"):
         mtu_change.apply(in_use.engine, mtu_change.plan(in_use.engine, 1280))
     assert (specs(in_use), mtu_change.unfinished(in_use.engine)) == (before, None)
+    assert stack.previous_settings(in_use.engine, []) == {}
+    assert not any(node["Spec"]["Labels"] for node in in_use.nodes)
 
 
 def test_a_job_that_would_run_again_prevents_the_change(in_use):
     in_use.add(service("migration", "funker", mode={"GlobalJob": {}}))
     with pytest.raises(NetworkUnusable, match="while these use the network: migration"):
         mtu_change.plan(in_use.engine, 1280)
+
+
+@pytest.fixture
+def run(in_use, monkeypatch, capsys):
+    """Run a command on the fake swarm, and return its exit status and stderr."""
+    monkeypatch.setattr(session, "open_backend", lambda *_, **__: Swarm(in_use.engine))
+    return lambda line: (main.run(["--backend", "swarm", *line.split()]), capsys.readouterr().err)
+
+
+def interrupt_change(engine):
+    with (
+        mock.patch.object(mtu_change, "_remove", side_effect=KeyboardInterrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
+        mtu_change.apply(engine, mtu_change.plan(engine, 1280))
+
+
+@pytest.mark.parametrize(
+    "line", ["call blob", "scale blob=1", "nodes", "restart blob", "rm -y blob", "jobs ls"]
+)
+def test_commands_refuse_while_a_change_is_incomplete(in_use, run, monkeypatch, line):
+    monkeypatch.setattr(components, "containers", lambda *_: [])
+    in_use.networks[0]["Attachable"] = True
+    in_use.add({**service("blob", "funker"), "Labels": {"funker.function": "true"}})
+    interrupt_change(in_use.engine)
+    before = specs(in_use)
+    status, errors = run(line)
+    assert (status, specs(in_use)) == (125, before)
+    assert "MTU is incomplete" in errors
+    assert "`funker up`" in errors
+
+
+def test_a_label_without_a_record_is_removed(in_use):
+    interrupt_change(in_use.engine)
+    saved_settings.save(in_use.engine, {"mtu_change": None})
+    with pytest.raises(BackendError, match="MTU is incomplete"):
+        Swarm(in_use.engine).require_ready()
+    mtu_change.finish(in_use.engine)
+    Swarm(in_use.engine).require_ready()
+
+
+@pytest.mark.parametrize(
+    ("options", "is_interrupted", "answer", "status"),
+    [
+        ("--mtu 1280", False, None, 2),
+        ("--mtu 1280", False, "n", 2),
+        ("--mtu 1280", False, "y", 0),
+        ("--mtu 1280 -y", False, None, 0),
+        ("--mtu 1500", False, None, 0),
+        ("", True, None, 0),
+        ("--mtu 1280", True, None, 0),
+        ("--mtu 1200", True, None, 2),
+    ],
+)
+def test_up_asks_before_it_stops_services(
+    in_use, run, monkeypatch, options, is_interrupted, answer, status
+):
+    calls = []
+    monkeypatch.setattr(Swarm, "up", lambda *_, **__: calls.append("up") or ["changed"])
+    if is_interrupted:
+        interrupt_change(in_use.engine)
+    if answer:
+        monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
+        for stream in (sys.stdin, sys.stderr):
+            monkeypatch.setattr(stream, "isatty", lambda: True)
+    actual_status, errors = run(f"up {options}")
+    assert (actual_status, calls) == (status, [] if status else ["up"])
+    assert ("stop anchor, db, reconciler meanwhile" in errors) == bool(status or answer)

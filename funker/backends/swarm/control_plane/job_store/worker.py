@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 from funker.backends.errors import BackendError, ControllerFailed
 from funker.backends.labelled_store import Item
+from funker.backends.swarm import temporary_service
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
-from funker.backends.swarm.services import components, logs, temporary_service
+from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from funker.backends.errors import ControllerFailed
+from funker.backends.swarm import temporary_service
 from funker.backends.swarm.control_plane import backup_service, secrets
 from funker.backends.swarm.control_plane.service_writer import check_port
 from funker.backends.swarm.control_plane.up.plan import Plan
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec, Task
-from funker.backends.swarm.services import components, logs, temporary_service
+from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import NETWORK, find_network

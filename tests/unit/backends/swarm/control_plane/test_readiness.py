@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from funker.backends.errors import ControllerFailed
+from funker.backends.swarm import pull_watch
 from funker.backends.swarm.control_plane import readiness
 from funker.progress_log import progress_handler
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
@@ -20,6 +21,7 @@ GATEWAYS = {
 def swarm(monkeypatch):
     monkeypatch.setattr(readiness, "_READY_TIMEOUT_S", 0.0)
     monkeypatch.setattr(readiness, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(pull_watch, "_REPORT_AFTER_S", 0.0)
     with contextlib.closing(FakeSwarm()) as swarm:
         swarm.add(GATEWAYS)
         yield swarm

@@ -22,6 +22,7 @@ from funker.backends.swarm.engine.objects import (
     Task,
     TaskTemplate,
 )
+from funker.backends.swarm.pull_watch import PullWatch
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
@@ -93,11 +94,13 @@ def poll_tasks(
 ) -> list[Task]:
     """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
     deadline = time.monotonic() + timeout_s
+    pulls = PullWatch(engine)
     while True:
         time.sleep(interval_s)  # the swarm emits no task events
         tasks = Services(engine).tasks(service)
         if is_done(tasks) or time.monotonic() > deadline:
             return tasks
+        pulls.observe(tasks)
 
 
 def container_like(component: ContainerSpec) -> ContainerSpec:
