@@ -22,10 +22,11 @@ PORTABLE = {
         set_wakeup_fd signal
     """,
     "socket": """
-        AF_INET AF_INET6 AF_UNIX CMSG_LEN IPPROTO_TCP MSG_DONTWAIT MSG_PEEK SCM_RIGHTS SHUT_RDWR
-        SHUT_WR SOCK_DGRAM SOCK_SEQPACKET SOCK_STREAM SOL_SOCKET SO_ACCEPTCONN SO_DONTROUTE SO_ERROR
-        SO_KEEPALIVE SO_LINGER TCP_NODELAY create_connection create_server gaierror getaddrinfo
-        gethostbyname gethostbyname_ex gethostname inet_ntoa inet_ntop send_fds socket socketpair
+        AF_INET AF_INET6 AF_UNIX CMSG_LEN IPPROTO_ICMP IPPROTO_TCP MSG_DONTWAIT MSG_PEEK SCM_RIGHTS
+        SHUT_RDWR SHUT_WR SOCK_DGRAM SOCK_SEQPACKET SOCK_STREAM SOL_SOCKET SO_ACCEPTCONN
+        SO_DONTROUTE SO_ERROR SO_KEEPALIVE SO_LINGER TCP_NODELAY create_connection create_server
+        gaierror getaddrinfo gethostbyname gethostbyname_ex gethostname if_nameindex inet_aton
+        inet_ntoa inet_ntop send_fds socket socketpair
     """,
 }
 #: Every build for Linux has these, because glibc 2.17 does. Builds for macOS may lack them.
