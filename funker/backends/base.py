@@ -326,7 +326,8 @@ class SecretStore(Protocol):
 
         A new value reaches functions through a rolling restart, after each has passed a preflight
         with it. On failure the old value is kept, and this raises the same errors as `deploy`.
-        `force` skips the preflights.
+        `force` skips the preflights, keeps the new value even if replicas fail with it, and waits
+        a limited time for the old replicas to exit.
 
         `deployer_owned` means that the value was set with a key for `funker.fleet`, so such keys
         may attach the secret to any function.

@@ -357,6 +357,8 @@ class SecretChange:
     outcome: Literal["created", "replaced"]
     #: The functions and other services that have the secret.
     users: tuple[str, ...]
+    #: After a forced change, the users that still have replicas from before it.
+    outdated: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

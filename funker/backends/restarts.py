@@ -8,9 +8,10 @@ pass a preflight first, in which a replica loads its handler and then stays up f
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from funker.backends.errors import BackendError, Removed, Unverified
 from funker.progress_log import report_progress
@@ -19,6 +20,17 @@ from funker.progress_log import report_progress
 PREFLIGHT_STABLE_S = 8.0
 #: Maximum number of concurrent preflights. More would compete for the CPU.
 _MAX_PARALLEL_PREFLIGHTS = 4
+#: How long a forced change of a secret waits for the replicas with the old value to exit.
+_OLD_VALUE_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 0.2
+
+
+class OldValueUser(NamedTuple):
+    """A function with replicas that have started before a secret got its new value."""
+
+    name: str
+    #: Whether waiting is pointless, for example because its new replicas fail.
+    is_stuck: bool
 
 
 class Restart(Protocol):
@@ -100,6 +112,24 @@ def restart_one(restart: Restart, only_if: Callable[[], bool] | None) -> bool:
     report_progress(f"{restart.name}: replacing its replicas")
     apply_all([restart])
     return True
+
+
+def wait_for_old_value(find_users: Callable[[], Iterable[OldValueUser]]) -> tuple[str, ...]:
+    """Wait for the replicas with a secret's old value to exit. Return the functions with any left.
+
+    Reverts nothing, because the old value may have leaked.
+    """
+    deadline = time.monotonic() + _OLD_VALUE_TIMEOUT_S
+    reported: tuple[str, ...] = ()
+    while True:
+        users = sorted(find_users())
+        names = tuple(user.name for user in users)
+        if all(user.is_stuck for user in users) or time.monotonic() > deadline:
+            return names
+        if names != reported:
+            reported = names
+            report_progress(f"waiting for the replicas with the old value: {', '.join(names)}")
+        time.sleep(_POLL_INTERVAL_S)
 
 
 @contextlib.contextmanager

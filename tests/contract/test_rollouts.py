@@ -260,13 +260,18 @@ def test_a_secret_that_works_reaches_new_replicas_without_a_failed_call(app: Web
     assert [version.number for version in app.backend.versions(app.name)] == [1]
 
 
-@pytest.mark.parametrize("state", ["awake"])
+@on_backends(["state"], [local("awake"), swarm("awake")])
 def test_force_replaces_a_secret_although_the_preflight_would_fail(app: WebApp) -> None:
     assert app.deploy(1).code == 0
     app.inject_fault("crash at import")
-    app.funker.ok("secret", "create", app.secret, "--replace", "--force", stdin=b"second")
+    force = ("secret", "create", app.secret, "--replace", "--force")
+    done = app.funker.ok(*force, stdin=b"second")
+    # Without a health check, a swarm stops the old replica although the new one crashes.
+    assert f"in use by {app.name}:" in done.stderr or " first " not in str(app.outcome())
     app.inject_fault("")
     until(lambda: " second " in str(app.outcome()), "the new value")
+    assert "may still be in use" not in app.funker.ok(*force, stdin=b"third").stderr
+    assert app.call().split()[1] == "third"
 
 
 @on_backends(["state"], [local("awake"), swarm("awake")])

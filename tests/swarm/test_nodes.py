@@ -13,13 +13,16 @@ from typing import Any
 import docker
 import pytest
 
+from funker.backends import restarts
 from funker.backends.errors import ImageMissing, NotAManager, SubnetClash
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.services.exclusion_label import labels_on
 from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
 from funker.spec import FunctionSpec
+from funker.spec.versions import NO_DEPLOY_INFO
 from tests.image_names import local_image
 from tests.swarm.temporary_services import lasting_services
 from tests.waiting import until
@@ -104,6 +107,30 @@ def test_a_deploy_warns_if_a_function_can_move_away_from_its_local_volume(
     assert f"--constraint node.hostname=={node}`" in warning
     assert warning in swarm.inspect(with_volume.name)["warnings"]
     assert swarm.deploy(with_volume.changed(constraints=[f"node.hostname=={node}"])).warnings == ()
+
+
+def test_changes_keep_a_function_with_its_local_volume(
+    swarm: Swarm, pushed: FunctionSpec, manager: docker.DockerClient, monkeypatch
+) -> None:
+    monkeypatch.setattr(restarts, "PREFLIGHT_STABLE_S", 0.0)
+    name, mounts = pushed.name, [{"source": "ledger", "target": "/ledger"}]
+    swarm.set_secret("token", b"one")
+    spec = pushed.changed(mounts=mounts, replicas=1, secrets=["token"])
+    swarm.deploy(spec)
+    (node,) = _nodes(swarm, name)
+    swarm.restart(name)
+    swarm.set_secret("token", b"two", replace=True)
+    assert swarm.set_secret("token", b"three", replace=True, force=True).outdated == ()
+    swarm.deploy(spec.changed(env={"VERSION": "2"}))
+    swarm.roll_back(swarm.versions(name)[1], about=NO_DEPLOY_INFO)
+    assert {task["node"] for task in swarm.inspect(name)["tasks"]} - {""} == {node}
+    assert swarm.deploy(spec).outcome == "unchanged"
+    assert f"--constraint node.hostname=={node}`" in swarm.functions()[0].warnings[0]
+    assert not any(map(labels_on, manager.api.nodes()))
+    other = "node2" if node == "node1" else "node1"
+    swarm.deploy(spec.changed(constraints=[f"node.hostname=={other}"]))
+    assert _nodes(swarm, name) == {other}
+    assert swarm.functions()[0].warnings == ()
 
 
 def test_an_image_is_referenced_by_digest_only_once_it_is_pushed(

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
 from funker.backends import restarts
-from funker.backends.local import function_secrets, is_running
+from funker.backends.local import agent_api, function_secrets, is_running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.models import SecretChange
@@ -25,6 +26,33 @@ def set_secret(
     deployer_owned: bool,
 ) -> SecretChange:
     """See `Backend.set_secret`."""
+    change = _store(state, name, value, replace=replace, force=force, deployer_owned=deployer_owned)
+    if not (force and change.users and is_running({"FUNKER_STATE_DIR": str(state.root)})):
+        return change
+    outdated = restarts.wait_for_old_value(lambda: _old_value_users(state, name))
+    return dataclasses.replace(change, outdated=outdated)
+
+
+def _old_value_users(state: StateDirectory, name: str) -> Iterator[restarts.OldValueUser]:
+    """Yield the secret's functions that have a replica of an earlier revision."""
+    statuses = agent_api.send_request(state, "status")["functions"]
+    for record in function_secrets.functions_using(state, name):
+        status = statuses.get(record.spec.name)
+        if status and any(replica["revision"] != record.revision for replica in status["replicas"]):
+            has_failed = status["revision"] == record.revision and bool(status["failure"])
+            yield restarts.OldValueUser(record.spec.name, is_stuck=has_failed)
+
+
+def _store(
+    state: StateDirectory,
+    name: str,
+    value: bytes,
+    *,
+    replace: bool,
+    force: bool,
+    deployer_owned: bool,
+) -> SecretChange:
+    """Store the value, and restart the functions that have another one."""
 
     def put(content: bytes, *, of_deployers: bool) -> None:
         function_secrets.put(state, name, content, replace=replace, deployer_owned=of_deployers)

@@ -40,7 +40,7 @@ from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.relay.process import open_controller, open_relay
-from funker.backends.swarm.rollout import preflight, service_change, version_update
+from funker.backends.swarm.rollout import preflight, service_change, version_update, volume_hold
 from funker.backends.swarm.rollout.release import remove_releases
 from funker.backends.swarm.services import components, function_keys, logs, placement
 from funker.backends.swarm.services.availability import (
@@ -232,12 +232,12 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def _roll_out(
         self,
         spec: FunctionSpec,
-        rollout: deployment.Rollout,
+        rollout: version_update.ServiceRollout,
         expected: ExpectedState | None,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         def run() -> Deployment:
-            with self._engine.errors():
+            with self._engine.errors(), contextlib.closing(rollout):
                 return deployment.deploy(
                     spec,
                     rollout,
@@ -251,7 +251,10 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         return access_change.deploy(self, spec, run)
 
     def functions(self) -> list[DeployedFunction]:
-        functions = (deployed_function(service) for service in self._services.functions())
+        functions = (
+            volume_hold.with_volume_warning(self._engine, deployed_function(service), service)
+            for service in self._services.functions()
+        )
         return with_owners(sorted(functions, key=lambda function: function.name))
 
     def adopted(self) -> list[DeployedFunction]:

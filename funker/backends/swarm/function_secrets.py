@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 
 from funker.backends import restarts
-from funker.backends.errors import BackendError, MissingResource, NameTaken
+from funker.backends.errors import BackendError, MissingResource, NameTaken, Removed
 from funker.backends.labelled_store import Item
 from funker.backends.models import SecretChange
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Task
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.components import is_adopted_service
+from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.tasks import ACTIVE_STATES, state_of
 
 #: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
 _LABEL = "funker.secret"
@@ -66,13 +69,17 @@ def put(
     """Create or replace a secret. See `Backend.set_secret`."""
     old = managed_secrets(engine).get(name, []) if replace else []
     labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
-    with engine.errors():
+    new_ids = set()
+    with engine.errors(), contextlib.ExitStack() as holds:
         if old:
             _require_no_adopted_user(engine, name, old)
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
             staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
+            new_ids.add(staged.id)
             try:
                 edits = _edits(engine, old, staged)
+                for edit in edits:
+                    holds.enter_context(edit.held())
                 with restarts.with_old_value_hint(name):
                     if not force:
                         restarts.verify_all(edits)
@@ -89,8 +96,12 @@ def put(
             rename.is_verified = True  # the replicas already run with this value
         restarts.apply_all(renames, wait=not force)
         _remove(engine, old)
+        new_ids.add(final.id)
+        outdated = restarts.wait_for_old_value(
+            lambda: _old_value_users(engine, renames if force else (), new_ids, final)
+        )
     users = tuple(sorted(rename.name for rename in renames))
-    return SecretChange(outcome="replaced" if old else "created", users=users)
+    return SecretChange(outcome="replaced" if old else "created", users=users, outdated=outdated)
 
 
 def remove(engine: Engine, name: str) -> None:
@@ -99,6 +110,26 @@ def remove(engine: Engine, name: str) -> None:
     if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
     _remove(engine, items)
+
+
+def _old_value_users(
+    engine: Engine, edits: Sequence[ServiceEdit], new_ids: Set[str], final: Item
+) -> Iterator[restarts.OldValueUser]:
+    """Yield the services with a task that has none of the secrets with the new value."""
+    for edit in edits:
+        with contextlib.suppress(Removed):
+            tasks = Services(engine).tasks(edit.before)
+            old_states = {state_of(task) for task in tasks if not _secret_ids(task) & new_ids}
+            is_running = not old_states.isdisjoint(ACTIVE_STATES)
+            if is_running or "orphaned" in old_states:  # a node that is down may still run it
+                has_failed = any(
+                    state_of(task) == "failed" and final.id in _secret_ids(task) for task in tasks
+                )
+                yield restarts.OldValueUser(edit.name, is_stuck=has_failed or not is_running)
+
+
+def _secret_ids(task: Task) -> set[str]:
+    return {secret["SecretID"] for secret in task["Spec"]["ContainerSpec"].get("Secrets") or ()}
 
 
 def _require_no_adopted_user(engine: Engine, name: str, items: Sequence[Item]) -> None:

@@ -45,9 +45,10 @@ def rotate(engine: Engine, service: Service) -> str:
     key_reference["SecretName"] = new.name
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
-        restarts.verify_all([edit])
-        report_progress(f"{name}: replacing its replicas to switch to a new key")
-        restarts.apply_all([edit])
+        with edit.held():
+            restarts.verify_all([edit])
+            report_progress(f"{name}: replacing its replicas to switch to a new key")
+            restarts.apply_all([edit])
     except BackendError as error:
         error.add_hint(f"{name} keeps its old key.")
         if is_new_rotation:

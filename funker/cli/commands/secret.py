@@ -48,7 +48,11 @@ def create(
     The value can't be an argument, because other users of this machine could see it there.
     """
     from funker.backends.errors import NameTaken
-    from funker.cli.views.secret_users import describe_change, project_secret_users
+    from funker.cli.views.secret_users import (
+        describe_change,
+        old_value_warning,
+        project_secret_users,
+    )
     from funker.spec.content import LINE_BREAK_WARNING, has_stray_line_break
     from funker.spec.parse.text_files import read_bytes, read_stdin
 
@@ -74,6 +78,8 @@ def create(
     with output.progress():
         change = backend.set_secret(name, value, replace=replace, force=force)
     output.note(describe_change(name, change))
+    if change.outdated:
+        output.warn(old_value_warning(name, change.outdated))
     if unaffected:
         output.warn(f"{problem}, and is unchanged. {_PROJECT_HINT}")
     if has_stray_line_break(value):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from funker.backends.models import SecretChange
 from funker.spec import FunctionSpec, Secret
@@ -16,6 +16,14 @@ _REVISION = re.compile(r"(.+)\.\d+")
 def describe_change(name: str, change: SecretChange) -> str:
     users = f"It is used by {', '.join(change.users)}" if change.users else "No function uses it"
     return f"{change.outcome} the secret {name}. {users}"
+
+
+def old_value_warning(name: str, functions: Sequence[str]) -> str:
+    return (
+        f"the old value of {name} may still be in use by {', '.join(functions)}: old replicas run "
+        f"until new ones have started and their own calls have ended. See `funker ls`, or stop "
+        f"them: `funker scale {' '.join(f'{function}=0' for function in functions)}`"
+    )
 
 
 def project_secret_users(

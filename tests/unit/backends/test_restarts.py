@@ -56,3 +56,19 @@ def test_a_failure_restores_the_old_value_and_then_reverts_the_functions_in_reve
     with pytest.raises(type(error)):
         restarts.apply_all(both, undo=lambda: events.append("undo"))
     assert events == ["write a", "write b", "undo", "put back b", "put back a"]
+
+
+@pytest.mark.parametrize(
+    ("polls", "timeout_s", "outdated"),
+    [
+        ([{"a": False}, {}], 30, ()),
+        ([{"a": False, "b": True}, {"b": True}], 30, ("b",)),
+        ([{"b": False, "a": True}], -1, ("a", "b")),
+    ],
+)
+def test_a_forced_change_waits_for_the_old_value_to_go_or_names_who_has_it(
+    monkeypatch, polls, timeout_s, outdated
+):
+    monkeypatch.setattr(restarts, "_OLD_VALUE_TIMEOUT_S", timeout_s)
+    users = iter([restarts.OldValueUser(*item) for item in poll.items()] for poll in polls)
+    assert restarts.wait_for_old_value(lambda: next(users)) == outdated

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
 from funker.backends import deployment
@@ -73,8 +74,8 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
         spec = deployment.assign_version(
             spec, running_version(engine, service), versions, about=about
         )
-        rollout = _RuntimeUpgrade(engine, spec)
-        return deployment.deploy(spec, rollout, versions, network=NETWORK)
+        with contextlib.closing(_RuntimeUpgrade(engine, spec)) as rollout:
+            return deployment.deploy(spec, rollout, versions, network=NETWORK)
 
 
 class _RuntimeUpgrade(ServiceRollout):
@@ -100,6 +101,7 @@ class _RuntimeUpgrade(ServiceRollout):
         container["StopGracePeriod"] = round(grace * NANOSECONDS)
         log_rotation.apply(self._engine, desired_spec)
         warnings = self._distribute_image(desired_spec)
+        self._hold.enter_context(change.held())
         self._verify(change)
         change.write()
         written = self._written("updated", restarted=True, warnings=warnings)

@@ -18,7 +18,7 @@ from funker.backends.deployment import stopped_for_release
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.rollout import stop_first
+from funker.backends.swarm.rollout import stop_first, volume_hold
 from funker.backends.swarm.rollout.preflight import has_preflight, run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
@@ -69,6 +69,11 @@ class ServiceChange:
         return self.before is not None and stop_first.applies_to(
             self.before["Spec"], self.desired_spec
         )
+
+    def held(self) -> contextlib.AbstractContextManager[None]:
+        """Keep replicas with their local volumes. Enclose all steps of an update in this."""
+        assert self.before is not None
+        return volume_hold.holding(self._engine, self.before, self.desired_spec)
 
     def verify(self, *, stable_s: float = 0.0, url_check: UrlCheck | None = None) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
@@ -271,8 +276,9 @@ def restart(engine: Engine, service: Service, only_if: Callable[[], bool] | None
     edit.is_forced = True
     if only_if is not None and has_preflight(engine, edit.name):  # a second one would end it
         raise Overtaken(f"a deploy of {edit.name} is running")
-    if not restarts.restart_one(edit, only_if):
-        return 0
+    with edit.held():
+        if not restarts.restart_one(edit, only_if):
+            return 0
     replicas = desired_replicas(edit.desired_spec)
     if replicas is None:  # a global service
         with engine.errors():

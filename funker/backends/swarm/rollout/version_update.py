@@ -52,7 +52,7 @@ from funker.spec.labels import CREATED_LABEL
 
 
 class ServiceRollout:
-    """Implements `deployment.Rollout`."""
+    """Implements `deployment.Rollout`. After a `write`, the caller must `close` it."""
 
     _pull_timeout_s = image_distribution.COMMAND_TIMEOUT_S
 
@@ -81,6 +81,11 @@ class ServiceRollout:
         self._is_update = False
         self._before: Service | None = None
         self._change: ServiceChange | None = None
+        self._hold = contextlib.ExitStack()
+
+    def close(self) -> None:
+        """Let the function's replicas start on any of its nodes again."""
+        self._hold.close()
 
     def old_spec(self) -> FunctionSpec | None:
         """Raises `SpecError` if the service was manually edited into an invalid spec."""
@@ -191,6 +196,8 @@ class ServiceRollout:
             return "unchanged", False, warnings
         restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
         warnings += self._distribute_image(desired_spec, only_missing=not restarted)
+        if restarted or self._needs_release:
+            self._hold.enter_context(change.held())
         with self._released(change):
             if restarted:
                 self._verify(change)

@@ -1,8 +1,8 @@
-"""Names the node label that keeps a function off a node that can't get its image. Pure.
+"""Names the node labels that keep a function off a node without its image or its data. Pure.
 
 The service has the constraint `node.labels.LABEL!=true`, which is no setting of the function:
 readers of specs skip it. It stays until the next version, and has no effect while no node has the
-label. `node_exclusion` sets both.
+label. `node_exclusion` sets both for an image, and `rollout.volume_hold` for a volume.
 """
 
 from __future__ import annotations
@@ -12,6 +12,9 @@ from funker.backends.swarm.engine.objects import Node, ServiceSpec
 #: Followed by the function's name and its image's short digest. `v1` is the format's version.
 _PREFIX = "funker.no-image.v1."
 _DIGEST_CHARS = 12
+#: Followed by the function's name.
+_HOLD_PREFIX = "funker.no-volume.v1."
+_PREFIXES = (_PREFIX, _HOLD_PREFIX)
 
 
 def label_of(function: ServiceSpec) -> str:
@@ -19,8 +22,12 @@ def label_of(function: ServiceSpec) -> str:
     return f"{_PREFIX}{function['Name']}.{digest[:_DIGEST_CHARS]}"
 
 
+def hold_label_of(function: ServiceSpec) -> str:
+    return f"{_HOLD_PREFIX}{function['Name']}"
+
+
 def labels_on(node: Node) -> set[str]:
-    return {name for name in node["Spec"].get("Labels") or {} if name.startswith(_PREFIX)}
+    return {name for name in node["Spec"].get("Labels") or {} if name.startswith(_PREFIXES)}
 
 
 def constraint_of(function: ServiceSpec) -> str:
@@ -29,4 +36,6 @@ def constraint_of(function: ServiceSpec) -> str:
 
 def is_exclusion(value: object) -> bool:
     """Whether the value is the constraint of any function."""
-    return isinstance(value, str) and value.startswith(f"node.labels.{_PREFIX}")
+    return isinstance(value, str) and value.startswith(
+        tuple(f"node.labels.{prefix}" for prefix in _PREFIXES)
+    )

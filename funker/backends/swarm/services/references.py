@@ -132,18 +132,25 @@ def _volume_warnings(
         previous_node = placement.last_node(
             engine.api.tasks(filters={"service": before["ID"]}), nodes
         )
-    local_volumes = {volume["Name"]: volume for volume in engine.api.volumes()["Volumes"] or ()}
-    for volume in [source for source in volumes if source in local_volumes]:
-        if is_shared_volume(
-            local_volumes[volume]["Driver"], local_volumes[volume]["Options"] or {}
-        ):
-            volumes = [source for source in volumes if source != volume]
-        else:
-            volume_node = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
+    volumes = without_shared_volumes(engine, volumes)
+    if any(volume["Name"] in volumes for volume in engine.api.volumes()["Volumes"] or ()):
+        volume_node = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
     warning = placement.volume_warning(
         name, volumes, eligible, previous_node=previous_node, volume_node=volume_node
     )
     return [warning] if warning else []
+
+
+def without_shared_volumes(engine: Engine, volumes: Sequence[str]) -> list[str]:
+    """Omit the volumes that exist on this engine with a driver or options that share their data."""
+    if not volumes:
+        return []
+    shared = {
+        volume["Name"]
+        for volume in engine.api.volumes()["Volumes"] or ()
+        if is_shared_volume(volume["Driver"], volume["Options"] or {})
+    }
+    return [volume for volume in volumes if volume not in shared]
 
 
 def relay_image(engine: Engine, service: Service | None) -> str:

@@ -53,6 +53,7 @@ class FakeSwarm:
         self.are_networks_in_use = False
         #: Objects that clients can only read. The images are by ID.
         self.secrets: list[dict[str, Any]] = []
+        self.volumes: list[dict[str, Any]] = []
         self.images: dict[str, dict[str, Any]] = {}
         #: What clients have created and removed, in order. A created service is JSON.
         self.changes: list[Any] = []
@@ -110,6 +111,8 @@ class FakeSwarm:
                 return [item for item in self.secrets if _matches_filters(item, filters)]
             case "GET", ["images", identity, "json"]:
                 return self.images.get(identity)
+            case "GET", ["volumes"]:
+                return {"Volumes": self.volumes}
             case "GET", ["nodes"]:
                 return self.nodes
             case "GET", ["nodes", identity]:
