@@ -239,7 +239,8 @@ def router_keys(path: str) -> RouterKeys:
     except Unauthorized as error:
         raise FunkerError(
             f"no router key in {path}: {error}",
-            hint="`funker up` creates it. For tests only, set FUNKER_INSECURE=1.",
+            hint="`funker up` creates it, after `funker down` if the controller runs. For tests "
+            "only, set FUNKER_INSECURE=1.",
         ) from None
     public, secret, client = (fields[name].encode() for name in names)
     return RouterKeys(public, secret, client)
