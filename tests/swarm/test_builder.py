@@ -254,10 +254,11 @@ def test_buildkit_builds_on_the_engine_with_today_s_date(
 ):
     if buildx is None:
         pytest.skip("needs buildx")
+    started_at = int(time.time())
     image = build_here(function({"handler.py": f"{HANDLER}# {name}"}))
     assert [line for line in lines if "LABEL" in line or "warning" in line] == []
     (listed,) = engine.api.images(image.tag)
-    assert listed["Created"] > time.time() - 3600
+    assert listed["Created"] >= started_at
 
 
 def test_the_classic_builder_takes_over_from_a_failing_buildx_unless_buildkit_is_forced(

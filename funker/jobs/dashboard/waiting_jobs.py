@@ -36,11 +36,18 @@ def _select(
     return sa.select(_c.function, state, *columns).where(where).group_by(_c.function, *groups)
 
 
+# Always true. Without a condition on its first column, SQLite 3.54 prefers `jobs_by_state`, which
+# has to read the table, to the index `jobs_scheduled`.
+_HAS_FUNCTION = _c.function > sa.literal_column("''")
 # One statement, so that a job that changes its state meanwhile is counted once.
 _COUNTS = sa.union_all(
     _select(sa.literal("due"), IS_DUE),
     _select(sa.literal("held"), IS_HELD),
-    _select(sa.case((_c.is_paused, "suspended"), else_="delayed"), IS_SCHEDULED, _c.is_paused),
+    _select(
+        sa.case((_c.is_paused, "suspended"), else_="delayed"),
+        IS_SCHEDULED & _HAS_FUNCTION,
+        _c.is_paused,
+    ),
 )
 
 
