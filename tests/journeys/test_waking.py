@@ -137,7 +137,8 @@ def test_a_hold_survives_a_restart_of_the_controller_and_can_be_shortened(platfo
     platform.funker.ok("wake", app.name, "--for", "1h")
     assert app.request("GET", "/robots.txt").status == 200
     platform.backend.down()
-    assert platform.funker("wake", app.name).code == 125
+    # Without a local controller, the command would choose a swarm if the machine has one.
+    assert platform.funker("wake", app.name, env={"FUNKER_BACKEND": "local"}).code == 125
     platform.backend.up({})
     check_count_stays(platform, app.name, 1)
     assert "Kept awake by `funker wake` until" in status_in_ls(platform, app.name)
