@@ -7,11 +7,13 @@ import http.client
 import itertools
 import json
 import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from funker.client.caller_settings import max_body
-from tests.waiting import WAIT_TIMEOUT_S
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 SHOP = """
     import os, time, funker
@@ -154,3 +156,19 @@ def test_a_message_that_is_too_large_has_its_code_in_the_data(config):
 
 def test_a_success_has_no_code(send):
     assert "_meta" not in send(call("typed", count=1))["result"]
+
+
+def test_the_list_of_tools_outlasts_the_job_service_that_was_asked_for_it(local_platform, config):
+    def is_asked():
+        with local_platform.backend.controller() as router:
+            return router.query("status")["functions"]["funker.page"]["inflight"]
+
+    job_service = local_platform.controller()["jobs"]
+    os.kill(job_service, signal.SIGSTOP)
+    with ThreadPoolExecutor() as threads:
+        try:
+            response = threads.submit(post, config, json.dumps(request("tools/list")))
+            until(is_asked, "the gateway's request for the tools")
+        finally:
+            os.kill(job_service, signal.SIGKILL)
+    assert len(response.result()["result"]["tools"]) == 2

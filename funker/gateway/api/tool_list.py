@@ -58,7 +58,7 @@ class ToolCache:
         self, credential: str, timeout_s: float, *, bypass_cache: bool
     ) -> dict[str, Tool]:
         request = dashboard_api.tools(bypass_cache=bypass_cache)
-        call = request.call(deadline=timeout_s).replace(credential=credential)
+        call = request.call(deadline=timeout_s, idempotent=True).replace(credential=credential)
         listed = [_tool(**fields) for fields in request.result(await self._router.run_routed(call))]
         return {tool.definition["name"]: tool for tool in listed}
 

@@ -23,7 +23,8 @@ _HEADERS = {"cache-control": "private, no-cache"}  # the document depends on the
 
 async def openapi(http: Request) -> Response:
     request = dashboard_api.signatures()
-    call = request.call(deadline=LIST_TIMEOUT_S).replace(credential=credential(http))
+    call = request.call(deadline=LIST_TIMEOUT_S, idempotent=True)
+    call = call.replace(credential=credential(http))
     try:
         listed = request.result(await http.app.state.router.run_routed(call))
     except CallError:
