@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable
 
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.connections import Connector
 from funker.names.canaries import canary_of
+from funker.progress_log import report_progress
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
@@ -16,6 +18,9 @@ from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.versions import version_number_of
 
+#: How long a deploy waits for the router to get its version. That usually takes 0.2 s, but the
+#: reconciler of an overloaded manager has needed over 15 s to list the services.
+VERSION_TIMEOUT_S = 30.0
 _POLL_INTERVAL_S = 0.05
 #: Delay before connecting again to a router that didn't respond.
 _RETRY_DELAY_S = 0.5
@@ -70,8 +75,13 @@ def require_reconciler(backend: Connector, *, timeout_s: float) -> None:
 def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) -> list[str]:
     """Wait until the router has a deployed spec. Return a warning if it doesn't confirm that."""
     number = version_number_of(spec.labels)
+    report_at = time.monotonic() + CATALOGUE_OVERDUE_S
 
     def has_version(status: RouterStatus) -> bool:
+        nonlocal report_at
+        if time.monotonic() >= report_at:
+            report_at = math.inf
+            report_progress(f"{spec.name}: waiting for the router to get this version")
         function = status.functions.get(spec.name)
         # The version is 0 if the controller's release doesn't report it.
         if function is None or function.version is None or 0 < function.version < number:
@@ -80,7 +90,7 @@ def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) ->
         return is_new or not is_restricted or canary_of(spec.name) in status.functions
 
     try:
-        wait_for_router(backend, has_version, timeout_s=CATALOGUE_OVERDUE_S)
+        wait_for_router(backend, has_version, timeout_s=VERSION_TIMEOUT_S)
     except ReconcilerDown as error:
         effect = f"the old settings of {spec.name}, including who may call it, still apply"
         if is_new:

@@ -151,6 +151,7 @@ def test_a_stalled_reconciler_is_reported_by_the_commands_that_depend_on_it(
     machine, funker, monkeypatch
 ):
     monkeypatch.setattr(propagation, "CATALOGUE_OVERDUE_S", 1.0)
+    monkeypatch.setattr(propagation, "VERSION_TIMEOUT_S", 1.0)
     old = (machine.write(ADD, "old"), "--isolation", "none", "--min", "1")
     assert funker("deploy", *old).code == 0
     with stalled(machine.controller()["reconciler"]):

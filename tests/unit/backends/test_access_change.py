@@ -366,6 +366,24 @@ def test_a_function_that_the_router_does_not_serve_over_http_counts_as_closed(ba
     assert warning.startswith(UNCONFIRMED)
 
 
+@pytest.mark.parametrize("is_reporting", [True, False])
+@pytest.mark.parametrize(("delay_s", "warns"), [(20.0, False), (40.0, True)])
+def test_a_deploy_waits_for_a_slow_reconciler_and_warns_if_it_gives_up(
+    backend, is_reporting, delay_s, warns
+):
+    def status(_):
+        if backend.now >= delay_s:
+            return {"functions": {"add": {"version": 0}}, "snapshot_age_s": 0.0}
+        return {"functions": {}, "snapshot_age_s": 0.0 if is_reporting else backend.now}
+
+    backend.query, messages = status, []
+    with progress_handler(messages.append):
+        deployed = deploy(backend, PRIVATE, lambda: DEPLOYED)
+    assert bool(deployed.warnings) == warns
+    assert backend.now == min(delay_s, propagation.VERSION_TIMEOUT_S)
+    assert messages == ["add: waiting for the router to get this version"]
+
+
 def test_a_deploy_says_what_it_waits_for(backend):
     backend.start_with(HOOK)
     backend.old, messages = ALIVE, []
