@@ -56,6 +56,19 @@ def mask_values(message: str, values: Iterable[str]) -> str:
     return re.sub("|".join(patterns), MASK, message) if patterns else message
 
 
+def cut_parts(values: Iterable[str], message: str) -> set[str]:
+    """Return what size limits have left of the values, at the ends of lines and beside `...`."""
+    marked = re.sub(r"\A|\Z|[\r\n]|\.\.\.", "…", message)
+    return {
+        part
+        for value in values
+        # The ends of a URL are common words, such as `postgres`. Its password is a value, too.
+        if not any(passwords_in(value))
+        for spelling in spellings_of(value)
+        for part in _quoted_parts(spelling, marked)
+    }
+
+
 def _quoted_parts(value: str, message: str) -> Iterator[str]:
     """Yield the value if the message has it, and its ends if the message has shortened it."""
     if value in message:

@@ -13,7 +13,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from funker.protocol.defaults import SECRET_VARIABLE_PREFIX
-from funker.util.redaction import distinct_parts, mask_values, passwords_in, spellings_of
+from funker.util.redaction import (
+    MIN_DISTINCT_CHARS,
+    cut_parts,
+    distinct_parts,
+    mask_values,
+    passwords_in,
+    spellings_of,
+)
 
 #: Where a swarm mounts secrets. On the local backend, variables name files in a directory with the
 #: same name.
@@ -29,7 +36,8 @@ class HiddenValues:
         self._environ = environ
         self._function = environ.get("FUNKER_FUNCTION", "")
         self._values: set[str] = set()
-        self._spellings: set[str] = set()
+        #: The first and the last characters of each value, in each of its spellings.
+        self._ends: set[str] = set()
         #: When each secret's file was last changed, as of its last read.
         self._changed_ns = dict.fromkeys(_secret_files(environ), -1)
         self._add(password for value in environ.values() for password in passwords_in(value))
@@ -48,8 +56,8 @@ class HiddenValues:
         """Mask each value that a secret has had since this object was created."""
         self._read_changed_files()
         # This runs for each line of the log, and few lines have a secret, whole or shortened.
-        if "…" in text or any(spelling in text for spelling in self._spellings):
-            return mask_values(text, self._values)
+        if any(end in text for end in self._ends):
+            return self._mask(text)
         return text
 
     def mask_with_variables(self, text: str) -> str:
@@ -58,8 +66,10 @@ class HiddenValues:
         A replica doesn't know where a variable came from, so any of them may be a secret.
         """
         self._read_changed_files()
-        variables = distinct_parts(_variables(self._environ), name=self._function)
-        return mask_values(text, [*self._values, *variables])
+        return self._mask(text, distinct_parts(_variables(self._environ), name=self._function))
+
+    def _mask(self, text: str, variables: Iterable[str] = ()) -> str:
+        return mask_values(text, [*self._values, *cut_parts(self._values, text), *variables])
 
     def _read_changed_files(self) -> None:
         """The local backend replaces a secret's file while the old replicas still run."""
@@ -74,7 +84,12 @@ class HiddenValues:
     def _add(self, values: Iterable[str]) -> None:
         # New sets, because another thread may be iterating over the old ones.
         self._values = self._values.union(distinct_parts(values, name=self._function))
-        self._spellings = {spelling for value in self._values for spelling in spellings_of(value)}
+        self._ends = {
+            end
+            for value in self._values
+            for spelling in spellings_of(value)
+            for end in (spelling[:MIN_DISTINCT_CHARS], spelling[-MIN_DISTINCT_CHARS:])
+        }
 
 
 def mask_step_failure(failure: Mapping[str, Any]) -> dict[str, Any]:

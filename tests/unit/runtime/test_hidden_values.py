@@ -9,8 +9,10 @@ import pytest
 
 from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
+from funker.protocol.messages import clip
 from funker.spec import FunctionConfig
 from funker.spec.replica_env import container_environment, settings_of
+from funker_runtime.codec import cgi
 from funker_runtime.hidden_values import HiddenValues, mask_step_failure
 
 
@@ -68,6 +70,36 @@ def test_a_password_is_masked_in_each_form_that_an_error_may_quote(secret, value
     secret.write_text(value)
     for environ in ({"DB_FILE": str(secret)}, {"DB": value}):
         assert HiddenValues(environ).mask(f"bad '{quote}'") == "bad '(hidden)'"
+
+
+@pytest.mark.parametrize("value", ["zq7first-zq7last", "pg://me:zq7first-zq7last@db/postgres"])
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("st-zq7last is wrong", "(hidden) is wrong"),
+        ("a warning\nst-zq7last is wrong", "a warning\n(hidden) is wrong"),
+        ("bad zq7first-z", "bad (hidden)"),
+        ("bad zq7first-z\r\nnext", "bad (hidden)\r\nnext"),
+        ("bad zq7first-z…", "bad (hidden)…"),
+        ("input_value='zq7firs...q7last'", "input_value='(hidden)...(hidden)'"),
+        ("postgres is down", None),
+    ],
+)
+def test_the_rest_of_a_secret_that_was_cut_is_masked(secret, value, text, shown):
+    secret.write_text(value)
+    hidden = HiddenValues({"DB_FILE": str(secret)})
+    assert hidden.mask(text) == hidden.mask_with_variables(text) == (shown or text)
+
+
+@pytest.mark.parametrize("kept", range(6, 16))
+def test_a_secret_is_masked_wherever_a_size_limit_cuts_it(secret, kept):
+    value = "zq7first-zq7last"
+    secret.write_text(value)
+    mask = HiddenValues({"DB_FILE": str(secret)}).mask
+    assert mask(clip(value + " " * 100, 100 + kept + len('""'))).strip() == "(hidden)"
+    with pytest.raises(ValueError, match="has to begin with headers") as raised:
+        cgi.split(value.encode().rjust(100 + len(value) - kept) + b"\n")
+    assert " (hidden)...' isn't one" in mask(str(raised.value))
 
 
 def test_a_secret_with_a_path_of_its_own_is_masked(secret, tmp_path):

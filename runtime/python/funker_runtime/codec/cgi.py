@@ -31,8 +31,9 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
             return _result_head(fields, output[offset:]), output[offset:]
         name, colon, value = line.decode("latin-1").partition(":")
         if not colon or not name.isprintable() or " " in name:
+            shown = line if len(line) <= 100 else line[:100] + b"..."
             raise permanent(
-                ValueError(f"its output has to begin with headers, but {line[:100]!r} isn't one")
+                ValueError(f"its output has to begin with headers, but {shown!r} isn't one")
             )
         fields.setdefault(name.lower(), []).append(value.strip())
     if len(output) > MAX_HEADER_BYTES:
