@@ -13,6 +13,7 @@ import copy
 import json
 import re
 import shlex
+import tempfile
 import time
 from collections import deque
 from datetime import datetime
@@ -76,23 +77,24 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
         warn_of_databases(engine, spec, container)
     services.remove(service, quietly=True)
     if task is None or state_of(task) != "complete":
-        raise ReleaseCommandFailed(
-            function, _describe_failure(task), output_tail="\n".join(output.tail)
-        )
+        raise ReleaseCommandFailed(function, _describe_failure(task), output_tail=output.quote())
 
 
 def _release_spec(engine: Engine, desired_spec: ServiceSpec, arguments: list[str]) -> ServiceSpec:
     """If the function has secrets, its runtime runs the command, and masks them in the output."""
     from funker.backends.swarm import images  # imports the builder, which most deploys don't need
 
-    container = desired_spec["TaskTemplate"]["ContainerSpec"]
-    has_secrets = not all(map(is_key, container.get("Secrets") or ()))
-    entrypoint = images.exec_entrypoint(engine, container["Image"]) if has_secrets else None
+    image = desired_spec["TaskTemplate"]["ContainerSpec"]["Image"]
+    entrypoint = images.exec_entrypoint(engine, image) if _has_secrets(desired_spec) else None
     is_masked = bool(entrypoint or secret_variable_names(desired_spec))
     spec = one_off_spec(desired_spec, arguments, is_masked=is_masked)
     if entrypoint:
         spec["TaskTemplate"]["ContainerSpec"]["Command"] = entrypoint
     return spec
+
+
+def _has_secrets(spec: ServiceSpec) -> bool:
+    return not all(map(is_key, spec["TaskTemplate"]["ContainerSpec"].get("Secrets") or ()))
 
 
 def one_off_spec(
@@ -187,13 +189,32 @@ def _describe_failure(task: Task | None) -> str:
 
 
 class _Output:
-    """Reports a service's log lines as progress, and keeps the last ones."""
+    """Reports a service's log lines as progress, unless they may have unmasked secrets."""
 
     def __init__(self, engine: Engine, service: Service) -> None:
         self._engine = engine
         self._service = service
         self._since: float | None = None
-        self.tail: deque[str] = deque(maxlen=LOG_TAIL_LINES)
+        self._tail: deque[str] = deque(maxlen=LOG_TAIL_LINES)
+        spec = service["Spec"]
+        self._is_shown = not _has_secrets(spec) or "FUNKER_MASK_OUTPUT" in variables_of(spec)
+        if not self._is_shown:
+            report_warning(
+                "the output of the release command isn't shown, because it may have secrets. "
+                "Funker can mask them only if this manager has the image, and its runtime is from "
+                "this release"
+            )
+
+    def quote(self) -> str:
+        """Return the last lines, or else the name of a private file that has them."""
+        text = "\n".join(self._tail)
+        if self._is_shown or not text:
+            return text
+        with tempfile.NamedTemporaryFile(
+            "w", encoding="utf-8", prefix="funker-release-", suffix=".log", delete=False
+        ) as file:
+            print(text, file=file)
+        return f"The last lines are in {file.name}"
 
     def report_new_lines(self) -> None:
         with contextlib.suppress(BackendError):  # the container may not exist yet
@@ -203,5 +224,6 @@ class _Output:
             for line in lines:
                 if line.task:
                     self._since = datetime.fromisoformat(line.time).timestamp() + 1e-6
-                    self.tail.append(line.text)
-                    report_progress(f"  {line.text}")
+                    self._tail.append(line.text)
+                    if self._is_shown:
+                        report_progress(f"  {line.text}")

@@ -231,7 +231,8 @@ def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHa
             status = HTTPStatus.OK
             if result is None or isinstance(result, HTTPStatus):
                 status = result or HTTPStatus.NOT_FOUND
-                result = {"message": status.phrase}
+                is_image = status == HTTPStatus.NOT_FOUND and path.startswith("/images/")
+                result = {"message": "No such image" if is_image else status.phrase}
             body = result if isinstance(result, bytes) else json.dumps(result).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(body)))

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import tempfile
 
 import pytest
 
@@ -14,6 +15,7 @@ from funker.backends.swarm.rollout.release_command import (
 )
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_ENTRYPOINT
 from funker.images.runtime import SECRET_SUPPORT
+from funker.progress_log import progress_handler
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 from tests.unit.backends.swarm.rollout.test_stop_first import app
 
@@ -119,3 +121,30 @@ def test_the_runtime_masks_a_release_command_whatever_the_entrypoint_is(
     created = swarm.changes[0]["TaskTemplate"]["ContainerSpec"]
     assert created["Command"] == command
     assert ("FUNKER_MASK_OUTPUT=1" in created["Env"]) == bool(variables)
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_shown"),
+    [([SECRET_SUPPORT], True), ([], False), (None, False)],
+    ids=["current image", "older image", "image on another node"],
+)
+def test_output_that_no_runtime_has_masked_goes_only_to_a_private_file(
+    swarm, tmp_path, monkeypatch, variables, is_shown
+):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    spec, messages = app(2), []
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    container["Secrets"] = [{"SecretID": "s1", "SecretName": "db", "File": {"Name": "db"}}]
+    if variables is not None:
+        config = {"Entrypoint": ENTRYPOINT, "Env": variables}
+        swarm.images[container["Image"]] = {"Id": container["Image"], "Config": config}
+    swarm.statuses, swarm.output = [{"State": "failed"}], "bad password"
+    with progress_handler(messages.append), pytest.raises(ReleaseCommandFailed) as raised:
+        run_release_command(swarm.engine, spec, ["migrate"])
+    assert ("  bad password" in messages) == is_shown
+    if is_shown:
+        assert raised.value.output_tail == "bad password"
+    else:
+        (file,) = tmp_path.glob("funker-release-*")
+        assert raised.value.output_tail == f"The last lines are in {file}"
+        assert (file.read_text(), file.stat().st_mode & 0o777) == ("bad password\n", 0o600)
