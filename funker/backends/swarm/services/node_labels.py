@@ -9,8 +9,9 @@ import docker.errors
 
 from funker.backends.swarm.engine.client import Engine
 
-#: Attempts to write a node when concurrent updates cause version conflicts.
-_MAX_WRITE_ATTEMPTS = 5
+#: Attempts to write a node when concurrent updates cause version conflicts. Each conflict means
+#: that another writer has succeeded, so this is also how many writers may compete.
+_MAX_WRITE_ATTEMPTS = 50
 
 
 def update(
