@@ -62,11 +62,16 @@ def cut_parts(values: Iterable[str], message: str) -> set[str]:
     return {
         part
         for value in values
-        # The ends of a URL are common words, such as `postgres`. Its password is a value, too.
-        if not any(passwords_in(value))
         for spelling in spellings_of(value)
         for part in _quoted_parts(spelling, marked)
+        if not _is_word_of_login_url(part, value)
     }
+
+
+def _is_word_of_login_url(part: str, value: str) -> bool:
+    """Such a URL begins and ends with common words, such as `postgres`, which aren't secret."""
+    is_word = re.fullmatch(r"[a-z_]+", part) is not None
+    return is_word and "://" in value and any(passwords_in(value))
 
 
 def _quoted_parts(value: str, message: str) -> Iterator[str]:

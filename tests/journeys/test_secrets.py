@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from funker.protocol.errors import CallError
 from tests.backend_cases import on_both_backends
 from tests.journeys.test_steps import call_jobs_api, submit, until_job
 from tests.waiting import until
@@ -26,6 +27,25 @@ async def handle():
     "handler.mjs": """
 export default (_, {step}) => Promise.all([..."abc"].map((name) => step(name, () => BigInt(process.env.DB))))
 """,  # noqa: E501
+}
+#: Handlers that fail with a secret at their offset from a size limit of the message or the output.
+CUTTING = {
+    "handler.py": """
+import os
+def handle(offset):
+    print(os.environ["DB"].ljust(8192 + offset, "."), end="", flush=True)
+    raise ValueError("x" * (2000 - len("ValueError: ") - offset) + os.environ["DB"])
+""",
+    "handler.mjs": """
+export default ({offset}) => {
+  process.stdout.write(process.env.DB.padEnd(8192 + offset, "."))
+  throw new Error("x".repeat(2000 - "Error: ".length - offset) + process.env.DB)
+}
+""",
+    "handler": """#!/bin/sh
+printf "%-$((8192 + $(tr -cd 0-9)))s" "$DB" | tr " " . >&2
+exit 1
+""",
 }
 OWN_ENTRYPOINT = """
 ARG FUNKER_BASE
@@ -122,6 +142,33 @@ def test_the_stored_error_of_a_step_has_no_secret(platform, file, isolation):
     steps = call_jobs_api(platform, do="steps", id=job)
     assert ["(hidden)" in str(step) for step in steps] == [True] * 3
     assert MARKER not in str([status, steps])
+    platform.funker.ok("rm", "-y", name)
+
+
+@pytest.mark.parametrize(
+    ("file", "isolation"),
+    [
+        (file, isolation)
+        for file in CUTTING
+        for isolation in ("container", "process", "none")
+        if (file, isolation) != ("handler", "none")  # `none` needs a long-lived process
+    ],
+)
+def test_the_error_of_a_call_has_no_part_of_a_secret_that_a_limit_has_cut(
+    platform, file, isolation
+):
+    name = f"cut-{file.replace('.', '-')}-{isolation}"
+    (source := platform.sources / name).mkdir()
+    (source / file).write_text(CUTTING[file])
+    (source / file).chmod(0o755)
+    value = "Key=zq7first;Pwd=password1;Token=zq7last"
+    platform.funker.ok("secret", "create", "db", "--replace", stdin=value.encode())
+    platform.funker.ok("deploy", source, "--isolation", isolation, *VARIABLE)
+    with pytest.raises(CallError) as raised:
+        platform.call(name, offset=len("Key=zq7first;"))
+    error = str(raised.value.fields())
+    assert "(hidden)" in error
+    assert "zq7" not in error
     platform.funker.ok("rm", "-y", name)
 
 

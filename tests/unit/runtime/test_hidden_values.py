@@ -91,6 +91,23 @@ def test_the_rest_of_a_secret_that_was_cut_is_masked(secret, value, text, shown)
     assert hidden.mask(text) == hidden.mask_with_variables(text) == (shown or text)
 
 
+@pytest.mark.parametrize(
+    "value",
+    [
+        "Server=db;Pwd=zq7marker;Token=zq7first-zq7last",
+        "password=zq7marker token=zq7first-zq7last",
+        "https://me:zq7marker@api/v1?token=zq7first-zq7last",
+        "https://hooks/zq7first-zq7last",
+    ],
+)
+def test_a_token_that_was_cut_is_masked_although_its_secret_has_other_fields(secret, value):
+    secret.write_text(value)
+    mask = HiddenValues({"DB_FILE": str(secret)}).mask
+    for cut in range(6, len(value) - 5):
+        assert mask(f"{value[cut:]} is wrong") == "(hidden) is wrong"
+        assert mask(f"bad {value[:cut]}…") == "bad (hidden)…"
+
+
 @pytest.mark.parametrize("kept", range(6, 16))
 def test_a_secret_is_masked_wherever_a_size_limit_cuts_it(secret, kept):
     value = "zq7first-zq7last"
