@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import itertools
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -15,6 +14,7 @@ from funker.backends.access_change import access_after_write
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, NotAFunction, Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
+from funker.backends.swarm.engine.version_conflicts import is_version_conflict, retry_on_conflict
 from funker.backends.swarm.services.availability import require_no_mtu_change
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
@@ -43,8 +43,6 @@ from funker.progress_log import report_progress
 from funker.spec.access import AccessState
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
-#: Attempts to write a service when concurrent updates cause version conflicts.
-_MAX_WRITE_ATTEMPTS = 5
 #: Extra time after the stop grace period for the swarm to report that a replica has stopped.
 _STOP_TIMEOUT_MARGIN_S = 30.0
 #: Interval between attempts to make the swarm stop surplus replicas.
@@ -171,7 +169,8 @@ class Services:
         labels = desired_spec.get("Labels") or {}
         policy = read_policies(labels).active_scale
         own_access = AccessState.from_labels(labels).own
-        for attempt in itertools.count(1):
+
+        def read_and_write() -> None:
             latest = self._inspect(service_id, desired_spec["Name"])
             # Any change of this counter restarts all tasks. An undo keeps the earlier tasks.
             force = (desired_spec if is_undo else latest["Spec"])["TaskTemplate"].get("ForceUpdate")
@@ -184,22 +183,22 @@ class Services:
                 access = access_of(latest).with_version(own_access)
             else:
                 access = access_after_write(desired_spec["Name"], access_of(latest), own_access)
-            try:
-                self._engine.api.update_service(
-                    service_id,
-                    latest["Version"]["Index"],
-                    task_template=desired_spec["TaskTemplate"],
-                    name=desired_spec["Name"],
-                    labels=access.to_labels(labels),
-                    mode=desired_spec["Mode"],
-                    update_config=desired_spec.get("UpdateConfig"),
-                    rollback_config=desired_spec.get("RollbackConfig"),
-                    endpoint_spec=desired_spec.get("EndpointSpec"),
-                )
-                return
-            except docker.errors.APIError as exc:
-                if not _is_version_conflict(exc) or attempt == _MAX_WRITE_ATTEMPTS:
-                    raise removed_network_error(exc) or exc from exc.__cause__
+            self._engine.api.update_service(
+                service_id,
+                latest["Version"]["Index"],
+                task_template=desired_spec["TaskTemplate"],
+                name=desired_spec["Name"],
+                labels=access.to_labels(labels),
+                mode=desired_spec["Mode"],
+                update_config=desired_spec.get("UpdateConfig"),
+                rollback_config=desired_spec.get("RollbackConfig"),
+                endpoint_spec=desired_spec.get("EndpointSpec"),
+            )
+
+        try:
+            retry_on_conflict(read_and_write)
+        except docker.errors.APIError as exc:
+            raise removed_network_error(exc) or exc from exc.__cause__
 
     def scale(self, service: Service, replicas: int) -> bool:
         """Set the replica count, and return whether anything changed. Pins autoscaled functions."""
@@ -358,21 +357,19 @@ class Services:
         The first attempt uses `cached`, the service as the caller read it, to save a request. An
         unchanged spec is only written if there is a `login` to send.
         """
-        for attempt in itertools.count(1):
-            latest = cached or self._inspect(service["ID"], service["Spec"]["Name"])
-            latest = copy.deepcopy(latest)
+
+        def read_and_write() -> bool:
+            nonlocal cached
+            latest = copy.deepcopy(cached or self._inspect(service["ID"], service["Spec"]["Name"]))
             cached = None
             before = copy.deepcopy(latest["Spec"])
             change(latest)
             if latest["Spec"] == before and not login:
                 return False
-            try:
-                self._write(latest, login)
-                return True
-            except docker.errors.APIError as exc:
-                if not _is_version_conflict(exc) or attempt == _MAX_WRITE_ATTEMPTS:
-                    raise
-        raise AssertionError  # unreachable
+            self._write(latest, login)
+            return True
+
+        return retry_on_conflict(read_and_write)
 
     def revive(self, service: Service) -> bool:
         """Make the swarm refill dead slots, and return whether it did. Live replicas keep running.
@@ -394,7 +391,7 @@ class Services:
                     return False  # another client has just changed the service
             self._write(latest, rollback="previous")
         except docker.errors.APIError as exc:
-            if _is_version_conflict(exc):
+            if is_version_conflict(exc):
                 return False
             raise
         return True
@@ -416,7 +413,7 @@ class Services:
         try:
             self._write(latest)
         except docker.errors.APIError as exc:
-            if not _is_version_conflict(exc):  # a concurrent write has the same effect
+            if not is_version_conflict(exc):  # a concurrent write has the same effect
                 raise
 
     def _write(self, service: Service, login: str = "", **options: str) -> None:
@@ -504,7 +501,3 @@ def _set_replicas(spec: ServiceSpec, replicas: int) -> None:
             hint="Only services of the mode `replicated` can be scaled.",
         )
     spec["Mode"]["Replicated"]["Replicas"] = replicas
-
-
-def _is_version_conflict(error: docker.errors.APIError) -> bool:
-    return "out of sequence" in str(error.explanation)
