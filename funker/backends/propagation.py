@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import time
 from collections.abc import Callable
 
@@ -18,8 +17,8 @@ from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.versions import version_number_of
 
-#: How long a deploy waits for the router to get its version. That usually takes 0.2 s, but the
-#: reconciler of an overloaded manager has needed over 15 s to list the services.
+#: How long a deploy waits for the router to get its version. That usually takes 0.2 s, but much
+#: longer if the manager is overloaded, because the reconciler has to list the services first.
 VERSION_TIMEOUT_S = 30.0
 _POLL_INTERVAL_S = 0.05
 #: Delay before connecting again to a router that didn't respond.
@@ -45,16 +44,18 @@ def wait_for_router(
     *,
     timeout_s: float,
     needs_router: bool = False,
+    progress: str = "",
 ) -> None:
     """Poll the router's status until `is_done` accepts it.
 
     Raises `ReconcilerDown`, or another `FunkerError` if the change doesn't arrive or no router
-    responds. With `needs_router`, a router has until the timeout to respond.
+    responds. With `needs_router`, a router has until the timeout to respond. `progress` is
+    reported if the wait takes unusually long.
     """
     deadline = time.monotonic() + timeout_s
     while True:
         try:
-            return _poll(backend, is_done, deadline, max_report_age_s=timeout_s)
+            return _poll(backend, is_done, deadline, max_report_age_s=timeout_s, progress=progress)
         except FunkerError as error:
             is_final = isinstance(error, ReconcilerDown) or time.monotonic() >= deadline
             if is_final or not needs_router:
@@ -75,13 +76,8 @@ def require_reconciler(backend: Connector, *, timeout_s: float) -> None:
 def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) -> list[str]:
     """Wait until the router has a deployed spec. Return a warning if it doesn't confirm that."""
     number = version_number_of(spec.labels)
-    report_at = time.monotonic() + CATALOGUE_OVERDUE_S
 
     def has_version(status: RouterStatus) -> bool:
-        nonlocal report_at
-        if time.monotonic() >= report_at:
-            report_at = math.inf
-            report_progress(f"{spec.name}: waiting for the router to get this version")
         function = status.functions.get(spec.name)
         # The version is 0 if the controller's release doesn't report it.
         if function is None or function.version is None or 0 < function.version < number:
@@ -89,8 +85,9 @@ def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) ->
         is_restricted = Access.of(spec).beyond(Access.from_json(function.http))
         return is_new or not is_restricted or canary_of(spec.name) in status.functions
 
+    progress = f"{spec.name}: waiting for the router to get this version"
     try:
-        wait_for_router(backend, has_version, timeout_s=VERSION_TIMEOUT_S)
+        wait_for_router(backend, has_version, timeout_s=VERSION_TIMEOUT_S, progress=progress)
     except ReconcilerDown as error:
         effect = f"the old settings of {spec.name}, including who may call it, still apply"
         if is_new:
@@ -118,7 +115,9 @@ def _poll(
     deadline: float,
     *,
     max_report_age_s: float,
+    progress: str,
 ) -> None:
+    report_at = time.monotonic() + CATALOGUE_OVERDUE_S
     with backend.controller() as controller:
         while not is_done(status := RouterStatus.from_json(controller.query("status"))):
             is_late = time.monotonic() >= deadline
@@ -126,4 +125,7 @@ def _poll(
                 raise ReconcilerDown
             if is_late:
                 raise BackendError("the router hasn't received the change in time")
+            if progress and time.monotonic() >= report_at:
+                report_progress(progress)
+                progress = ""
             time.sleep(_POLL_INTERVAL_S)
