@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from funker.admin import jobs_admin_api
 from tests.docs.pages import (
     NEEDS,
     PAGES,
@@ -24,6 +25,7 @@ from tests.docs.pages import (
 from tests.docs.reader import Reader, replace_ports
 from tests.integration.local.conftest import Machine, TemporaryMachine
 from tests.ports import free_port
+from tests.waiting import WAIT_TIMEOUT_S
 
 SOURCE_DIRS = (ROOT / "funker", ROOT / "runtime" / "python")
 FIRST_PAGES = (ROOT / "README.md", QUICKSTART, TUTORIAL)
@@ -44,12 +46,18 @@ def machine() -> Iterator[Machine]:
 
 @pytest.fixture
 def page_dir(machine: Machine) -> Iterator[Path]:
-    """An empty directory for a page's reader. Functions and keys are removed after the page."""
+    """An empty directory for a page's reader. Jobs, functions and keys end with the page."""
     page_dir = machine.sources / "page"
     page_dir.mkdir()
     yield page_dir
-    for function in machine.backend.functions():
-        machine.backend.remove(function.name)
+    names = [function.name for function in machine.backend.functions()]
+    if names and machine.controller():
+        # A delayed job would run in a later page's function of the same name, and count as a call.
+        request = jobs_admin_api.cancel_waiting(names)
+        with machine.backend.controller() as controller:
+            request.result(controller.run(request.call(deadline=WAIT_TIMEOUT_S)))
+    for name in names:
+        machine.backend.remove(name)
     keys = machine.backend.keys()
     for name in {key.name for key in keys} - {"funker-gateway"}:
         machine.backend.remove_key(name)
