@@ -373,7 +373,7 @@ class Reconciler:
 
 
 class _Reachability:
-    """Logs once when the engine or the router becomes unreachable, and once when it recovers."""
+    """Logs why the engine or the router is unreachable whenever that changes, and its recovery."""
 
     def __init__(self, peer: str) -> None:
         self._peer = peer

@@ -82,11 +82,14 @@ def test_functions_avoid_a_pruned_node_and_up_reports_and_repairs_it(
     ok("scale", "awake", "2")
     assert running < replicas(manager, "awake")
 
+    # Each service fails on the node in its own time.
+    door = "wait for funker_registry-door on node2"
+    until(lambda: door in run("up", "--dry-run").stdout, "the failure of the registry's door")
     dry_run = run("up", "--dry-run")
     assert dry_run.code == 3
     assert "update the service funker_registry (settings)" in dry_run.stdout
     assert "image)" not in dry_run.stdout
-    assert "wait for funker_registry-door on node2" in dry_run.stdout
+    assert door in dry_run.stdout
 
     failed = run("up")
     assert failed.code == 125

@@ -274,6 +274,9 @@ def test_functions_return_after_an_engine_s_restart(
             reconciler.close()
         assert not reconciler.lines_with("Traceback"), reconciler.lines
         # The engine may return before the reconciler notices, or respond for a moment without its
-        # swarm.
-        assert len(reconciler.lines_with("can't reach")) <= 1, reconciler.lines
+        # swarm. If the kill resets a request in flight, that is a cause with a line of its own.
+        outages = {*reconciler.lines_with("can't reach")} - {
+            *reconciler.lines_with("reset by peer")
+        }
+        assert len(outages) <= 1, reconciler.lines
         assert len(reconciler.lines) == len(set(reconciler.lines)), reconciler.lines
