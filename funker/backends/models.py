@@ -398,7 +398,7 @@ class LogLine:
 
     @property
     def quotable(self) -> str:
-        """The text for messages. Only views of the log itself show secrets."""
+        """The text for messages. Only `funker logs` shows secrets."""
         return self.masked or self.text
 
     def is_from(self, instance: str) -> bool:

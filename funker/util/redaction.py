@@ -11,8 +11,17 @@ from collections.abc import Iterable, Iterator
 MASK = "(hidden)"
 #: A shorter value, such as `true` or `prod`, may occur in any text by chance.
 MIN_DISTINCT_CHARS = 6
-#: Matches the password in a URL, and in a query or a connection string.
-_LOGIN_PATTERN = r"://[^/:\s]*:(.+)@|(?i:password|pwd)=([^\s&;]+)"
+#: Matches the password in a URL, or in a data source name of Go's MySQL driver.
+_LOGIN_PATTERN = r"://[^/:\s]*:(.+)@|^\w+:(.+)@(?:tcp|unix)\("
+#: Matches the end of a field's name that announces a credential, such as `AccountKey`.
+_FIELD_NAME_PATTERN = (
+    r"(?i:pass(?:word|wd|phrase)?|pwd|secret|token|sig|(?:account|access|api|private|secret)_?key)"
+    r"|_KEY"
+)
+#: Matches the value of such a field in a query, a connection string, JSON, YAML or an env file.
+_FIELD_PATTERN = rf"""(?:{_FIELD_NAME_PATTERN})["']? ?[=:] ?(?:"(.*?)(?<!\\)"|'(.*?)'|([^\s&;]+))"""
+#: Each match of these patterns has one of these marks.
+_PASSWORD_MARKS = ("@", "=", ": ", '":')
 
 
 def distinct_parts(values: Iterable[str], *, name: str) -> list[str]:
@@ -23,21 +32,32 @@ def distinct_parts(values: Iterable[str], *, name: str) -> list[str]:
 
 
 def passwords_in(value: str) -> Iterator[str]:
-    """Yield the passwords in a URL or a connection string, in each form that an error may quote."""
-    if "@" not in value and "=" not in value:  # spares most replicas the pattern's compilation
+    """Yield the passwords in a URL or in named fields, in each form that an error may quote."""
+    if not any(mark in value for mark in _PASSWORD_MARKS):  # spares most replicas the compilation
         return
-    for match in re.finditer(_LOGIN_PATTERN, value):
+    for match in (*re.finditer(_LOGIN_PATTERN, value), *re.finditer(_FIELD_PATTERN, value)):
         from urllib.parse import unquote  # most replicas never need this slow import
 
-        password = match[1] or match[2]
+        password = "".join(match.groups(""))
         yield from (password, unquote(password))
         # A parser splits the URL at a delimiter that isn't escaped, and complains about a piece.
         yield from re.split(r"[/?#@:]", password)
 
 
 def spellings_of(value: str) -> set[str]:
-    """Return a value as it is, and as JSON and Python escape it."""
-    return {value, json.dumps(value, ensure_ascii=False)[1:-1], repr(value)[1:-1]}
+    """Return a value as it is, and as JSON, Python, URLs and shells escape it."""
+    if re.fullmatch(r"[\w.-]*", value, re.ASCII):
+        return {value}
+    from urllib.parse import quote, quote_plus  # most replicas never need this slow import
+
+    data = value.encode(errors="replace")
+    return {
+        value,
+        *(json.dumps(value, ensure_ascii=is_ascii)[1:-1] for is_ascii in (True, False)),
+        *(repr(value)[1:-1], repr(data)[2:-1]),
+        *(quote(data), quote(data, safe=""), quote_plus(data)),
+        *(value.replace("'", escaped) for escaped in (r"'\''", "'\"'\"'")),
+    }
 
 
 def mask_values(message: str, values: Iterable[str]) -> str:
@@ -54,24 +74,6 @@ def mask_values(message: str, values: Iterable[str]) -> str:
         for part in sorted(quoted, key=len, reverse=True)
     ]
     return re.sub("|".join(patterns), MASK, message) if patterns else message
-
-
-def cut_parts(values: Iterable[str], message: str) -> set[str]:
-    """Return what size limits have left of the values, at the ends of lines and beside `...`."""
-    marked = re.sub(r"\A|\Z|[\r\n]|\.\.\.", "…", message)
-    return {
-        part
-        for value in values
-        for spelling in spellings_of(value)
-        for part in _quoted_parts(spelling, marked)
-        if not _is_word_of_login_url(part, value)
-    }
-
-
-def _is_word_of_login_url(part: str, value: str) -> bool:
-    """Such a URL begins and ends with common words, such as `postgres`, which aren't secret."""
-    is_word = re.fullmatch(r"[a-z_]+", part) is not None
-    return is_word and "://" in value and any(passwords_in(value))
 
 
 def _quoted_parts(value: str, message: str) -> Iterator[str]:

@@ -7,6 +7,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from funker.cli import call_history, output
@@ -218,7 +219,7 @@ class Foreground:
 
 
 class _LogFollower(threading.Thread):
-    """A thread that follows a function's log until the function is removed."""
+    """A thread that follows a function's log, with its secrets masked, until it is removed."""
 
     def __init__(self, lines: Iterator[LogLine], show: Callable[[LogLine], None]) -> None:
         super().__init__(name="output", daemon=True)
@@ -228,7 +229,7 @@ class _LogFollower(threading.Thread):
     def run(self) -> None:
         try:
             for line in self._lines:
-                self._show(line)
+                self._show(replace(line, text=line.quotable))
         except output.ReaderGone:
             return  # stdout was closed, but the function keeps serving
         except FunkerError as error:

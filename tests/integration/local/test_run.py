@@ -61,6 +61,15 @@ def test_a_call_that_fails_has_the_exit_code_of_a_call(command):
     assert command.is_clean()
 
 
+def test_the_output_of_the_function_is_printed_without_its_passwords(command):
+    source = command.write("import os\ndef handle(): print('uses', os.environ['DB'])")
+
+    done = command.run("run", source, "--env", "DB=pg://me:zq7marker@db", "--call", "{}")
+
+    assert "uses pg://me:(hidden)@db\n" in done.stderr
+    assert "zq7marker" not in done.stdout + done.stderr
+
+
 def test_a_file_alone_is_a_function(command):
     file = command.write("def handle(word): return word.upper()", file="shout.py") / "shout.py"
 

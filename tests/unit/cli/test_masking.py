@@ -42,6 +42,10 @@ ROUTES = {
     "repeated flag": ("", ["--release-command", "a", "--release-command", "b {exported}"]),
     "--env with a token": ("", ["--env", "API_TOKEN={unexported}"]),
     "--env with a login": ("", ["--env", "DB=postgres://me:{unexported}@db"]),
+    "--env with a password": ("", ["--env", "MYSQL_PWD={unexported}"]),
+    "--env with a webhook": ("", ["--env", "CHAT_WEBHOOK_URL=https://chat/{unexported}"]),
+    "--env with a DSN": ("", ["--env", "DB=me:{unexported}@tcp(db)/shop"]),
+    "--env with a field": ("", ["--env", "DB=Server=db;AccountKey={unexported};Port=1"]),
 }
 DIFF = ["diff", "app"]
 

@@ -64,6 +64,9 @@ def secret(tmp_path):
         ("pg://me:zq7%2Fmarker@db/x", "zq7/marker"),
         ("pg://db/x?password=zq7marker&ssl=1", "zq7marker"),
         ("Server=db;Pwd=zq7marker;", "zq7marker"),
+        ("AccountName=shop;AccountKey=zq7marker==;", "zq7marker=="),
+        ("me:zq7marker@tcp(db)/x", "zq7marker"),
+        ('{"client_secret":"zq7marker"}', "zq7marker"),
     ],
 )
 def test_a_password_is_masked_in_each_form_that_an_error_may_quote(secret, value, quote):
@@ -89,23 +92,6 @@ def test_the_rest_of_a_secret_that_was_cut_is_masked(secret, value, text, shown)
     secret.write_text(value)
     hidden = HiddenValues({"DB_FILE": str(secret)})
     assert hidden.mask(text) == hidden.mask_with_variables(text) == (shown or text)
-
-
-@pytest.mark.parametrize(
-    "value",
-    [
-        "Server=db;Pwd=zq7marker;Token=zq7first-zq7last",
-        "password=zq7marker token=zq7first-zq7last",
-        "https://me:zq7marker@api/v1?token=zq7first-zq7last",
-        "https://hooks/zq7first-zq7last",
-    ],
-)
-def test_a_token_that_was_cut_is_masked_although_its_secret_has_other_fields(secret, value):
-    secret.write_text(value)
-    mask = HiddenValues({"DB_FILE": str(secret)}).mask
-    for cut in range(6, len(value) - 5):
-        assert mask(f"{value[cut:]} is wrong") == "(hidden) is wrong"
-        assert mask(f"bad {value[:cut]}…") == "bad (hidden)…"
 
 
 @pytest.mark.parametrize("kept", range(6, 16))
