@@ -52,10 +52,11 @@ def page_dir(machine: Machine) -> Iterator[Path]:
     yield page_dir
     names = [function.name for function in machine.backend.functions()]
     if names and machine.controller():
-        # A delayed job would run in a later page's function of the same name, and count as a call.
-        request = jobs_admin_api.cancel_waiting(names)
+        # A later page's function of the same name would run waiting jobs, and report failed ones.
+        removals = [jobs_admin_api.remove([], function=name) for name in names]
         with machine.backend.controller() as controller:
-            request.result(controller.run(request.call(deadline=WAIT_TIMEOUT_S)))
+            for request in (jobs_admin_api.cancel_waiting(names), *removals):
+                request.result(controller.run(request.call(deadline=WAIT_TIMEOUT_S)))
     for name in names:
         machine.backend.remove(name)
     keys = machine.backend.keys()

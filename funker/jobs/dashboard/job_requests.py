@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Set
 
 from funker.admin.dashboard_api import FailedJob, FailedJobCounts, FailureCount, TicketCallCounts
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
@@ -26,14 +26,14 @@ class FailedJobs(DashboardRequest):
         status = RouterStatus.from_json(await context.router.query("status"))
         if not status.has_catalogue:
             raise RouterUnavailable("the router has no list of functions yet", hint="Try again.")
-        created = {
-            name: function.created or 0.0
+        names = {
+            name
             for name, function in status.functions.items()
             if function.wanted is not None and viewer.can_see(name)
         }
         may_see_jobs = viewer.can_see(JOBS) and viewer.can_see(FLEET)
         return await context.store_thread.run(
-            lambda store: count_failed_jobs(store, created, with_latest=may_see_jobs)
+            lambda store: count_failed_jobs(store, names, with_latest=may_see_jobs)
         )
 
 
@@ -58,36 +58,31 @@ class TicketCalls(DashboardRequest):
         return TicketCallCounts(replica=socket.gethostname(), outcomes=outcomes)
 
 
-def count_failed_jobs(
-    store: Store, created: Mapping[str, float], *, with_latest: bool
-) -> FailedJobCounts:
-    """Count the failed jobs of the functions in `created`, which has their creation times."""
+def count_failed_jobs(store: Store, functions: Set[str], *, with_latest: bool) -> FailedJobCounts:
+    """Count the failed jobs of these functions, even if they were removed and deployed again."""
 
     def counts(failures: list[tuple[str, float]], *, unauthorized: bool) -> dict[str, FailureCount]:
-        by_function = _count(failures, created)
+        by_function = _count(failures, functions)
         for function, entry in by_function.items() if with_latest else ():
             if job := store.failed_at(function, entry["last_at"], unauthorized=unauthorized):
                 (group,) = serialize.failures([job])
                 entry["latest"] = FailedJob(id=job.id, error=group["error"][:_MAX_ERROR_CHARS])
         return by_function
 
-    failed = store.latest_failures({}, unauthorized=False)
+    failed = store.latest_failures(unauthorized=False)
     result = FailedJobCounts(
         failed=counts(failed, unauthorized=False),
-        unauthorized=counts(store.latest_failures({}, unauthorized=True), unauthorized=True),
+        unauthorized=counts(store.latest_failures(unauthorized=True), unauthorized=True),
     )
     if len(failed) >= SCAN_BATCH_SIZE:
         result["is_partial"] = True
     return result
 
 
-def _count(
-    failures: Iterable[tuple[str, float]], created: Mapping[str, float]
-) -> dict[str, FailureCount]:
+def _count(failures: Iterable[tuple[str, float]], functions: Set[str]) -> dict[str, FailureCount]:
     counts: dict[str, FailureCount] = {}
     for function, ended_at in failures:
-        # Older jobs belong to a removed function of the same name.
-        if function in created and ended_at >= created[function]:
+        if function in functions:
             entry = counts.setdefault(function, FailureCount(count=0, last_at=0.0))
             entry["count"] += 1
             entry["last_at"] = max(entry["last_at"], ended_at)

@@ -207,9 +207,8 @@ class Overview:
             self._baselines.refresh, now, current_versions, compare_all=compare_all
         )
         if now >= self._jobs_counted_at + JOB_COUNTS_TTL_S:
-            created = {name: current.created for name, current in current_versions.items()}
             self._failed_jobs, self._awaiting_jobs = await self._store_thread.run(
-                lambda store: (store.failed_by_function(created), store.awaiting())
+                lambda store: (store.failed_by_function(), store.awaiting())
             )
             self._last_calls = await asyncio.to_thread(
                 self._baselines.last_calls, now, current_versions

@@ -52,6 +52,8 @@ DUE_BATCH_SIZE = 1000
 REMOVE_BATCH_SIZE = 500
 #: Maximum number of finished jobs to read per query when summing sizes or counting failures.
 SCAN_BATCH_SIZE = 10_000
+#: Maximum number of failed jobs to count for a function that has none in that batch.
+_MAX_OLDER_FAILURES = 100
 #: Estimated size of a job's row in addition to its body and result.
 ROW_OVERHEAD_BYTES = 1024
 #: The state of a moved job is this prefix and its former state. No release runs, retries or
@@ -670,27 +672,30 @@ class Store(Database):
             counts = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
         return {state: counts.get(state, 0) for state in State}
 
-    def failed_by_function(self, created: Mapping[str, float]) -> Counter[str]:
+    def failed_by_function(self) -> Counter[str]:
         """Count the `latest_failures` by function."""
         # Unauthorized jobs don't reflect the function's health.
-        return Counter(name for name, _ in self.latest_failures(created, unauthorized=False))
+        return Counter(name for name, _ in self.latest_failures(unauthorized=False))
 
-    def latest_failures(
-        self, created: Mapping[str, float], *, unauthorized: bool
-    ) -> list[tuple[str, float]]:
+    def latest_failures(self, *, unauthorized: bool) -> list[tuple[str, float]]:
         """Return the function and end time of the latest `SCAN_BATCH_SIZE` failed jobs.
 
-        `unauthorized` selects either the jobs that were refused because of their key, or the
-        others. `created` maps functions to their creation times. Older jobs belong to a removed
-        function with the same name, and are ignored.
+        A function that has only older ones adds some of those, so that it never appears to have
+        none. `unauthorized` selects either the jobs that were refused because of their key, or the
+        others.
         """
-        latest_failed = sa.select(_c.function, _c.ended_at).where(
-            IS_DEAD, ANY_END_TIME, IS_UNAUTHORIZED if unauthorized else ~IS_UNAUTHORIZED
+        failed = sa.select(_c.function, _c.ended_at).where(
+            IS_DEAD, IS_UNAUTHORIZED if unauthorized else ~IS_UNAUTHORIZED
         )
-        latest_failed = latest_failed.order_by(_c.ended_at.desc())
+        latest = failed.where(ANY_END_TIME).order_by(_c.ended_at.desc()).limit(SCAN_BATCH_SIZE)
         with self.transaction() as connection:
-            rows = connection.execute(latest_failed.limit(SCAN_BATCH_SIZE))
-            return [(name, at) for name, at in rows if at >= created.get(name, 0.0)]
+            rows = [*connection.execute(latest)]
+            if len(rows) == SCAN_BATCH_SIZE:
+                functions = connection.scalars(distinct_values(_c.function))
+                for function in {*functions} - {row.function for row in rows}:
+                    older = failed.where(_c.function == function).limit(_MAX_OLDER_FAILURES)
+                    rows += connection.execute(older)
+        return [(name, at) for name, at in rows]
 
     def failed_at(self, function: str, ended_at: float, *, unauthorized: bool) -> Job | None:
         """Return the job, without its bodies, that is behind an entry of `latest_failures`."""

@@ -120,7 +120,17 @@ def test_a_failed_job_waits_for_its_retry_and_gets_a_new_call(store: Store) -> N
     assert [one.function for one in begin_due(store, NOW + 10)] == ["mail"]
 
 
-def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> None:
+def test_the_many_failed_jobs_of_one_function_do_not_hide_those_of_another(store, monkeypatch):
+    monkeypatch.setattr("funker.jobs.queue.store.SCAN_BATCH_SIZE", 3)
+    for at, function in enumerate(["quiet"] * 2 + ["noisy"] * 5):
+        store.add([NewJob(function)], NOW + at)
+        (job,) = begin_due(store, NOW + at)
+        store.end(job, Transition(State.DEAD, error={"code": "x"}), NOW + at)
+    store.add([NewJob("healthy")], NOW + 9)
+    assert store.failed_by_function() == {"noisy": 3, "quiet": 2}
+
+
+def test_failed_jobs_are_counted_apart_from_unauthorized_ones(store: Store) -> None:
     for at in (NOW, NOW + 9):
         store.add([NewJob("add"), NewJob("old")], at)
         for job in begin_due(store, at):
@@ -128,8 +138,8 @@ def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> No
     store.add([NewJob("add")], NOW + 9)
     (job,) = begin_due(store, NOW + 9)
     store.end(job, Transition(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
-    assert store.failed_by_function({"add": NOW + 5}) == {"add": 1, "old": 2}
-    assert store.latest_failures({}, unauthorized=True) == [("add", NOW + 9)]
+    assert store.failed_by_function() == {"add": 2, "old": 2}
+    assert store.latest_failures(unauthorized=True) == [("add", NOW + 9)]
     assert store.count(function="add") == {**dict.fromkeys(State, 0), "dead": 3}
     assert store.count(caller="ann")["dead"] == 0
 
