@@ -64,6 +64,8 @@ NODE_REPORT = (
     "a_report_lists_what_runs_on_a_node_and_what_the_node_lacks",
 )
 BROKEN_CHANGE = "contract/test_rollouts.py", "a_broken_change_leaves_the_working_version"
+OVERTAKEN = "contract/test_versions.py", "an_overtaken_command_does_not_report_what_it_has_written"
+CONCURRENT_CHANGES = "unit/backends/swarm/rollout/test_concurrent_changes.py"
 OUTCOMES = "contract/test_changes.py", "a_deploy_reports_created_unchanged_or_updated"
 
 #: Exit code 0, and the success lines.
@@ -86,6 +88,7 @@ COMMANDS: Table = {
     "deploy": {
         "a replica of the new version has started": BROKEN_CHANGE,
         "the router has the new version": STALLED_RECONCILER,
+        "no other command has replaced the version or the replica count": OVERTAKEN,
         "every function of the project is deployed": (
             PROJECTS,
             "a_partly_failed_deploy_reports_what_changed_and_ls_shows_it_as_incomplete",
@@ -173,6 +176,7 @@ COMMANDS: Table = {
     "open": {"the controller accepts the link": STALLED_AGENT},
     "rm": {
         "the function no longer serves": STALLED_AGENT,
+        "the router refuses its calls": STALLED_RECONCILER,
         "each function is removed": (
             "unit/cli/test_functions.py",
             "rm_continues_after_a_function_that_cannot_be_removed",
@@ -223,6 +227,8 @@ COMMANDS: Table = {
     },
     "scale": {
         "so many replicas run": (LOCAL, "scale_reports_the_replicas_that_it_was_asked_for"),
+        "no other command has replaced the count": OVERTAKEN,
+        "nor the pin": (CONCURRENT_CHANGES, "scale_fails_as_soon_as_another_command_overtakes_it"),
         "a controller runs them": (LOCAL, "scale_says_that_no_replica_runs_without_a_controller"),
         "0: nothing serves its calls": (
             IN_PROCESS,
@@ -245,6 +251,10 @@ COMMANDS: Table = {
     },
     "restart": {
         "an app's URL doesn't give 500": (URL_CHECK, "a_restart_that_breaks_the_url_is_refused"),
+        "the function still has so many replicas": (
+            CONCURRENT_CHANGES,
+            "a_restart_reports_what_it_finds_at_its_end",
+        ),
         "`restarted`: all replicas are new": (
             "journeys/test_restart.py",
             "a_restart_replaces_all_replicas_or_none",

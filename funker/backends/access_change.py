@@ -48,8 +48,7 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
     before = backend.access(spec.name)
     if before is None:
         deployment = run()
-        warnings = propagation.wait_for_version(backend, spec, is_new=True)
-        return replace(deployment, warnings=(*deployment.warnings, *warnings))
+        return _with_delays(deployment, propagation.wait_for_version(backend, spec, is_new=True))
     change = _AccessChange(backend, spec, before)
     try:
         change.narrow()
@@ -62,7 +61,14 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
     except KeyboardInterrupt:
         change.undo(0.0)
         raise
-    return replace(deployment, warnings=(*deployment.warnings, *change.finish()))
+    return _with_delays(deployment, change.finish())
+
+
+def _with_delays(deployment: Deployment, warnings: list[str]) -> Deployment:
+    """Add the warnings about settings that the router may not apply yet."""
+    return replace(
+        deployment, warnings=(*deployment.warnings, *warnings), is_confirmed=not warnings
+    )
 
 
 def require_enforceable(backend: AccessManager, spec: FunctionSpec) -> None:

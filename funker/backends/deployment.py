@@ -1,6 +1,6 @@
 """The deploy procedure that all backends share.
 
-`Rollout.write` -> `Rollout.wait` -> a `Deployment`
+`Rollout.write` -> `Rollout.wait` -> a `Deployment` -> `as_observed`
                    on failure: `Rollout.revert`
 
 A version is verified once one of its replicas has loaded the handler, in a preflight or in service.
@@ -14,7 +14,7 @@ import contextlib
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from funker.backends.errors import (
@@ -31,6 +31,7 @@ from funker.backends.models import Deployment, ExpectedState, Outcome
 from funker.spec import FunctionSpec, startup_hints
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
+from funker.spec.rollout import version_id
 from funker.spec.versions import (
     NO_DEPLOY_INFO,
     DeployInfo,
@@ -69,7 +70,7 @@ class WriteResult:
     restarted: bool
     #: Whether the version has passed a preflight.
     is_verified: bool = False
-    #: Whether a user had pinned the replica count.
+    #: Whether the write has replaced a replica count that a user had pinned.
     was_pinned: bool = False
     warnings: tuple[str, ...] = ()
 
@@ -84,6 +85,14 @@ class RunningVersion:
     #: Returns whether the version works. May query the replicas, or run a preflight if there are
     #: none.
     verify: Callable[[], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentState:
+    """A function as the backend has it now, whichever command has written that."""
+
+    spec: FunctionSpec
+    is_pinned: bool
 
 
 class Rollout(Protocol):
@@ -111,6 +120,9 @@ class Rollout(Protocol):
         Raises `DeployFailed`, `NoNodeFits` or `ImageMissing` if the replicas fail to start, and
         `Unverified` or another `BackendError` if their state is unknown.
         """
+
+    def current_state(self) -> CurrentState:
+        """Read the function again. Raises `Removed`, or another `BackendError`."""
 
     def revert(self) -> bool:
         """Restore the function's previous version, or remove a newly created function.
@@ -211,6 +223,50 @@ def deploy(
         network=network,
         restarted=written.restarted,
         warnings=tuple(warnings),
+    )
+
+
+def as_observed(deployment: Deployment, rollout: Rollout) -> Deployment:
+    """Return the result as the function is now. Call it after the last wait of a deploy.
+
+    Raises `Overtaken` if the function has another version by now, or was removed.
+    """
+    name = deployment.name
+    try:
+        current = rollout.current_state()
+    except Overtaken:
+        raise
+    except BackendError as error:  # the version was deployed all the same
+        warning = f"can't check that {name} still has this version: {error.message}"
+        return replace(deployment, warnings=(*deployment.warnings, warning))
+    written, replicas = rollout.new_spec(), current.spec.replicas
+    has_other_id = version_id(current.spec.labels) != version_id(written.labels)
+    # A concurrent deploy of the same settings has another id, but replaces nothing.
+    if has_other_id and not is_same(current.spec, written.changed(replicas=replicas)):
+        raise version_replaced_error(name)
+    deployment = replace(deployment, is_pinned=current.is_pinned)
+    is_autoscaled = current.spec.scale is not None and not current.is_pinned
+    if is_autoscaled or replicas == deployment.replicas:
+        return deployment
+    warning = f"another command has scaled {name} to {replicas} in the meantime"
+    if current.is_pinned:
+        warning += f", and pinned it there; `funker scale {name}=auto` unpins it"
+    return replace(deployment, replicas=replicas, warnings=(*deployment.warnings, warning))
+
+
+def version_replaced_error(name: str) -> Overtaken:
+    """Return the error of a command whose version was replaced while it waited."""
+    return Overtaken(
+        f"{name} was changed or rolled back in the meantime",
+        hint=f"`funker versions {name}` shows what runs now.",
+    )
+
+
+def changed_error(name: str) -> Overtaken:
+    """Return the error of a command whose version or replica count was replaced while it waited."""
+    return Overtaken(
+        f"{name} was changed by another command in the meantime",
+        hint="`funker inspect` shows its current state.",
     )
 
 

@@ -366,6 +366,15 @@ class Deployment:
     restarted: bool
     #: Warnings for the user, for example that the function can run on only one node.
     warnings: tuple[str, ...] = ()
+    #: Whether the replica count was pinned when the deploy ended.
+    is_pinned: bool = False
+    #: False if a warning says that the router may not apply the new settings yet.
+    is_confirmed: bool = True
+
+    def to_json(self) -> dict[str, object]:
+        """Return the public fields. Up to release 0.2.0-5, `deploy --key` fails on any other."""
+        names = ("name", "outcome", "image", "replicas", "network", "restarted", "warnings")
+        return {name: getattr(self, name) for name in names}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.connections import Connector
 from funker.names.canaries import canary_of
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
@@ -99,14 +98,23 @@ def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) ->
     return []
 
 
-def wait_for_removal(backend: Connector, name: str) -> None:
-    """Wait until the router no longer lists a removed function, if the controller is working."""
+def wait_for_removal(backend: Connector, names: Collection[str]) -> None:
+    """Wait until the router no longer lists removed functions. Warn if it doesn't confirm that."""
 
-    def is_gone(status: RouterStatus) -> bool:
-        return name not in status.functions or status.functions[name].http is None
+    def are_gone(status: RouterStatus) -> bool:
+        return all(status.functions[name].http is None for name in status.functions.keys() & names)
 
-    with contextlib.suppress(FunkerError):
-        wait_for_router(backend, is_gone, timeout_s=CATALOGUE_OVERDUE_S)
+    if not names:
+        return
+    try:
+        wait_for_router(backend, are_gone, timeout_s=CATALOGUE_OVERDUE_S)
+    except FunkerError as error:
+        if backend.has_controller():
+            remedy = ". `funker up` restarts it" if isinstance(error, ReconcilerDown) else ""
+            report_warning(
+                f"the router hasn't confirmed the removal of {', '.join(names)}, so calls may wait "
+                f"instead of failing: {error.message}{remedy}"
+            )
 
 
 def _poll(

@@ -6,7 +6,6 @@ import contextlib
 import json
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from funker.cli import exit_codes, output
@@ -47,6 +46,8 @@ def deploy_all(
 
     `left_out` names the project's functions that aren't part of this deploy.
     """
+    from funker.backends.propagation import wait_for_removal
+
     if deployer.before:
         deployer.preload_serving()
     plans, errors = _plan_each(deployer.plan, functions)
@@ -63,12 +64,16 @@ def deploy_all(
         if orphans:
             output.note(f"not removed: {', '.join(orphans)}")
         return code
+    removed = []
     for name, error in parallel_map(orphans, deployer.backend.remove):
         if error is None:
+            removed.append(name)
             output.note(f"{name} removed")
         else:
             output.fail(error)
             code = code or error.exit_code
+    with output.progress():
+        wait_for_removal(deployer.backend, removed)
     return code
 
 
@@ -289,16 +294,18 @@ def describe_deployment(deployment: Deployment, function: FunctionSettings) -> s
     """Describe the result of a deploy in one line."""
     count = deployment.replicas
     scale = function.scale
-    scale_range = f" (scales from {scale.min} to {scale.max})" if scale else ""
+    scaling = f" (scales from {scale.min} to {scale.max})" if scale else ""
+    if deployment.is_pinned:
+        scaling = " (pinned)"
     return (
         f"{deployment.name} {deployment.outcome}: {count} replica{'' if count == 1 else 's'}"
-        f" of {deployment.image}{scale_range}"
+        f" of {deployment.image}{scaling}"
     )
 
 
 def deployment_fields(deployment: Deployment) -> dict[str, Any]:
     """Return the result of a deploy for `-o`."""
-    return asdict(deployment) | {"warnings": [*map(output.without_hidden, deployment.warnings)]}
+    return deployment.to_json() | {"warnings": [*map(output.without_hidden, deployment.warnings)]}
 
 
 def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_format: Format) -> None:

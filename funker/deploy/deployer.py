@@ -131,6 +131,8 @@ class Deployer:
     check: Check = field(default=lambda *_: None)
     #: The canaries that this deployer has started, by the name of their function.
     canaries: dict[str, StartedCanary] = field(default_factory=dict)
+    #: The deployed functions whose new settings the router hasn't confirmed.
+    unconfirmed: set[str] = field(default_factory=set)
     before: dict[str, FunctionSpec] = field(init=False)
     _serving: Mapping[str, DeployedFunction] | None = None
     _serving_lock: threading.Lock = field(default_factory=threading.Lock)
@@ -269,6 +271,8 @@ class Deployer:
         warnings += tuple(url_check.warnings) if url_check else ()
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
+        if not deployment.is_confirmed:
+            self.unconfirmed.add(spec.name)
         outcome = "updated" if canary else deployment.outcome
         return replace(deployment, outcome=outcome, warnings=(*warnings, *deployment.warnings))
 

@@ -110,5 +110,5 @@ def _end_canary(
             backend, record, lambda current: rollout_steps.run_step(backend, current, now)
         )
         record = stored or replace(record, phase="ended")  # the function has been removed
-    propagation.wait_for_removal(backend, canary_of(name))
+    propagation.wait_for_removal(backend, [canary_of(name)])
     return record

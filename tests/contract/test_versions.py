@@ -5,11 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import pytest
 
+from funker.backends import propagation
 from funker.backends.errors import DeployFailed, Overtaken, Removed
 from funker.backends.models import ExpectedState
 from funker.progress_log import progress_handler
@@ -81,6 +82,47 @@ def test_a_removal_during_a_deploy_is_an_error(platform) -> None:
     with progress_handler(remove), pytest.raises(Overtaken):
         platform.backend.deploy(spec)
     assert spec.name not in platform.backend.deployed()
+
+
+@on_both_backends
+def test_an_overtaken_command_does_not_report_what_it_has_written(platform, monkeypatch) -> None:
+    name, backend = platform.name(), platform.backend
+    platform.deploy(name, isolation="none", scale={"min": 1, "max": 3})
+    spec, first = backend.deployed()[name], backend.versions(name)[0]
+
+    def scale_down(line: str) -> None:
+        if "replicas up" in line:
+            backend.scale(name, 1, wait=False)
+
+    with progress_handler(scale_down), pytest.raises(Overtaken):
+        backend.scale(name, 2)
+    backend.unpin(name)
+
+    def pin_before_the_write() -> AbstractContextManager[None]:
+        backend.scale(name, 1, wait=False)
+        return nullcontext()
+
+    def during_the_last_wait(command: Callable[[], object]) -> None:
+        def wait_for_version(*_, **__) -> list[str]:
+            monkeypatch.undo()
+            command()
+            return []
+
+        monkeypatch.setattr(propagation, "wait_for_version", wait_for_version)
+
+    during_the_last_wait(lambda: backend.scale(name, 0, wait=False))
+    deployment = backend.deploy(spec.changed(labels={"a": "b"}), permit=pin_before_the_write)
+    assert (deployment.replicas, deployment.is_pinned) == (0, True)
+    assert "is autoscaled again" in deployment.warnings[-2]
+    assert f"has scaled {name} to 0" in deployment.warnings[-1]
+
+    during_the_last_wait(lambda: backend.roll_back(first, about=DEPLOY_INFO))
+    with pytest.raises(Overtaken, match="rolled back in the meantime"):
+        backend.deploy(spec.changed(env={"VERSION": "3"}))
+
+    during_the_last_wait(lambda: backend.remove(name, wait=False))
+    with pytest.raises(Removed):
+        backend.deploy(spec.changed(labels={"a": "c"}))
 
 
 @on_both_backends

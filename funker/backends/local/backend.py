@@ -227,13 +227,14 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         expected: ExpectedState | None,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
-        return access_change.deploy(
+        result = access_change.deploy(
             self,
             spec,
             lambda: deployment.deploy(
                 spec, rollout, self._versions, network="", expected=expected, url_check=url_check
             ),
         )
+        return deployment.as_observed(result, rollout)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         self._require_supported(spec)
@@ -356,17 +357,17 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         Surplus replicas may still finish a call. Raises `FunctionNotFound`, `StateUnusable`, or
         the errors of `wait_for_replicas`.
         """
-        from funker.backends.local.rollout import wait_for_replicas
+        from funker.backends.local.rollout import wait_for_scaling
 
         name = self._record(name).spec.name
 
         def scaled(record: Record) -> Record:
             return replace(record.scaled(replicas), pinned=record.spec.scale is not None)
 
-        update_record(self._state, name, scaled)
+        written = update_record(self._state, name, scaled)
         notify_agent(self._state, retry=name)  # an earlier failure says nothing about new replicas
         if wait and self.has_controller():
-            wait_for_replicas(self._state, self._record(name))
+            wait_for_scaling(self._state, written)
         elif wait and replicas:
             report_warning(f"no controller is up, so {name} has no replicas until `funker up`")
 

@@ -154,14 +154,15 @@ class LocalFleet:
         return None
 
 
-def update_record(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> None:
-    """Update a function's record under the lock. The caller must notify the agent."""
+def update_record(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> Record:
+    """Update a function's record under the lock, and return it. The caller notifies the agent."""
     with state.write_lock():
         record = state.existing(name)
         changed = update(record)
-        if changed == record:
-            return
-        state.put(dataclasses.replace(changed, updated=time.time()))
+        if changed != record:
+            changed = dataclasses.replace(changed, updated=time.time())
+            state.put(changed)
+    return changed
 
 
 def notify_agent(state: StateDirectory, *, retry: str = "") -> None:

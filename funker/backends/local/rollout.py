@@ -13,7 +13,9 @@ from dataclasses import replace
 from funker.backends import restarts
 from funker.backends.access_change import access_after_write
 from funker.backends.deployment import (
+    CurrentState,
     WriteResult,
+    changed_error,
     stopped_for_release_command,
     with_old_version_hint,
     with_replicas,
@@ -22,7 +24,6 @@ from funker.backends.errors import (
     BackendError,
     ControllerFailed,
     DeployFailed,
-    Overtaken,
     Removed,
     Unverified,
 )
@@ -117,6 +118,11 @@ class LocalRollout:
             if self._after != self._before:  # the version isn't verified yet
                 self.revert()
             raise
+
+    def current_state(self) -> CurrentState:
+        if (record := self._state.record(self._spec.name)) is None:
+            raise Removed(self._spec.name)
+        return CurrentState(record.spec, record.pinned)
 
     def revert(self) -> bool:
         """Restore the previous file, but keep the autoscaler's replica count."""
@@ -215,7 +221,9 @@ class LocalRollout:
             if current is None:  # don't inherit the key of a removed function
                 with self._state.translate_errors():
                     self._state.function_key(self._spec.name).unlink(missing_ok=True)
-            before = self._before = stopped or current
+            has_replicas = current is not None and current.spec.replicas > 0
+            # If it has replicas despite the stop, another command has scaled or deployed it.
+            before = self._before = current if has_replicas else stopped or current
             spec = with_replicas(self._spec, before.spec.replicas if before else None)
             if before and before.spec == spec and not (before.pinned or stopped):
                 self._after = before
@@ -337,6 +345,13 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         wait_for_replica(state, name, old_replicas=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
+def wait_for_scaling(state: StateDirectory, record: Record) -> None:
+    """Like `wait_for_replicas`, but also raises `Overtaken` if autoscaling has been resumed."""
+    wait_for_replicas(state, record)
+    if _require_unchanged(state, record).autoscaled:
+        raise changed_error(record.spec.name)
+
+
 def restart(
     state: StateDirectory,
     record: Record,
@@ -354,7 +369,7 @@ def restart(
 
     change = LocalRestart(state, record)
     is_restarted = restarts.restart_one(change, is_still_wanted, url_backend)
-    return change.after.spec.replicas if is_restarted else 0
+    return _require_unchanged(state, change.after).spec.replicas if is_restarted else 0
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:
@@ -408,10 +423,7 @@ def _require_unchanged(state: StateDirectory, record: Record) -> Record:
     """Return the current record. Raises `Overtaken` if another command has changed the function."""
     current = state.record(record.spec.name)
     if current is None or not current.is_unchanged_since(record):
-        raise Overtaken(
-            f"{record.spec.name} was changed by another command in the meantime",
-            hint="`funker inspect` shows its current state.",
-        )
+        raise changed_error(record.spec.name)
     return current
 
 

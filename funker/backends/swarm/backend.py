@@ -270,7 +270,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
                 )
 
         self.require_ready()
-        result = access_change.deploy(self, spec, run)
+        result = deployment.as_observed(access_change.deploy(self, spec, run), rollout)
         if spec.mounts and (service := self._services.named(spec.name)):
             warnings = volume_affinity.warnings(self._engine, service)
             return replace(result, warnings=(*result.warnings, *warnings))

@@ -212,7 +212,7 @@ def deploy(
         code = deploy_all(deployer, functions, orphans, output_format, left_out=selection.left_out)
         if deployer.canaries:
             code = watch_canaries(backend, deployer.canaries, weight) or code
-        if not code:
+        if not (code or deployer.unconfirmed):
             _print_project_summary(project, _endpoints(backend, functions))
         raise typer.Exit(code)
     desired = selection.only()
@@ -237,7 +237,11 @@ def deploy(
     output.data(render_one(deployment_fields(deployment), output_format, key="name"))
     if deployer.canaries and (code := watch_canaries(backend, deployer.canaries, weight)):
         raise typer.Exit(code)
-    _print_summary(deployment, desired.config, source, _endpoints(backend, [desired]))
+    is_autoscaled = desired.config.scale is not None and not deployment.is_pinned
+    if deployment.is_confirmed and (deployment.replicas or is_autoscaled):
+        _print_summary(deployment, desired.config, source, _endpoints(backend, [desired]))
+    else:  # a warning has said why calls, URLs and schedules may not work
+        output.note(describe_deployment(deployment, desired.config))
 
 
 def _deploy_by_key(

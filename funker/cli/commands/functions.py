@@ -183,6 +183,7 @@ def remove(
     yes: options.Yes = False,
 ) -> None:
     """Remove functions, and wait for their running calls to finish."""
+    from funker.backends.propagation import wait_for_removal
     from funker.deploy import deployed_environment, pending_deploys
 
     session: Session = ctx.obj
@@ -244,6 +245,8 @@ def remove(
         output.warn(warning)
     if contents:
         backend.prune_contents(contents)
+    with output.progress():
+        wait_for_removal(backend, removed)
     raise typer.Exit(code)
 
 

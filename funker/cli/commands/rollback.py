@@ -113,7 +113,9 @@ def rollback(
     if version is None:
         functions = backend.functions()  # while the canary still exists
         specs = backend.deployed()
-        if rollback.abort_canary(backend, function.name, about):
+        with output.progress():
+            aborted = rollback.abort_canary(backend, function.name, about)
+        if aborted:
             warn_if_reopened([canary_of(function.name)], functions)
             output.data(f"{name}\n")
             output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")

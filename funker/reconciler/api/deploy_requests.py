@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from pydantic import Field
@@ -66,7 +65,7 @@ class Deploy(DeployOptions, FleetRequest):
         check_function_name(name, exists=not created)
         deploy = fleet.deploys.begin(self, config)
         if self.wait:
-            return asdict(deploy.replicas.result())
+            return deploy.replicas.result().to_json()
         return {"name": name, "created": created}
 
 

@@ -16,6 +16,7 @@ from funker.backends import propagation
 from funker.backends.local import agent_api
 from funker.backends.local.control_plane import stalled_processes
 from funker.cli import main
+from funker.cli.commands.scaling import wake
 from funker.cli.views import function_status
 from funker.deploy import deployed_environment
 from funker.telemetry import controller_conditions
@@ -152,18 +153,31 @@ def test_a_stalled_reconciler_is_reported_by_the_commands_that_depend_on_it(
 ):
     monkeypatch.setattr(propagation, "CATALOGUE_OVERDUE_S", 1.0)
     monkeypatch.setattr(propagation, "VERSION_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(wake, "_USUAL_CONFIRMATION_S", 0.1)
     old = (machine.write(ADD, "old"), "--isolation", "none", "--min", "1")
     assert funker("deploy", *old).code == 0
     with stalled(machine.controller()["reconciler"]):
-        assert "so add can't be called yet" in funker("deploy", machine.write(ADD)).stderr
+        created = funker("deploy", machine.write(ADD)).stderr
+        assert "so add can't be called yet" in created
+        assert "Call it" not in created
         assert status_of(funker) == "unknown: the router doesn't know it yet"
         machine.write(f"{ADD} + 1", "old")
         for outcome in ("updated", "unchanged"):
             deployed = funker("deploy", *old, "--schedule", "@daily").stderr
             assert f"old {outcome}" in deployed
             assert "the old settings of old" in deployed
+            assert "Next runs" not in deployed
         assert "the old settings of old" in funker("rollback", "old").stderr
         assert "autoscaling may not work" in funker("scale", "old=auto").stderr
+        woken = funker("wake", "old", "--timeout", "1s").stderr
+        assert "waiting for old: the reconciler hasn't confirmed the hold" in woken
+        project = machine.sources / "funker.yaml"
+        project.write_text("functions: {tick: {source: add, triggers: {schedule: '@daily'}}}")
+        deployed = funker("deploy", "-f", project).stderr
+        assert "so tick can't be called yet" in deployed
+        assert "Next runs" not in deployed
+        project.unlink()
+        assert "hasn't confirmed the removal of old" in funker("rm", "-y", "old").stderr
 
 
 def test_rm_says_that_it_could_not_cancel_the_jobs_of_a_preview(machine, funker):

@@ -254,7 +254,29 @@ def test_no_confirmation_is_needed_if_nothing_is_served_or_nothing_narrows(
     backend.start_with(old)
     backend.is_controller_started, backend.router_starts_at = has_controller, float("inf")
     warnings = (f"{UNCONFIRMED}: no router",) if has_controller else ()
-    assert (deploy(backend, PRIVATE), backend.now) == (replace(DEPLOYED, warnings=warnings), 0)
+    expected = replace(DEPLOYED, warnings=warnings, is_confirmed=not has_controller)
+    assert (deploy(backend, PRIVATE), backend.now) == (expected, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "fault", "problem"),
+    [
+        ("gone", {}, ""),
+        ("add", {}, "the router hasn't received the change in time"),
+        ("add", {"report_age_s": 60}, "the reconciler isn't responding. `funker up` restarts it"),
+        ("gone", {"router_starts_at": 60}, "no router"),
+        ("gone", {"router_starts_at": 60, "is_controller_started": False}, ""),
+    ],
+)
+def test_a_removal_warns_unless_the_router_confirms_it_or_there_is_none(
+    backend, name, fault, problem
+):
+    backend.start_with(PUBLIC)
+    vars(backend).update(fault)
+    warnings = []
+    with progress_handler(lambda _: None, warn=warnings.append):
+        propagation.wait_for_removal(backend, [name])
+    assert [warning.partition(": ")[2] for warning in warnings] == ([problem] if problem else [])
 
 
 def test_a_version_is_not_written_if_another_command_has_widened_the_access_again():
@@ -349,7 +371,7 @@ def test_a_new_function_needs_no_confirmation(backend):
     access_change.require_enforceable(backend, version(PRIVATE))
     deployed = deploy(backend, PRIVATE, lambda: DEPLOYED)
     assert (deployed, backend.now) == (
-        replace(DEPLOYED, warnings=(f"{UNCONFIRMED}: no router",)),
+        replace(DEPLOYED, warnings=(f"{UNCONFIRMED}: no router",), is_confirmed=False),
         0,
     )
 

@@ -6,18 +6,27 @@ from typing import Any
 
 import pytest
 
-from funker.backends.deployment import WriteResult, assign_version, deploy, with_replicas
+from funker.backends.deployment import (
+    CurrentState,
+    WriteResult,
+    as_observed,
+    assign_version,
+    deploy,
+    with_replicas,
+)
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
     EngineUnavailable,
     NoNodeFits,
     Overtaken,
+    Removed,
     Unverified,
 )
 from funker.backends.labelled_store import VersionStore
 from funker.spec import FunctionSpec, ScalePolicy
 from funker.spec.canary import LABEL as CANARY_LABEL
+from funker.spec.versions import NUMBER_LABEL
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -95,6 +104,67 @@ def test_a_deploy_ends_the_pinning(scale, has_warning: bool) -> None:
         network="",
     )
     assert any("is autoscaled again" in warning for warning in deployment.warnings) is has_warning
+
+
+def observed(current):
+    """Return the result of a deploy of one replica, at whose end the function is `current`."""
+
+    def current_state():
+        if isinstance(current, BackendError):
+            raise current
+        return current
+
+    rollout = FakeRollout()
+    rollout.current_state = current_state
+    return as_observed(deploy(spec(), rollout, store(), network=""), rollout)
+
+
+SCALED = "another command has scaled add to 0 in the meantime"
+NEXT_VERSION = {NUMBER_LABEL: "2"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_pinned", "replicas", "warning"),
+    [
+        pytest.param({}, False, 1, "", id="undisturbed"),
+        pytest.param({"labels": NEXT_VERSION}, False, 1, "", id="the same deploy"),
+        pytest.param({"scale": ScalePolicy(), "replicas": 4}, False, 1, "", id="the autoscaler"),
+        pytest.param({"scale": ScalePolicy()}, True, 1, "", id="pinned at the same count"),
+        pytest.param({"replicas": 0}, False, 0, SCALED, id="scaled"),
+        pytest.param(
+            {"scale": ScalePolicy(), "replicas": 0},
+            True,
+            0,
+            f"{SCALED}, and pinned it there; `funker scale add=auto` unpins it",
+            id="scaled and pinned",
+        ),
+    ],
+)
+def test_a_deploy_reports_the_replicas_that_it_finds_at_its_end(
+    fields, is_pinned, replicas, warning
+):
+    deployment = observed(CurrentState(spec(**fields), is_pinned))
+    assert (deployment.replicas, deployment.is_pinned) == (replicas, is_pinned)
+    assert "".join(deployment.warnings) == warning
+
+
+@pytest.mark.parametrize(
+    "current", [CurrentState(spec(labels=NEXT_VERSION, timeout=1), False), Removed("add")]
+)
+def test_a_deploy_fails_if_its_version_is_gone_at_its_end(current):
+    with pytest.raises(Overtaken, match="in the meantime"):
+        observed(current)
+
+
+def test_a_deploy_warns_if_it_cannot_read_the_function_at_its_end():
+    assert observed(EngineUnavailable("no engine")).warnings == (
+        "can't check that add still has this version: no engine",
+    )
+
+
+def test_the_json_of_a_result_has_only_the_fields_that_released_clients_accept():
+    fields = deploy(spec(), FakeRollout(), store(), network="").to_json()
+    assert " ".join(fields) == "name outcome image replicas network restarted warnings"
 
 
 BROKEN = {"traceback": "Traceback ..."}

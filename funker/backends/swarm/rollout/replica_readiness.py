@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from funker.backends.deployment import version_replaced_error
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
@@ -29,7 +30,7 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
     isolation_of,
-    policies_of,
+    labels_of,
 )
 from funker.backends.swarm.services.tasks import (
     ACTIVE_STATES,
@@ -42,6 +43,7 @@ from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
+from funker.spec.rollout import version_id
 from funker.util.url_statuses import NO_RESPONSE
 
 #: Log lines of the replicas that are included in the error of a failed deploy.
@@ -68,23 +70,21 @@ Ping = Callable[[], Pong]
 def wait_for_update(engine: Engine, service: Service) -> None:
     """Wait until a new replica has loaded its handler, and the old replicas accept no more calls.
 
-    Raises `DeployFailed`, `NoNodeFits`, `ImageMissing` or `Unverified`.
+    Raises `DeployFailed`, `NoNodeFits`, `ImageMissing`, `Unverified` or `Overtaken`.
     """
     services = Services(engine)
     name = service["Spec"]["Name"]
     replicas = desired_replicas(service["Spec"]) or 1
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas)
-    autoscaled = policies_of(service).active_scale is not None
 
     def fetch() -> list[Task]:
         latest = services.existing(name)
-        if not watch.up_slots and container_of(latest) != container_of(service):
-            raise Overtaken(
-                f"{name} was changed or rolled back before its new replicas were up",
-                hint=f"`funker versions {name}` shows what runs now.",
-            )
-        if autoscaled:  # the autoscaler may remove some of the new replicas
-            watch.desired = min(watch.desired, desired_replicas(latest["Spec"]) or 0)
+        is_replaced = version_id(labels_of(latest)) != version_id(labels_of(service))
+        if container_of(latest) != container_of(service) and (is_replaced or not watch.up_slots):
+            raise version_replaced_error(name)
+        # The autoscaler or `funker scale` may remove some of the new replicas.
+        if (wanted := desired_replicas(latest["Spec"])) is not None:
+            watch.desired = min(watch.desired, wanted)
         return services.tasks(service)
 
     def wait(ping: Ping) -> None:

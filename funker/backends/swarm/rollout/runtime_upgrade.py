@@ -75,7 +75,8 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
             spec, running_version(engine, service), versions, about=about
         )
         with contextlib.closing(_RuntimeUpgrade(engine, spec)) as rollout:
-            return deployment.deploy(spec, rollout, versions, network=NETWORK)
+            result = deployment.deploy(spec, rollout, versions, network=NETWORK)
+    return deployment.as_observed(result, rollout)
 
 
 class _RuntimeUpgrade(ServiceRollout):

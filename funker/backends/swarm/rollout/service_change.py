@@ -55,6 +55,8 @@ class ServiceChange:
         self.desired_spec = desired_spec
         #: The service after `write`.
         self.after: Service = {}
+        #: Whether `write` has replaced a spec whose replica count a user had pinned.
+        self.was_pinned = False
         #: Whether a replica of the desired spec has passed a preflight.
         self.is_verified = False
         #: Whether to replace the replicas even if the spec is unchanged.
@@ -134,7 +136,10 @@ class ServiceChange:
                 report_progress(f"updating the service {self.name}")
                 if self._is_stopped:
                     self.desired_spec = stop_first.awake_spec(self.desired_spec)
-                self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
+                replaced = self._services.update(
+                    self.before["ID"], self.desired_spec, restart=self.is_forced
+                )
+                self.was_pinned = stop_first.is_pinned_by_user(replaced)
         old_replicas = desired_replicas(self.before["Spec"]) if self.before else 0
         if (desired_replicas(self.desired_spec) or 0) > (old_replicas or 1):
             volume_affinity.wait_for_assignment(self._engine, self.name)
@@ -302,7 +307,7 @@ def restart(
     with edit.kept_with_volumes():
         if not restarts.restart_one(edit, only_if, url_backend):
             return 0
-    replicas = desired_replicas(edit.desired_spec)
+    replicas = desired_replicas(Services(engine).existing(edit.name)["Spec"])
     if replicas is None:  # a global service
         with engine.errors():
             return len(live_slots(Services(engine).tasks(service)))

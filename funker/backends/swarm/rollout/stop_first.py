@@ -62,6 +62,11 @@ def is_stopped(service: Service) -> bool:
     return _stop_of(service["Spec"]) is not None and desired_replicas(service["Spec"]) == 0
 
 
+def is_pinned_by_user(spec: ServiceSpec) -> bool:
+    """Whether the replica count is pinned, other than by a stop."""
+    return policies_of({"Spec": _resumed_spec(spec)}).pinned
+
+
 def stopped_spec(spec: ServiceSpec, *, has_command: bool = True) -> ServiceSpec:
     """Return the spec without replicas, and with what `resume` needs to undo that."""
     spec = _resumed_spec(spec)

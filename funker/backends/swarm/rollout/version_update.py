@@ -10,8 +10,10 @@ from collections.abc import Collection, Iterator, Sequence
 import docker.errors
 
 from funker.backends.deployment import (
+    CurrentState,
     RunningVersion,
     WriteResult,
+    changed_error,
     with_old_version_hint,
     with_replicas,
 )
@@ -21,7 +23,7 @@ from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec
+from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec, Task
 from funker.backends.swarm.rollout import one_off, volume_affinity
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.release_command import run_release_command
@@ -33,6 +35,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
 from funker.backends.swarm.services.service_reader import (
+    container_of,
     desired_replicas,
     is_function,
     labels_of,
@@ -142,6 +145,14 @@ class ServiceRollout:
         assert self._change is not None
         self._change.wait()
 
+    def current_state(self) -> CurrentState:
+        with self._engine.errors():
+            service = self._services.existing(self._spec.name)
+            spec = spec_of(service, network_names(self._engine))
+        return CurrentState(
+            spec.changed(replicas=_replicas_of(service)), policies_of(service).pinned
+        )
+
     def revert(self) -> bool:
         assert self._change is not None
         return self._change.revert()
@@ -154,14 +165,12 @@ class ServiceRollout:
         self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()
     ) -> WriteResult:
         assert self._change is not None
-        replicas = desired_replicas(self._change.after["Spec"])
         return WriteResult(
             outcome=outcome,
-            # A global service runs on every node: waiting for one replica is enough.
-            replicas=1 if replicas is None else replicas,
+            replicas=_replicas_of(self._change.after),
             restarted=restarted,
             is_verified=self._change.is_verified,
-            was_pinned=self._before is not None and policies_of(self._before).pinned,
+            was_pinned=self._change.was_pinned,
             warnings=warnings,
         )
 
@@ -285,10 +294,12 @@ def running_version(engine: Engine, service: Service | None) -> RunningVersion |
 
 
 def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
-    """Set the number of replicas. With `wait`, block until exactly that many are running."""
+    """Set the number of replicas. With `wait`, block until exactly that many are running.
+
+    Raises `Overtaken` if another command changes the count, the pin or the version meanwhile.
+    """
     services = Services(engine)
     name = service["Spec"]["Name"]
-    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas)
     with volume_affinity.applied(engine, service, service["Spec"]):
         if services.scale(service, replicas):
             report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
@@ -298,9 +309,27 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
             volume_affinity.wait_for_assignment(engine, name)
     if not wait:
         return
+
+    def fetch() -> list[Task]:
+        tasks = services.tasks(service)
+        latest = services.existing(name)
+        if (
+            desired_replicas(latest["Spec"]) != replicas
+            or policies_of(latest).active_scale is not None
+            or container_of(latest) != container_of(service)
+        ):
+            raise changed_error(name)
+        return tasks
+
     if replicas:
-        wait_for_tasks(watch, lambda: services.tasks(service))
-    services.wait_for_surplus(service)
+        wait_for_tasks(TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas), fetch)
+    services.wait_for_surplus(service, fetch)
+
+
+def _replicas_of(service: Service) -> int:
+    replicas = desired_replicas(service["Spec"])
+    # A global service runs on every node: waiting for one replica is enough.
+    return 1 if replicas is None else replicas
 
 
 def _is_verified(engine: Engine, service: Service) -> bool:

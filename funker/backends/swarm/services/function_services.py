@@ -160,17 +160,18 @@ class Services:
         *,
         restart: bool = False,
         is_undo: bool = False,
-    ) -> None:
+    ) -> ServiceSpec:
         """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
         With `restart`, all tasks are replaced, like `docker service update --force`. A function's
-        access never widens. Raises like `access_after_write`, unless the write `is_undo`.
+        access never widens. Raises like `access_after_write`, unless the write `is_undo`. Returns
+        the spec that was replaced.
         """
         labels = desired_spec.get("Labels") or {}
         policy = read_policies(labels).active_scale
         own_access = AccessState.from_labels(labels).own
 
-        def read_and_write() -> None:
+        def read_and_write() -> ServiceSpec:
             latest = self._inspect(service_id, desired_spec["Name"])
             # Any change of this counter restarts all tasks. An undo keeps the earlier tasks.
             force = (desired_spec if is_undo else latest["Spec"])["TaskTemplate"].get("ForceUpdate")
@@ -194,9 +195,11 @@ class Services:
                 rollback_config=desired_spec.get("RollbackConfig"),
                 endpoint_spec=desired_spec.get("EndpointSpec"),
             )
+            replaced: ServiceSpec = latest["Spec"]
+            return replaced
 
         try:
-            retry_on_conflict(read_and_write)
+            return retry_on_conflict(read_and_write)
         except docker.errors.APIError as exc:
             raise removed_network_error(exc) or exc from exc.__cause__
 
@@ -446,12 +449,15 @@ class Services:
 
             self._wait_for_stops(service, "removed", count_alive, quietly=quietly)
 
-    def wait_for_surplus(self, service: Service) -> None:
+    def wait_for_surplus(
+        self, service: Service, fetch: Callable[[], list[Task]] | None = None
+    ) -> None:
+        """Block until the surplus replicas have stopped. `fetch` lists the tasks for each poll."""
         remind_at = time.monotonic() + _SURPLUS_RETRY_INTERVAL_S
 
         def count_surplus() -> int:
             nonlocal remind_at
-            tasks = self.tasks(service)
+            tasks = fetch() if fetch else self.tasks(service)
             surplus = surplus_replicas(service["Spec"], tasks)
             if surplus and time.monotonic() >= remind_at:
                 self.stop_surplus(service)

@@ -23,6 +23,8 @@ MAX_DURATION_S = 86_400.0
 #: Seconds until the command gives up, by kind of `wake_progress.Pending`. Both outlast a restart:
 #: of the reconciler, or of a replica that has failed before.
 GIVE_UP_AFTER_S = {"unconfirmed": 30.0, "failing": 15.0}
+#: The reconciler usually confirms a hold within this time, so the wait isn't reported before.
+_USUAL_CONFIRMATION_S = 2.0
 _POLL_INTERVAL_S = 0.2
 
 
@@ -121,7 +123,9 @@ def _wait_until_ready(
 
     deadline = time.monotonic() + timeout_s
     give_up_at = deadline
+    quiet_until = time.monotonic() + _USUAL_CONFIRMATION_S
     last: Pending | None = None
+    shown: Pending | None = None
     with output.progress() as show:
         while True:
             current = pending(name, RouterStatus.from_json(controller.query("status")).functions)
@@ -133,7 +137,8 @@ def _wait_until_ready(
             now = time.monotonic()
             if last is None or current.kind != last.kind:
                 give_up_at = min(deadline, now + GIVE_UP_AFTER_S.get(current.kind, timeout_s))
-            if current != last and current.kind != "unconfirmed":
+            if current != shown and (current.kind != "unconfirmed" or now >= quiet_until):
+                shown = current
                 show(f"waiting for {name}: {current.reason}")
             last = current
             if now >= give_up_at:
