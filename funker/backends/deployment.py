@@ -29,6 +29,7 @@ from funker.backends.errors import (
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment, ExpectedState, Outcome
 from funker.spec import FunctionSpec, startup_hints
+from funker.spec.access import Access, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.rollout import version_id
@@ -107,11 +108,12 @@ class Rollout(Protocol):
     def new_spec(self) -> FunctionSpec:
         """Return the spec that is being deployed."""
 
-    def write(self) -> WriteResult:
+    def write(self, before_update: Callable[[], None]) -> WriteResult:
         """Run the release command if it is due, and create or update the function.
 
-        Raises `BackendError` without changing anything. The error is `Removed` if the function was
-        removed after `old_spec` returned its spec.
+        Calls `before_update` after the release command and the preflight, which may take minutes.
+        Raises its error or another `BackendError` without changing anything. The error is `Removed`
+        if the function was removed after `old_spec` returned its spec.
         """
 
     def wait(self) -> None:
@@ -181,12 +183,12 @@ def deploy(
     function. The deploy fails if the function no longer matches `expected`. `url_check` is the one
     that `rollout` has for its preflight.
     """
-    _require_unchanged(spec.name, rollout, expected)
+    precondition = _Precondition(spec, rollout, expected)
     if url_check:
         url_check.prepare()
     with _with_startup_hints(spec, is_update=True):  # only updates have a preflight
-        written = rollout.write()
-    warnings = [*written.warnings]
+        written = rollout.write(precondition.require_again)
+    warnings = [*precondition.warnings, *written.warnings]
     is_verified = written.is_verified
     if written.replicas:
         try:
@@ -224,6 +226,31 @@ def deploy(
         restarted=written.restarted,
         warnings=tuple(warnings),
     )
+
+
+def require_expected(
+    spec: FunctionSpec, current: FunctionSpec | None, expected: ExpectedState
+) -> tuple[str, ...]:
+    """Raise `Overtaken` unless `spec` may replace what another command has deployed meanwhile.
+
+    It may if the expectation isn't exact, and it doesn't reopen what that command has closed.
+    Returns a warning in that case.
+    """
+    name, seen = spec.name, expected.spec
+    if seen is not None and current is None:
+        raise Removed(name)
+    if is_same(seen, current):
+        return ()
+    message = f"{name} was changed by another command since this deploy began"
+    hint = "Review the differences with `--dry-run`, and deploy again."
+    if expected.is_exact:
+        raise Overtaken(message, hint=hint)
+    if seen and current:
+        access = Access.of(current)
+        closed = Access.of(seen).beyond(access)
+        if reopened := [each for each in Access.of(spec).beyond(access) if each in closed]:
+            raise Overtaken(f"{message}, which has turned off {options_of(reopened)}", hint=hint)
+    return () if is_same(current, spec) else (f"{message}. This deploy replaces that version",)
 
 
 def as_observed(deployment: Deployment, rollout: Rollout) -> Deployment:
@@ -345,18 +372,29 @@ def _with_startup_hints(spec: FunctionSpec, *, is_update: bool) -> Iterator[None
         raise
 
 
-def _require_unchanged(name: str, rollout: Rollout, expected: ExpectedState | None) -> None:
-    """Raise `Overtaken` if a concurrent deploy or removal has changed the function."""
-    if expected is None or not (expected.spec or expected.is_exact):
-        return
-    old = rollout.old_spec()
-    if expected.spec is not None and old is None:
-        raise Removed(name)
-    if expected.is_exact and not is_same(expected.spec, old):
-        raise Overtaken(
-            f"{name} was changed by another command since this deploy began",
-            hint="Review the differences with `--dry-run`, and deploy again.",
-        )
+class _Precondition:
+    """Checks the expected state when a deploy begins, and again right before its update."""
+
+    def __init__(
+        self, spec: FunctionSpec, rollout: Rollout, expected: ExpectedState | None
+    ) -> None:
+        self._spec = spec
+        self._rollout = rollout
+        self._expected = expected
+        self._old: FunctionSpec | None = None
+        self.warnings: tuple[str, ...] = ()
+        if expected and (expected.spec or expected.is_exact):
+            self._old = rollout.old_spec()
+            self.warnings = require_expected(spec, self._old, expected)
+
+    def require_again(self) -> None:
+        if self._expected is None or self._old is None:
+            return
+        current = self._rollout.current_state().spec
+        # The id, because the deploy itself may have stopped the replicas or narrowed the access.
+        is_replaced = version_id(current.labels) != version_id(self._old.labels)
+        if is_replaced and not is_same(current, self._spec):
+            self.warnings = require_expected(self._spec, current, self._expected)
 
 
 def _may_stay_unverified(spec: FunctionSpec, written: WriteResult) -> bool:

@@ -344,7 +344,7 @@ class ExpectedState:
 
     #: None if the function didn't exist.
     spec: FunctionSpec | None
-    #: If False, the function may have changed, but must not have been removed.
+    #: If False, the function may have changed, unless it was removed or its access was narrowed.
     is_exact: bool = True
 
 

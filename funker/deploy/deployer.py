@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 from funker.backends import traefik_labels
 from funker.backends.access_change import require_enforceable
-from funker.backends.deployment import needs_release_command
+from funker.backends.deployment import needs_release_command, require_expected
 from funker.backends.errors import NameOfAdoptedService, NameTaken, Overtaken, Unsupported
 from funker.backends.interfaces.combined import DeployBackend, FunctionLocator
 from funker.backends.interfaces.function_writer import Permit
@@ -327,7 +327,10 @@ class Deployer:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
-                return self._start_canary(spec, about)
+                # The promotion replaces whichever version runs when the canary starts.
+                current = self.backend.deployed().get(spec.name)
+                warnings = require_expected(spec, current, expected)
+                return replace(self._start_canary(spec, about), warnings=warnings)
             deployment = self.backend.deploy(
                 spec,
                 about=about,

@@ -126,6 +126,31 @@ def test_an_overtaken_command_does_not_report_what_it_has_written(platform, monk
 
 
 @on_both_backends
+def test_a_slow_deploy_does_not_undo_what_another_has_changed_meanwhile(platform) -> None:
+    name, backend = platform.name(), platform.backend
+    platform.deploy(name, isolation="none", public=True)
+    public = backend.deployed()[name]
+    slow = public.changed(release_command="true")
+
+    def deploy_slowly(*, is_exact: bool, **other):
+        def overtake(line: str) -> None:
+            if "running the release command" in line:
+                backend.deploy(backend.deployed()[name].changed(**other))
+
+        expected = ExpectedState(backend.deployed()[name], is_exact)
+        with progress_handler(overtake):
+            return backend.deploy(slow, expected=expected, with_release_command=True)
+
+    with pytest.raises(Overtaken, match="changed by another command"):
+        deploy_slowly(is_exact=True, labels={"a": "b"})
+    with pytest.raises(Overtaken, match="has turned off `--public`"):
+        deploy_slowly(is_exact=False, public=False)
+    assert not backend.access(name).own.public
+    assert backend.deployed()[name].labels["a"] == "b"
+    assert "replaces that version" in deploy_slowly(is_exact=False, labels={"a": "c"}).warnings[0]
+
+
+@on_both_backends
 def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name)

@@ -257,7 +257,7 @@ class _Rollout:
     def new_spec(self):
         return self._spec
 
-    def write(self):
+    def write(self, _before_update):
         spec = self._spec
         if self._before is None:
             self._backend.write(spec)

@@ -276,8 +276,8 @@ class Local(StoreBackend, RolloutStore, HoldStore):
 
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
-        expected = ExpectedState(version.spec, is_exact=False)
         running = self._running(version.spec.name)
+        expected = ExpectedState(running.spec if running else version.spec, is_exact=False)
         spec = self._without_unsupported_url(version.spec)
         spec = deployment.assign_version(
             spec, running, self._versions, about=about, back_to=version.number

@@ -83,7 +83,7 @@ class LocalRollout:
     def new_spec(self) -> FunctionSpec:
         return self._spec
 
-    def write(self) -> WriteResult:
+    def write(self, before_update: Callable[[], None]) -> WriteResult:
         """Write the function's file unless it is unchanged, and notify the agent.
 
         Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
@@ -94,6 +94,7 @@ class LocalRollout:
             report_warning(warning)
         with self._after_release_command() as stopped:
             is_verified = self._verify_beforehand()
+            before_update()
             before, after = self._put(stopped)
         notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code_snapshot.packages)

@@ -241,13 +241,13 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         """Stop all current replicas at once. Busy replicas finish their call first."""
         assert version.spec is not None
         with self._engine.errors():
-            seen = ExpectedState(version.spec, is_exact=False)
             running = version_update.running_version(
                 self._engine, self._services.named(version.spec.name)
             )
             spec = deployment.assign_version(
                 version.spec, running, self._versions, about=about, back_to=version.number
             )
+            seen = ExpectedState(running.spec if running else version.spec, is_exact=False)
             service = version_update.Rollback(self._engine, spec, subnet=self._subnet)
             return self._roll_out(spec, service, seen)
 

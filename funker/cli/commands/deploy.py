@@ -168,8 +168,11 @@ def deploy(
         hint = "Leave it out, or deploy with access to the swarm's Docker engine."
         raise UsageError(f"{conflicting[0]} and --key exclude each other", hint=hint)
 
+    kept_settings: dict[str, Mapping[str, Any]] = {}
+
     def kept(function: str) -> Mapping[str, Any]:
-        return _last_settings(session.backend(subnet=subnet), function)
+        kept_settings[function] = _last_settings(session.backend(subnet=subnet), function)
+        return kept_settings[function]
 
     selection = select_functions(
         request,
@@ -201,6 +204,7 @@ def deploy(
         backend = session.backend(subnet=subnet)
         metadata = deploy_metadata(message, project.path)
         deployer = _deployer(backend, metadata, weight, update=update, is_named=is_named)
+        _check_kept_settings(deployer, kept_settings)
         orphans = deployer.orphans(project) if prune else []
         deployer.together = {*orphans, *(function.name for function in functions)}
         for function in functions:
@@ -222,7 +226,9 @@ def deploy(
     source = build.fetch_source(desired, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
     metadata = deploy_metadata(message, Path(source_path) if source_path else None)
-    deployer = _deployer(backend, metadata, weight, is_guarded=False)
+    # Kept settings are those of one version, and would undo the changes of a newer one.
+    deployer = _deployer(backend, metadata, weight, is_guarded=keep)
+    _check_kept_settings(deployer, kept_settings)
     _warn_of_lost_options(deployer, desired, None, keep=keep)
     if dry_run:
         raise typer.Exit(
@@ -357,6 +363,17 @@ def _last_settings(backend: RolloutBackend, name: str) -> dict[str, Any]:
     access = state.current if state.is_pending else state.own
     spec = with_access_limit(spec, limited_by_canary(access, deployed.get(canary_of(name))))
     return origins.last_settings(spec)
+
+
+def _check_kept_settings(deployer: Deployer, kept: Mapping[str, Mapping[str, Any]]) -> None:
+    """Raise `Overtaken` unless the settings, by function, are still those that `--keep` keeps."""
+    from funker.backends.deployment import changed_error
+
+    for name, settings in kept.items():
+        if settings != _last_settings(deployer.backend, name):
+            raise changed_error(name)
+        if name not in deployer.before:
+            output.warn(f"{name} isn't deployed, so `--keep` has no options to keep")
 
 
 def _require_kept_variables(desired: DesiredFunction, flags: Mapping[str, Any]) -> None:

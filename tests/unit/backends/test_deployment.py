@@ -55,7 +55,7 @@ class FakeRollout:
     def new_spec(self) -> FunctionSpec:
         return spec()
 
-    def write(self) -> WriteResult:
+    def write(self, _before_update) -> WriteResult:
         self.steps.append("write")
         return self.written
 

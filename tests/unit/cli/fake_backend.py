@@ -347,7 +347,7 @@ class _Rollout:
     def new_spec(self) -> FunctionSpec:
         return self._spec
 
-    def write(self) -> WriteResult:
+    def write(self, _before_update) -> WriteResult:
         specs, name = self._backend.specs, self._spec.name
         before = self._before
         was_pinned = name in self._backend.pinned

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from dataclasses import replace
 
 from funker.backends import deployment
@@ -63,6 +64,9 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
             f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
+    service = Services(engine).existing(name)  # the build may have taken minutes
+    if container_of(service)["Image"] != old_image:
+        raise deployment.changed_error(name)
     spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
     versions = VersionStore(SwarmStore(engine))
     running = version_from_labels(service["Spec"].get("Labels") or {})
@@ -86,7 +90,7 @@ class _RuntimeUpgrade(ServiceRollout):
         assert self._change is not None
         return spec_of(self._change.after, network_names(self._engine))
 
-    def write(self) -> WriteResult:
+    def write(self, before_update: Callable[[], None]) -> WriteResult:
         name = self._spec.name
         image = self._spec.image
         self._before = self._services.existing(name)
@@ -104,6 +108,7 @@ class _RuntimeUpgrade(ServiceRollout):
         warnings = self._distribute_image(desired_spec)
         self._affinity.enter_context(change.kept_with_volumes())
         self._verify(change)
+        before_update()
         change.write()
         written = self._written("updated", restarted=True, warnings=warnings)
         return replace(written, was_pinned=False)

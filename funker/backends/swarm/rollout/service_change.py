@@ -30,6 +30,7 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
     is_function,
+    policies_of,
     reserves_generic_resources,
     stack_of,
 )
@@ -55,8 +56,8 @@ class ServiceChange:
         self.desired_spec = desired_spec
         #: The service after `write`.
         self.after: Service = {}
-        #: Whether `write` has replaced a spec whose replica count a user had pinned.
-        self.was_pinned = False
+        #: The spec that `write` has replaced. Other commands may have changed it since `before`.
+        self._replaced: ServiceSpec = {}
         #: Whether a replica of the desired spec has passed a preflight.
         self.is_verified = False
         #: Whether to replace the replicas even if the spec is unchanged.
@@ -74,6 +75,11 @@ class ServiceChange:
         return self.before is not None and stop_first.applies_to(
             self.before["Spec"], self.desired_spec
         )
+
+    @property
+    def was_pinned(self) -> bool:
+        """Whether `write` has replaced a spec whose replica count a user had pinned."""
+        return bool(self._replaced) and policies_of({"Spec": self._replaced}).pinned
 
     def kept_with_volumes(self) -> contextlib.AbstractContextManager[None]:
         """Keep replicas with their local volumes. Enclose all steps of a change in this."""
@@ -139,7 +145,7 @@ class ServiceChange:
                 replaced = self._services.update(
                     self.before["ID"], self.desired_spec, restart=self.is_forced
                 )
-                self.was_pinned = stop_first.is_pinned_by_user(replaced)
+                self._replaced = stop_first.resumed_spec(replaced)
         old_replicas = desired_replicas(self.before["Spec"]) if self.before else 0
         if (desired_replicas(self.desired_spec) or 0) > (old_replicas or 1):
             volume_affinity.wait_for_assignment(self._engine, self.name)
@@ -239,7 +245,7 @@ class ServiceChange:
     def _restore(self, before: Service) -> None:
         if self._is_restored:  # by an interrupted `wait`
             return
-        spec = before["Spec"]
+        spec = self._replaced or before["Spec"]
         if self._stops_first and not stack_of(before):
             spec = spec | {"UpdateConfig": UPDATE_IN_PLACE}
         if not self._must_stop(spec, is_forced=self.is_forced):

@@ -62,14 +62,9 @@ def is_stopped(service: Service) -> bool:
     return _stop_of(service["Spec"]) is not None and desired_replicas(service["Spec"]) == 0
 
 
-def is_pinned_by_user(spec: ServiceSpec) -> bool:
-    """Whether the replica count is pinned, other than by a stop."""
-    return policies_of({"Spec": _resumed_spec(spec)}).pinned
-
-
 def stopped_spec(spec: ServiceSpec, *, has_command: bool = True) -> ServiceSpec:
     """Return the spec without replicas, and with what `resume` needs to undo that."""
-    spec = _resumed_spec(spec)
+    spec = resumed_spec(spec)
     policies = policies_of({"Spec": spec})
     stop = _Stop(desired_replicas(spec) or 0, policies.pinned, has_command)
     spec["Labels"][STOPPED_LABEL] = json.dumps({"format": _FORMAT, **stop._asdict()})
@@ -81,7 +76,7 @@ def stopped_spec(spec: ServiceSpec, *, has_command: bool = True) -> ServiceSpec:
 
 def awake_spec(spec: ServiceSpec) -> ServiceSpec:
     """Return the spec with at least one replica if it is autoscaled, so that it can be verified."""
-    spec = _resumed_spec(spec)
+    spec = resumed_spec(spec)
     if policy := policies_of({"Spec": spec}).active_scale:
         replicas = max(1, policy.clamp(desired_replicas(spec) or 0))
         spec["Mode"] = {"Replicated": {"Replicas": replicas}}
@@ -194,7 +189,7 @@ def _stop_of(spec: ServiceSpec) -> _Stop | None:
         return None
 
 
-def _resumed_spec(spec: ServiceSpec) -> ServiceSpec:
+def resumed_spec(spec: ServiceSpec) -> ServiceSpec:
     """Return a copy of the spec as it was before a stop."""
     stop = _stop_of(spec)
     spec = copy.deepcopy(_without_outdated_stop(spec))

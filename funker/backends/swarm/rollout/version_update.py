@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 import docker.errors
 
@@ -120,7 +120,7 @@ class ServiceRollout:
         with volume_affinity.applied(self._engine, self._before, desired_spec):
             return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
 
-    def write(self) -> WriteResult:
+    def write(self, before_update: Callable[[], None]) -> WriteResult:
         """Create the service, or update it after a preflight of the new version."""
         name = self._spec.name
         info = self._engine.require_manager()
@@ -133,7 +133,7 @@ class ServiceRollout:
         spec = with_replicas(self._spec, current_replicas)
         try:
             outcome, restarted, warnings = retry_without_removed_networks(
-                lambda removed_networks: self._apply(spec, info, removed_networks)
+                lambda removed_networks: self._apply(spec, info, removed_networks, before_update)
             )
         except docker.errors.APIError as error:
             if before is None or self._services.named(name) is not None:
@@ -175,7 +175,11 @@ class ServiceRollout:
         )
 
     def _apply(
-        self, spec: FunctionSpec, info: EngineInfo, removed_networks: Collection[str]
+        self,
+        spec: FunctionSpec,
+        info: EngineInfo,
+        removed_networks: Collection[str],
+        before_update: Callable[[], None],
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
         desired_spec, warnings = self._desired_spec(spec, info, removed_networks)
@@ -210,6 +214,7 @@ class ServiceRollout:
         with self._after_release_command(change):
             if restarted:
                 self._verify(change)
+            before_update()
             change.write(self._permit)
         return "updated", restarted, warnings
 

@@ -2,14 +2,21 @@
 
 import contextlib
 import copy
+from types import SimpleNamespace
 
 import pytest
 
 from funker.backends import restarts
 from funker.backends.errors import Overtaken, Removed
-from funker.backends.swarm.rollout import replica_readiness, service_change, version_update
+from funker.backends.swarm.rollout import (
+    replica_readiness,
+    runtime_upgrade,
+    service_change,
+    version_update,
+)
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import container_of, policies_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.progress_log import progress_handler
@@ -109,3 +116,27 @@ def test_a_write_knows_whether_it_has_replaced_a_pin(swarm, update_order, comman
         run_other(swarm, command)
     change.write()
     assert change.was_pinned is was_pinned
+
+
+@pytest.mark.parametrize("command", ["scale", "deploy"])
+def test_a_failed_update_restores_what_it_has_replaced_and_not_what_it_had_read(swarm, command):
+    swarm.add(app(1, **AUTOSCALED))
+    change = ServiceChange(swarm.engine, service_of(swarm), app(3, **AUTOSCALED))
+    run_other(swarm, command)
+    replaced = copy.deepcopy(service_of(swarm))
+    change.write()
+    assert change.revert()
+    assert container_of(service_of(swarm)) == container_of(replaced)
+    assert policies_of(service_of(swarm)).pinned == policies_of(replaced).pinned
+
+
+def test_a_rebuild_does_not_bring_back_the_code_that_a_deploy_has_replaced(swarm, monkeypatch):
+    def renew(*_, **__):
+        container_of(swarm.services["service-1"])["Image"] = "sha256:" + "b" * 64
+        return SimpleNamespace(id="sha256:rebuilt", tag="rebuilt")
+
+    monkeypatch.setattr(runtime_upgrade, "renew", renew)
+    monkeypatch.setattr(runtime_upgrade, "buildx_for", lambda _: None)
+    swarm.add(app(1))
+    with pytest.raises(Overtaken, match="in the meantime"):
+        runtime_upgrade.upgrade_runtime(swarm.engine, "app", registry=None)
