@@ -309,6 +309,10 @@ COMMANDS: Table = {
             "journeys/test_secrets.py",
             "a_replacement_that_was_killed_before_its_restarts_is_completed",
         ),
+        "no release command was stopped or repeated": (
+            "journeys/test_web_updates.py",
+            "a_new_secret_neither_stops_nor_repeats_a_release_command",
+        ),
     },
     "secret ls": {"the list is complete": INTERRUPTED},
     "secret rm": {

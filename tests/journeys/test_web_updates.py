@@ -133,6 +133,39 @@ def test_sigterm_during_a_stop_first_release_command_lets_the_deploy_finish(plat
     assert app.events()[-1] == "serve 2"
 
 
+@on_both_backends
+def test_a_new_secret_neither_stops_nor_repeats_a_release_command(platform, app):
+    funker, secret = platform.funker, f"{app.name}-token"
+    options = ("--public", "--secret", secret, *MIGRATE)
+    funker.ok("secret", "create", secret, stdin=b"old")
+    app.deploy(*options)
+    app.edit()
+
+    def replace():
+        return funker("secret", "create", secret, "--replace", "--force", stdin=b"new")
+
+    (app.data / "hold").touch()
+    try:
+        with funker.started("deploy", *app.arguments, *options, "-e", "VERSION=2") as deploy:
+            until(lambda: "migrate 2" in app.events(), within=120)
+            deploy.terminate()
+            assert b"keeps running, and the next deploy waits for it" in deploy.stderr.read()
+            assert deploy.wait(60) == 130
+        during = replace()
+        if platform.backend.name == "local":  # where a secret is a file
+            assert during.code == 0, during
+        else:
+            assert (during.code, "Nothing was changed" in during.stderr) == (2, True), during
+    finally:
+        (app.data / "hold").unlink()
+    until(lambda: replace().code == 0, within=120)
+    assert [event for event in app.events() if "migrate" in event] == ["migrate 1", "migrate 2"]
+    in_use = funker("secret", "rm", "-y", secret)
+    assert (in_use.code, "rpc error" in in_use.stderr) == (2, False), in_use
+    funker.ok("rm", "-y", app.name)
+    funker.ok("secret", "rm", "-y", secret)
+
+
 def test_a_failed_release_command_creates_no_function(platform, app):
     failed = app.try_deploy("--release-command", "echo one && no-such-program")
     assert (failed.code, "status 127" in failed.stderr) == (1, True), failed

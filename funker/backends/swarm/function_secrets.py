@@ -4,26 +4,38 @@ Swarm secrets are immutable and can't be removed while in use. So a new value is
 temporary secret, with which each function must pass a preflight. Services then switch to the staged
 secret, and from there to a new secret with the original name. Both secrets have that name as their
 label's value, so the next replacement completes an interrupted one.
+
+A service that runs once is never switched, because it would run again. The swarm refuses references
+to a removed secret, so no deploy can bring the old value back after a complete replacement.
 """
 
 from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource, NameTaken, Removed
 from funker.backends.labelled_store import Item
 from funker.backends.models import SecretChange
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Task
+from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.rollout import stop_first
+from funker.backends.swarm.rollout.release_command import RELEASE_COMMAND_LABEL, has_release_command
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import container_of
-from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.network import STACK
+from funker.backends.swarm.services.service_reader import container_of, labels_of, stack_of
+from funker.backends.swarm.services.store import BACKUP_SERVICE_SUFFIX, SwarmStore
 from funker.backends.swarm.services.tasks import ACTIVE_STATES, state_of
+from funker.backends.swarm.temporary_service import (
+    EXEC_LABEL,
+    PREFLIGHT_LABEL,
+    is_abandoned,
+    runs_once,
+)
 from funker.backends.url_check import CheckedBackend
 
 #: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
@@ -71,37 +83,40 @@ def put(
     """Create or replace a secret. See `SecretStore.set_secret`."""
     old = managed_secrets(engine).get(name, []) if replace else []
     labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
-    new_ids = set()
-    with engine.errors(), contextlib.ExitStack() as affinities:
+    new_ids: set[str] = set()
+    with engine.errors(), contextlib.ExitStack() as stack:
         if old:
-            _require_no_adopted_user(engine, name, old)
+            _prepare_users(engine, name, old)
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
             staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
             new_ids.add(staged.id)
             try:
                 edits = _edits(engine, old, staged)
                 for edit in edits:
-                    affinities.enter_context(edit.kept_with_volumes())
+                    stack.enter_context(edit.kept_with_volumes())
                 changes = restarts.with_url_checks(edits, url_backend)
-                with restarts.with_old_value_hint(name):
-                    if not force:
+                if not force:
+                    with restarts.with_old_value_hint(name):
                         restarts.verify_all(changes)
+                    _prepare_users(engine, name, old)  # a deploy may have begun meanwhile
+                with restarts.with_old_value_hint(name):
                     restarts.apply_all(changes, wait=not force)
             except BaseException:
                 with contextlib.suppress(BackendError):  # a service may still use the secret
                     SwarmStore(engine).remove(staged)
                 raise
-            _remove(engine, old)
+            stack.enter_context(_with_incomplete_hint(engine, name, _ids(old), new_ids))
+            _remove(engine, name, old)
             old = [staged]
         final = _create(engine, name, value, labels)
+        new_ids.add(final.id)
         renames = _edits(engine, old, final)
         for rename in renames:
             rename.is_verified = not force  # the replicas already run with this value
         restarts.apply_all(renames, wait=not force)
         if force:
             restarts.warn_of_failed_starts(restarts.with_url_checks(renames, url_backend), name)
-        _remove(engine, old)
-        new_ids.add(final.id)
+        _remove(engine, name, old)
         outdated = restarts.wait_for_old_value(
             lambda: _old_value_users(engine, renames if force else (), new_ids, final)
         )
@@ -110,11 +125,18 @@ def put(
 
 
 def remove(engine: Engine, name: str) -> None:
-    """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
+    """Raises `MissingResource`, or `NameTaken` if a service uses the secret."""
     items = managed_secrets(engine).get(name)
     if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
-    _remove(engine, items)
+    try:
+        _remove(engine, name, items)
+    except NameTaken as error:
+        error.add_hint(
+            "Redeploy each function without the secret first. `docker service rm` removes other "
+            "services."
+        )
+        raise
 
 
 def _old_value_users(
@@ -137,16 +159,101 @@ def _secret_ids(task: Task) -> set[str]:
     return {secret["SecretID"] for secret in task["Spec"]["ContainerSpec"].get("Secrets") or ()}
 
 
-def _require_no_adopted_user(engine: Engine, name: str, items: Sequence[Item]) -> None:
-    """Raise `NameTaken` if replacing the secret would have to edit an adopted service."""
-    ids = {item.id for item in items}
-    for service in filter(is_adopted_service, engine.api.services()):
-        if any(secret["SecretID"] in ids for secret in container_of(service).get("Secrets") or []):
-            raise NameTaken(
-                f"the adopted service {service['Spec']['Name']} uses the secret {name}, and "
-                "Funker changes nothing but its replica count",
-                hint="Give that service a secret with another name first. Nothing was changed.",
-            )
+def _ids(items: Sequence[Item]) -> set[str]:
+    return {item.id for item in items}
+
+
+def _users(engine: Engine, ids: Set[str]) -> list[Service]:
+    """Return the services that have any of these secrets."""
+    with engine.errors():
+        services: list[Service] = engine.api.services() if ids else []
+    return [
+        service
+        for service in services
+        if any(secret["SecretID"] in ids for secret in container_of(service).get("Secrets") or ())
+    ]
+
+
+def _listed(services: Iterable[Service]) -> str:
+    return ", ".join(sorted(service["Spec"]["Name"] for service in services))
+
+
+def _prepare_users(engine: Engine, name: str, old: Sequence[Item]) -> None:
+    """Remove Funker's leftovers with the secret. First raises like `_require_replaceable`."""
+    users = _users(engine, _ids(old))
+    leftovers = [service for service in users if _is_leftover(engine, service)]
+    for service in users:
+        _require_not_stopped(engine, service)
+        if service not in leftovers:
+            _require_replaceable(engine, name, service)
+    for service in leftovers:
+        Services(engine).remove(service, wait=False)
+
+
+def _is_leftover(engine: Engine, service: Service) -> bool:
+    labels = labels_of(service)
+    if PREFLIGHT_LABEL in labels:  # it never ends by itself, and any later change replaces it
+        return True
+    is_own = RELEASE_COMMAND_LABEL in labels or EXEC_LABEL in labels or _is_backup(service)
+    return is_own and is_abandoned(engine, service)
+
+
+def _is_backup(service: Service) -> bool:
+    return stack_of(service) == STACK and service["Spec"]["Name"].endswith(BACKUP_SERVICE_SUFFIX)
+
+
+def _require_not_stopped(engine: Engine, service: Service) -> None:
+    """Raise `NameTaken` if the replacement would start an old version on migrated data."""
+    name = labels_of(service).get(RELEASE_COMMAND_LABEL, service["Spec"]["Name"])
+    function = Services(engine).named(name)
+    if function and stop_first.is_stopped(function) and has_release_command(engine, name):
+        raise NameTaken(
+            f"{name} is stopped for its release command",
+            hint="Wait for its deploy, or repeat it if it was interrupted. Nothing was changed.",
+        )
+
+
+def _require_replaceable(engine: Engine, name: str, service: Service) -> None:
+    """Raise `NameTaken` if a service with the secret must not be written, and won't go soon."""
+    service_name = service["Spec"]["Name"]
+    labels = labels_of(service)
+    if is_adopted_service(service):
+        problem = (
+            f"the adopted service {service_name} uses the secret {name}, and Funker changes "
+            "nothing but its replica count"
+        )
+        hint = "Give that service a secret with another name first."
+    elif function := labels.get(RELEASE_COMMAND_LABEL):
+        problem = f"the release command of {function} is using the secret {name}"
+        hint = "Try again when it and its deploy have ended."
+    elif function := labels.get(EXEC_LABEL):
+        problem = f"a `funker exec` of {function} is using the secret {name}"
+        hint = "Try again when it has ended."
+    elif runs_once(engine, service) and not _is_backup(service):  # `_remove` waits for a backup
+        problem = f"the service {service_name} has the secret {name}, and would run again"
+        hint = f"Remove it when it has ended: `docker service rm {service_name}`."
+    else:
+        return
+    raise NameTaken(problem, hint=f"{hint} Nothing was changed.")
+
+
+@contextlib.contextmanager
+def _with_incomplete_hint(
+    engine: Engine, name: str, old_ids: Set[str], new_ids: Set[str]
+) -> Iterator[None]:
+    """Add a hint to any `BackendError` that says which value each service has."""
+    try:
+        yield
+    except BackendError as error:
+        error.add_hint(f"The replacement of {name} is incomplete.")
+        with contextlib.suppress(BackendError):
+            for value, ids in (("new", new_ids), ("old", old_ids)):
+                if users := _listed(_users(engine, ids)):
+                    error.add_hint(f"With the {value} value: {users}.")
+        error.add_hint(
+            "Deploys may apply the old value until you repeat this command, which completes it."
+        )
+        raise
 
 
 def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) -> Item:
@@ -158,22 +265,25 @@ def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) 
     return Item("secret", name, labels, id=id)
 
 
-def _remove(engine: Engine, items: Sequence[Item]) -> None:
-    for item in items:
-        SwarmStore(engine).remove(item)
+def _remove(engine: Engine, name: str, items: Sequence[Item]) -> None:
+    """Raises `NameTaken` if a service uses one of the secrets."""
+    try:
+        for item in items:
+            SwarmStore(engine).remove(item)
+    except BackendError as error:
+        if users := _listed(_users(engine, _ids(items))):
+            raise NameTaken(f"the secret {name} is in use by {users}") from error
+        raise
 
 
 def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
-    """Return an edit for each service that uses an `old` secret, which switches it to `new`."""
-    replaced = {item.id for item in old}
-    edits = []
-    for service in engine.api.services() if old else ():
-        edit = ServiceEdit(engine, service)
-        references = container_of({"Spec": edit.desired_spec}).get("Secrets") or []
-        outdated = [reference for reference in references if reference["SecretID"] in replaced]
-        for reference in outdated:
-            reference["SecretID"] = new.id
-            reference["SecretName"] = new.name
-        if outdated:
-            edits.append(edit)
+    """Return the edits that switch services from `old` to `new`. Omits those that run once."""
+    replaced = _ids(old)
+    users = _users(engine, replaced)
+    edits = [ServiceEdit(engine, service) for service in users if not runs_once(engine, service)]
+    for edit in edits:
+        for reference in container_of({"Spec": edit.desired_spec})["Secrets"]:
+            if reference["SecretID"] in replaced:
+                reference["SecretID"] = new.id
+                reference["SecretName"] = new.name
     return edits

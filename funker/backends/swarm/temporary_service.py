@@ -28,8 +28,14 @@ from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.service_reader import labels_of, stack_of
+from funker.backends.swarm.services.service_reader import (
+    is_function,
+    labels_of,
+    stack_of,
+    unix_time,
+)
 from funker.backends.swarm.services.tasks import (
+    ACTIVE_STATES,
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     TERMINAL_STATES,
@@ -46,6 +52,39 @@ EXEC_LABEL = "funker.exec"
 #: The prefixes of the names of the services that a backup starts.
 MANUAL_BACKUP = "funker-backup"
 SCHEDULED_BACKUP = "funker-scheduled-backup"
+#: How long a command may take to read the result of its task, and to remove the service.
+RESULT_TIMEOUT_S = 10.0
+
+
+def runs_once(engine: Engine, service: Service) -> bool:
+    """Whether the service runs a one-off program. Such a service must never be written.
+
+    The swarm would stop the program, and run it again, even if it has ended.
+    """
+    spec = service["Spec"]
+    is_job = not spec["Mode"].keys() & {"Replicated", "Global"}
+    if is_job or PREFLIGHT_LABEL in labels_of(service):
+        return True
+    if is_function(service):
+        return False
+    condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition")
+    if condition == "on-failure":  # servers have this too, but they don't complete
+        states = {state_of(task) for task in Services(engine).tasks(service)}
+        return "complete" in states and states.isdisjoint(ACTIVE_STATES)
+    return condition == "none"
+
+
+def is_abandoned(engine: Engine, service: Service) -> bool:
+    """Whether the service's task has ended so long ago that no command waits for its result."""
+    try:
+        tasks = Services(engine).tasks(service)
+    except Removed:
+        return True
+    return any(
+        time.time() - unix_time(task["Status"]["Timestamp"]) > RESULT_TIMEOUT_S
+        for task in tasks
+        if state_of(task) in TERMINAL_STATES
+    )
 
 
 @contextlib.contextmanager

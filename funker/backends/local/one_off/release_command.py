@@ -24,9 +24,10 @@ from funker.names.canaries import function_of_canary
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
 from funker.spec.canary import is_canary
-from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S
+from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S, interruption_warning
 from funker.spec.replica_env import environment
 from funker.util.data_loss import COMMAND_ENDS, loss_warning
+from funker.util.interrupt_guard import interrupt_notice
 from funker.util.sqlite_files import written_since
 from funker_runtime.hidden_values import HiddenValues
 from funker_runtime.scratch_copy import copy_files
@@ -60,7 +61,8 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
         except OSError as error:
             remove_tree(scratch)
             raise ReleaseCommandFailed(function, f"can't be started: {error}") from None
-        failure, tail = _wait(process, scratch / "output", hidden)
+        with interrupt_notice(interruption_warning(function)):
+            failure, tail = _wait(process, scratch / "output", hidden)
         if warning := database_warning(scratch, started_at):
             report_warning(warning)
         remove_tree(scratch)

@@ -44,7 +44,6 @@ from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
     desired_replicas,
-    is_function,
     networks_of,
 )
 from funker.backends.swarm.services.tasks import (
@@ -54,6 +53,7 @@ from funker.backends.swarm.services.tasks import (
     is_wanted,
     state_of,
 )
+from funker.backends.swarm.temporary_service import runs_once
 from funker.progress_log import report_progress, report_warning
 
 #: The record's field in the saved settings.
@@ -93,7 +93,7 @@ def plan(engine: Engine, mtu: int) -> Record | None:
     ids = {network["Id"] for network in networks}
     services = [s for s in engine.api.services() if not ids.isdisjoint(networks_of(s["Spec"]))]
     services.sort(key=lambda service: components.component_of(service) != "reconciler")
-    blockers = [service["Spec"]["Name"] for service in services if _runs_once(service)]
+    blockers = [service["Spec"]["Name"] for service in services if runs_once(engine, service)]
     blockers += _standalone_containers(engine, ids)
     if blockers:
         raise NetworkUnusable(
@@ -227,14 +227,6 @@ def _remove_label(engine: Engine) -> None:
                 node["ID"],
                 lambda labels: {key: labels[key] for key in labels if key != MTU_CHANGE_LABEL},
             )
-
-
-def _runs_once(service: Service) -> bool:
-    """Whether the service is a job, which would run again after a restart."""
-    spec = service["Spec"]
-    is_job = not spec["Mode"].keys() & {"Replicated", "Global"}
-    condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition")
-    return is_job or (condition == "none" and not is_function(service))
 
 
 def _standalone_containers(engine: Engine, network_ids: Collection[str]) -> list[str]:

@@ -33,14 +33,15 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, error_of, state_of
-from funker.backends.swarm.temporary_service import available_name
+from funker.backends.swarm.temporary_service import RESULT_TIMEOUT_S, available_name, is_abandoned
 from funker.names.canaries import function_of_canary
 from funker.progress_log import report_progress, report_warning
 from funker.spec.canary import is_canary
 from funker.spec.parse.templates import ESCAPED_BRACES
 from funker.spec.parse.values import MAX_NAME_CHARS
-from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S
+from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S, interruption_warning
 from funker.util.data_loss import COMMAND_ENDS, loss_warning
+from funker.util.interrupt_guard import interrupt_notice
 
 #: Marks the service of a release command. The value is the function's name.
 RELEASE_COMMAND_LABEL = "funker.release"
@@ -57,9 +58,9 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
     spec = _release_spec(engine, desired_spec, arguments)
     function = spec["Labels"][RELEASE_COMMAND_LABEL]
     for earlier in _services_of(engine, function):
-        report_progress(f"{function}: waiting for the release command of an earlier deploy")
-        with contextlib.suppress(BackendError):
-            _wait(engine, earlier, _Output(engine, earlier))
+        if not is_abandoned(engine, earlier):
+            report_progress(f"{function}: waiting for the release command of an earlier deploy")
+            _wait_for_earlier(engine, earlier)
         services.remove(earlier, quietly=True)
     report_progress(f"{function}: running the release command: {shlex.join(arguments)}")
     spec["Name"] = available_name(engine, spec)
@@ -67,9 +68,11 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
     service = services.existing(spec["Name"])
     output = _Output(engine, service)
     try:
-        task = _wait(engine, service, output)
+        with interrupt_notice(interruption_warning(function)):
+            task = _wait(engine, service, output)
     except Removed:
-        raise ReleaseCommandFailed(function, "was removed by another command") from None
+        how = "was removed by another command, so its result is unknown"
+        raise ReleaseCommandFailed(function, how, output_tail=output.quote()) from None
     except BackendError:
         services.remove(service, quietly=True)
         raise
@@ -153,14 +156,28 @@ def _services_of(engine: Engine, function: str) -> list[Service]:
         return [*engine.api.services(filters={"label": f"{RELEASE_COMMAND_LABEL}={function}"})]
 
 
-def _wait(engine: Engine, service: Service, output: _Output) -> Task | None:
+def _wait_for_earlier(engine: Engine, service: Service) -> None:
+    """Wait until another deploy's command has ended, and that deploy has read the result.
+
+    Its output isn't shown, because only that deploy knows which values to hide.
+    """
+    with contextlib.suppress(BackendError):
+        _wait(engine, service, None)
+        deadline = time.monotonic() + RESULT_TIMEOUT_S
+        while time.monotonic() < deadline:
+            Services(engine).tasks(service)  # raises once that deploy has removed the service
+            time.sleep(_POLL_INTERVAL_S)
+
+
+def _wait(engine: Engine, service: Service, output: _Output | None) -> Task | None:
     """Return the service's task once it has ended, or None after `RELEASE_COMMAND_TIMEOUT_S`."""
     function = service["Spec"]["Labels"][RELEASE_COMMAND_LABEL]
     watch = TaskWatch(function, service["Spec"]["TaskTemplate"], desired=1)
     deadline = unix_time(service["CreatedAt"]) + RELEASE_COMMAND_TIMEOUT_S
     while True:
         tasks = Services(engine).tasks(service)
-        output.report_new_lines()
+        if output:
+            output.report_new_lines()
         if ended := [task for task in tasks if state_of(task) in TERMINAL_STATES]:
             return ended[0]
         if time.time() > deadline:

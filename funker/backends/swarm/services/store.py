@@ -21,7 +21,7 @@ SETTINGS_LABEL = "funker.memory"
 
 _CONFLICT = 409
 #: The end of the name of the service through which a backup reads all secrets, for a few seconds.
-_BACKUP_SERVICE_SUFFIX = "-backup-secrets"
+BACKUP_SERVICE_SUFFIX = "-backup-secrets"
 _BACKUP_TIMEOUT_S = 30.0
 _BACKUP_POLL_INTERVAL_S = 0.5
 
@@ -69,7 +69,7 @@ class SwarmStore:
                     remove(item.id)
                     return
                 except docker.errors.APIError as error:
-                    is_backup = _BACKUP_SERVICE_SUFFIX in str(error.explanation)
+                    is_backup = BACKUP_SERVICE_SUFFIX in str(error.explanation)
                     if not is_backup or time.monotonic() > deadline:
                         raise
                 time.sleep(_BACKUP_POLL_INTERVAL_S)

@@ -3,6 +3,7 @@
 import contextlib
 import math
 import tempfile
+from datetime import UTC, datetime
 
 import pytest
 
@@ -45,6 +46,7 @@ def swarm(monkeypatch):
         release_command, "RELEASE_COMMAND_TIMEOUT_S", math.inf
     )  # the fake's services are old
     monkeypatch.setattr(release_command, "_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(release_command, "RESULT_TIMEOUT_S", 0.0)
     with contextlib.closing(ScriptedSwarm()) as swarm:
         yield swarm
 
@@ -75,9 +77,9 @@ def test_a_release_command_that_never_ends_is_removed_after_its_timeout(swarm, m
     assert not swarm.services
 
 
-def test_a_release_command_that_another_command_removes_has_failed(swarm):
+def test_a_release_command_that_another_command_removes_has_an_unknown_result(swarm):
     swarm.statuses = [{"State": "running"}, None]
-    with pytest.raises(ReleaseCommandFailed, match="was removed by another command"):
+    with pytest.raises(ReleaseCommandFailed, match="another command, so its result is unknown"):
         run_release_command(swarm.engine, app(2), ["migrate"])
 
 
@@ -97,6 +99,35 @@ def test_a_release_command_starts_only_after_that_of_an_interrupted_deploy_has_e
     assert first == last == "removed app-release"
     assert created["TaskTemplate"]["ContainerSpec"]["Command"] == ["migrate"]
     assert not has_release_command(swarm.engine, "app")
+
+
+@pytest.mark.parametrize(
+    ("states", "has_just_ended", "is_left_to_owner"),
+    [
+        (["running", "running", "complete", "complete", "complete", None], False, True),
+        (["complete", "complete", "complete", None], True, True),
+        (["complete"], False, False),
+    ],
+    ids=["running", "just ended", "ended long ago"],
+)
+def test_a_waiting_deploy_leaves_the_result_and_the_output_to_the_earlier_one(
+    swarm, monkeypatch, states, has_just_ended, is_left_to_owner
+):
+    def add(spec, add=swarm.add):
+        swarm.task_overrides["node-1"], swarm.output = ("complete", ""), "own output"
+        add(spec)
+
+    monkeypatch.setattr(release_command, "RESULT_TIMEOUT_S", 60.0)
+    swarm.add(one_off_spec(app(1), ["earlier"]))
+    time = {"Timestamp": datetime.now(UTC).isoformat()} if has_just_ended else {}
+    swarm.statuses = [state and {"State": state, **time} for state in states]
+    swarm.output, messages = "token of the earlier deploy", []
+    monkeypatch.setattr(swarm, "add", add)
+    with progress_handler(messages.append):
+        run_release_command(swarm.engine, app(2), ["migrate"])
+    assert (swarm.changes[0] != "removed app-release") == is_left_to_owner
+    assert any("waiting" in message for message in messages) == is_left_to_owner
+    assert [message for message in messages if message.startswith(" ")] == ["  own output"]
 
 
 @pytest.mark.parametrize(
