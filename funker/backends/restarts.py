@@ -200,14 +200,14 @@ def wait_for_old_value(find_users: Callable[[], Iterable[OldValueUser]]) -> tupl
 
 
 @contextlib.contextmanager
-def with_old_value_hint(secret: str) -> Iterator[None]:
+def with_old_value_hint(secret: str, *, is_forced: bool = False) -> Iterator[None]:
     """Add a hint that the secret wasn't replaced to any `BackendError`."""
     try:
         yield
     except BackendError as error:
-        error.add_hint(
-            f"The secret {secret} keeps its old value. `--force` replaces it without a preflight."
-        )
+        error.add_hint(f"The secret {secret} keeps its old value.")
+        if not is_forced:
+            error.add_hint("`--force` replaces it without a preflight.")
         raise
 
 

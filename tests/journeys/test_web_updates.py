@@ -133,6 +133,56 @@ def test_sigterm_during_a_stop_first_release_command_lets_the_deploy_finish(plat
     assert app.events()[-1] == "serve 2"
 
 
+def test_an_app_stays_stopped_while_the_release_command_of_an_interrupted_deploy_runs(
+    platform, app
+):
+    options = (*STOP_FIRST, *MIGRATE)
+    app.deploy(*options)
+    app.edit()
+    (app.data / "hold").touch()
+    try:
+        with platform.funker.started(
+            "deploy", *app.arguments, *options, "-e", "VERSION=2"
+        ) as deploy:
+            until(lambda: "migrate 2" in app.events(), within=120)
+            deploy.terminate()
+            assert any(b"is stopped for its release command" in line for line in deploy.stderr)
+            deploy.terminate()
+            assert deploy.wait(60) == 130
+        assert platform.backend.find(app.name).wanted == 0
+    finally:
+        (app.data / "hold").unlink()
+    app.deploy(*options, "-e", "VERSION=2")
+    assert app.events() == ["migrate 1", "serve 1", "migrate 2", "migrate 2", "serve 2"]
+
+
+@on_both_backends
+def test_a_deploy_waits_for_the_release_command_of_another_and_leaves_it_the_result(platform, app):
+    options = (*app.arguments, "--public", *MIGRATE)
+    app.deploy("--public", *MIGRATE)
+    app.edit()
+    (app.data / "hold").touch()
+    with contextlib.ExitStack() as stack:
+        try:
+            first = stack.enter_context(
+                platform.funker.started("deploy", *options, "-e", "VERSION=2")
+            )
+            until(lambda: "migrate 2" in app.events(), within=120)
+            second = stack.enter_context(
+                platform.funker.started("deploy", *options, "-e", "VERSION=3")
+            )
+            assert any(b"waiting for the release command" in line for line in second.stderr)
+        finally:
+            (app.data / "hold").unlink()
+        first_output, second_output = (each.communicate(timeout=120)[1] for each in (first, second))
+    assert second.returncode == 0, second_output
+    assert b"migrating to 2" not in second_output
+    # The second deploy may overtake the first, but only after the first has its command's result.
+    assert b"error: the release command" not in first_output
+    assert first.returncode == 0 or b"in the meantime" in first_output or b"another" in first_output
+    until(lambda: app.echo()["version"] == "3")
+
+
 @on_both_backends
 def test_a_new_secret_neither_stops_nor_repeats_a_release_command(platform, app):
     funker, secret = platform.funker, f"{app.name}-token"
@@ -155,13 +205,15 @@ def test_a_new_secret_neither_stops_nor_repeats_a_release_command(platform, app)
         if platform.backend.name == "local":  # where a secret is a file
             assert during.code == 0, during
         else:
-            assert (during.code, "Nothing was changed" in during.stderr) == (2, True), during
+            for refused in (during, funker("keys", "rotate", app.name)):
+                assert (refused.code, "Nothing was changed" in refused.stderr) == (2, True), refused
     finally:
         (app.data / "hold").unlink()
     until(lambda: replace().code == 0, within=120)
     assert [event for event in app.events() if "migrate" in event] == ["migrate 1", "migrate 2"]
     in_use = funker("secret", "rm", "-y", secret)
-    assert (in_use.code, "rpc error" in in_use.stderr) == (2, False), in_use
+    released_code = 2 if platform.backend.name == "local" else 125
+    assert (in_use.code, "rpc error" in in_use.stderr) == (released_code, False), in_use
     funker.ok("rm", "-y", app.name)
     funker.ok("secret", "rm", "-y", secret)
 

@@ -165,15 +165,20 @@ class LocalRollout:
         with stopped_for_release_command(name):
             with self._permit(), self._state.write_lock():
                 self._state.put(stopped)
+            has_command = False
             try:
                 notify_agent(self._state)
                 for status in _status_updates(self._state):
                     if not status["functions"].get(name, {}).get("replicas"):
                         break
                     _require_unchanged(self._state, stopped)
+                has_command = True
                 run_release_command(self._state, self._spec)
+                has_command = False
                 yield before
-            except BaseException:
+            except BaseException as error:
+                if has_command and isinstance(error, KeyboardInterrupt):
+                    raise  # the command keeps running, and may be changing the data
                 with self._state.write_lock():
                     current = self._state.record(name)
                     if current is not None and current.is_unchanged_since(stopped):

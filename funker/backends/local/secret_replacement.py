@@ -56,7 +56,7 @@ def set_secret(
         put(value, of_deployers=deployer_owned)
         return change
     was_deployer_owned = name in function_secrets.list_names(state, deployer_owned=True)
-    with restarts.with_old_value_hint(name), _staged(state, name, value) as staged:
+    with restarts.with_old_value_hint(name, is_forced=force), _staged(state, name, value) as staged:
         unchecked = [
             LocalRestart(state, holder, _preflight_variables(state, holder, name, staged))
             for holder in holders

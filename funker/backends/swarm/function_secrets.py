@@ -86,7 +86,7 @@ def put(
     new_ids: set[str] = set()
     with engine.errors(), contextlib.ExitStack() as stack:
         if old:
-            _prepare_users(engine, name, old)
+            prepare_users(engine, name, _ids(old))
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
             staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
             new_ids.add(staged.id)
@@ -98,8 +98,8 @@ def put(
                 if not force:
                     with restarts.with_old_value_hint(name):
                         restarts.verify_all(changes)
-                    _prepare_users(engine, name, old)  # a deploy may have begun meanwhile
-                with restarts.with_old_value_hint(name):
+                    prepare_users(engine, name, _ids(old))  # a deploy may have begun meanwhile
+                with restarts.with_old_value_hint(name, is_forced=force):
                     restarts.apply_all(changes, wait=not force)
             except BaseException:
                 with contextlib.suppress(BackendError):  # a service may still use the secret
@@ -125,18 +125,12 @@ def put(
 
 
 def remove(engine: Engine, name: str) -> None:
-    """Raises `MissingResource`, or `NameTaken` if a service uses the secret."""
+    """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
     items = managed_secrets(engine).get(name)
     if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
-    try:
-        _remove(engine, name, items)
-    except NameTaken as error:
-        error.add_hint(
-            "Redeploy each function without the secret first. `docker service rm` removes other "
-            "services."
-        )
-        raise
+    hint = "Redeploy each function without it first. `docker service rm` removes other services."
+    _remove(engine, name, items, hint=hint)
 
 
 def _old_value_users(
@@ -178,9 +172,12 @@ def _listed(services: Iterable[Service]) -> str:
     return ", ".join(sorted(service["Spec"]["Name"] for service in services))
 
 
-def _prepare_users(engine: Engine, name: str, old: Sequence[Item]) -> None:
-    """Remove Funker's leftovers with the secret. First raises like `_require_replaceable`."""
-    users = _users(engine, _ids(old))
+def prepare_users(engine: Engine, name: str, ids: Set[str]) -> None:
+    """Remove Funker's leftovers that have a secret which is about to be replaced.
+
+    First raises `NameTaken` if another service has the secret, and must not be written.
+    """
+    users = _users(engine, ids)
     leftovers = [service for service in users if _is_leftover(engine, service)]
     for service in users:
         _require_not_stopped(engine, service)
@@ -265,14 +262,14 @@ def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) 
     return Item("secret", name, labels, id=id)
 
 
-def _remove(engine: Engine, name: str, items: Sequence[Item]) -> None:
-    """Raises `NameTaken` if a service uses one of the secrets."""
+def _remove(engine: Engine, name: str, items: Sequence[Item], *, hint: str = "") -> None:
+    """Raises `BackendError`, with the `hint` if a service uses one of the secrets."""
     try:
         for item in items:
             SwarmStore(engine).remove(item)
     except BackendError as error:
         if users := _listed(_users(engine, _ids(items))):
-            raise NameTaken(f"the secret {name} is in use by {users}") from error
+            raise BackendError(f"the secret {name} is in use by {users}", hint=hint) from error
         raise
 
 

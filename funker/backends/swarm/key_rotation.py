@@ -11,6 +11,7 @@ from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.function_secrets import prepare_users
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
@@ -35,6 +36,8 @@ def rotate(engine: Engine, service: Service) -> str:
             hint="`funker deploy` creates one. For stack files, see docs/guides/keys.md.",
         )
     key_reference = next(filter(is_key, spec["TaskTemplate"]["ContainerSpec"]["Secrets"]))
+    with engine.errors():  # a release command or a `funker exec` has the key, too
+        prepare_users(engine, key_reference["SecretName"], {key_reference["SecretID"]})
     is_new_rotation = len(valid) == 1
     if is_new_rotation:
         function_keys.remove(engine, name, keep=key_reference["SecretID"])

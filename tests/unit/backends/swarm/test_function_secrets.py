@@ -7,7 +7,7 @@ from http import HTTPStatus
 import pytest
 
 from funker.backends import restarts
-from funker.backends.errors import NameTaken
+from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.rollout.preflight import preflight_spec
@@ -188,7 +188,7 @@ def test_a_replacement_that_a_late_service_holds_up_says_so_and_can_be_repeated(
     name = spec["Name"]
     with monkeypatch.context() as late:
         late.setattr(restarts, "apply_all", apply_all)
-        with pytest.raises(NameTaken, match=f"the secret token is in use by {name}") as raised:
+        with pytest.raises(BackendError, match=f"the secret token is in use by {name}") as raised:
             swarm.replace()
     assert f"With the new value: server. With the old value: {name}." in raised.value.hint
     assert "repeat this command" in raised.value.hint
@@ -199,5 +199,5 @@ def test_a_replacement_that_a_late_service_holds_up_says_so_and_can_be_repeated(
 
 def test_a_secret_that_is_in_use_is_not_removed_and_the_error_names_its_users(swarm):
     swarm.add_user(release())
-    with pytest.raises(NameTaken, match="the secret token is in use by app-release, server"):
+    with pytest.raises(BackendError, match="the secret token is in use by app-release, server"):
         function_secrets.remove(swarm.engine, "token")
