@@ -31,7 +31,7 @@ from funker.spec.parse.masking import (
     hidden_values,
     map_texts,
 )
-from funker.util.redaction import distinct_parts, passwords_in
+from funker.util.redaction import distinct_parts, is_credential_name, passwords_in
 
 LABEL = "io.funker.origins"
 _FORMAT = 1
@@ -52,9 +52,7 @@ _HIDDEN_PATHS = "hidden_paths"
 #: The entry with the paths of the settings from options, if the function is in a project's file.
 _FLAG_PATHS = "flag_paths"
 _DIGEST_CHARS = 12
-_is_credential = re.compile(
-    r"(KEY|TOKEN|SECRET|PASS|PASSWORD|PASSWD|PWD|WEBHOOK|WEBHOOK_URL)(=|$)|://[^/]*@", re.I
-).search
+_has_login = re.compile(r"://[^/]*@").search
 
 
 def marked_flags(flags: Fields, environ: Mapping[str, str]) -> dict[str, Any]:
@@ -65,7 +63,8 @@ def marked_flags(flags: Fields, environ: Mapping[str, str]) -> dict[str, Any]:
 
     def mark(path: str, text: str) -> str:
         values = [*hidden_values(text), *exported_values_in(text, environ)]
-        if _is_credential(f"{path}={text}") or any(passwords_in(text)):
+        names = (path, *text.split("=")[:-1])  # the text may be `NAME=VALUE`, or a command
+        if any(map(is_credential_name, names)) or _has_login(text) or any(passwords_in(text)):
             values.append(text)
         return hidden(text, values)
 

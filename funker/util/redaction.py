@@ -15,13 +15,22 @@ MIN_DISTINCT_CHARS = 6
 _LOGIN_PATTERN = r"://[^/:\s]*:(.+)@|^\w+:(.+)@(?:tcp|unix)\("
 #: Matches the end of a field's name that announces a credential, such as `AccountKey`.
 _FIELD_NAME_PATTERN = (
-    r"(?i:pass(?:word|wd|phrase)?|pwd|secret|token|sig|(?:account|access|api|private|secret)_?key)"
-    r"|_KEY"
+    r"(?i:pass(?:word|wd|phrase)?|pwd|_pw|secret|token|salt|sig"
+    r"|(?:account|access|api|private|secret)_?key)|_KEY"
 )
 #: Matches the value of such a field in a query, a connection string, JSON, YAML or an env file.
 _FIELD_PATTERN = rf"""(?:{_FIELD_NAME_PATTERN})["']? ?[=:] ?(?:"(.*?)(?<!\\)"|'(.*?)'|([^\s&;]+))"""
 #: Each match of these patterns has one of these marks.
 _PASSWORD_MARKS = ("@", "=", ": ", '":')
+#: How the names of variables with a credential end.
+_CREDENTIAL_SUFFIXES = (
+    *("KEY", "KEY_BASE", "TOKEN", "SECRET", "WEBHOOK", "WEBHOOK_URL"),
+    *("PASS", "PASSWORD", "PASSWD", "PWD", "_PW"),
+)
+
+
+def is_credential_name(name: str) -> bool:
+    return name.upper().endswith(_CREDENTIAL_SUFFIXES)
 
 
 def distinct_parts(values: Iterable[str], *, name: str) -> list[str]:

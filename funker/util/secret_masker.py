@@ -31,9 +31,15 @@ _MAX_OVERLAPPED_CHARS = 8192
 #: Matches a run of the characters that generated tokens consist of.
 _RUN_PATTERN = r"[\w+/-]{8,}"
 #: Matches letters and digits, or upper and lower case, that alternate as they seldom do in words.
-_RANDOM_PATTERN = r"[A-Za-z]\d+[A-Za-z]|\d[A-Za-z]+\d|[a-z][A-Z].*[a-z][A-Z]"
-#: Matches a single word. `database` stays readable although a password is `my-database-2024`.
-_WORD_PATTERN = r"[\W_]*([A-Za-z][a-z]{0,9}|[A-Z]{1,10})[\W_]*"
+#: Also matches a mix of all three, which rules for passwords demand.
+_RANDOM_PATTERN = (
+    r"[A-Za-z]\d+[A-Za-z]|\d[A-Za-z]+\d|[a-z][A-Z].*[a-z][A-Z]|^(?=.*[A-Z])(?=.*[a-z])(?=.*\d)"
+)
+#: Matches a single word, or an address. `database` stays readable although a password is
+#: `my-database-2024`, and so does the host in a line of `.pgpass`.
+_READABLE_PATTERN = (
+    r"[\W_]*([A-Za-z][a-z]{0,9}|[A-Z]{1,10}|([a-z-]+(\.[a-z-]+)+|\d+(\.\d+){3})(:\d+)?)[\W_]*"
+)
 
 
 class SecretMasker:
@@ -69,7 +75,7 @@ class SecretMasker:
         pieces = []
         shown_from = 0
         for start, end, has_whole_value in self._matches(text) if self._whole else ():
-            if has_whole_value or not re.fullmatch(_WORD_PATTERN, text[start:end]):
+            if has_whole_value or not re.fullmatch(_READABLE_PATTERN, text[start:end]):
                 pieces += [text[shown_from:start], MASK]
                 shown_from = end
         return "".join([*pieces, text[shown_from:]])
@@ -105,7 +111,7 @@ def credentials_in(secret: str) -> Iterator[str]:
     """
     lines = secret.strip().splitlines()
     # A line of a file may be an assignment or a comment. A single line may be a passphrase.
-    fields_pattern = r"[\s=:]" if len(lines) > 1 else r"://|^[{\[]|[\s;&]\w+="
+    fields_pattern = r"[\s=:]" if len(lines) > 1 else r"://|^[{\[]|[\s;&,]\w+="
     for line in map(str.strip, lines):
         if re.search(fields_pattern, line):
             yield from passwords_in(line)

@@ -9,18 +9,18 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from funker.protocol.defaults import SECRET_VARIABLE_PREFIX
-from funker.util.redaction import distinct_parts, mask_values, passwords_in
+from funker.util.redaction import distinct_parts, is_credential_name, mask_values, passwords_in
 from funker.util.secret_masker import SecretMasker
 
 #: Where a swarm mounts secrets. On the local backend, variables name files in a directory with the
 #: same name.
 _SECRETS_DIRECTORY = "/run/secrets"
 #: Matches the variables that Funker, the system or the base image sets.
-_PLATFORM_VARIABLES = r"(FUNKER_|LC_|PYTHON).*|HOSTNAME|LANG|TZ|USER|NODE_(ENV|VERSION)"
+_PLATFORM_VARIABLES = r"(FUNKER_|LC_|PYTHON).*|GPG_KEY|HOSTNAME|LANG|TZ|USER|NODE_(ENV|VERSION)"
 
 
 class HiddenValues:
@@ -34,7 +34,9 @@ class HiddenValues:
         self._changed_ns = dict.fromkeys(_secret_files(environ), -1)
         for name, value in environ.items():
             # A variable keeps its value when the secret's file is replaced.
-            is_secret = SECRET_VARIABLE_PREFIX + name in environ
+            is_secret = SECRET_VARIABLE_PREFIX + name in environ or (
+                is_credential_name(name) and _may_be_secret(name, value)
+            )
             for secret in [value] if is_secret else {*passwords_in(value)}:
                 self._masker.add(secret)
         self._read_changed_files()
@@ -54,8 +56,8 @@ class HiddenValues:
 
         A replica doesn't know where a variable came from, so any of them may be a secret.
         """
-        variables = distinct_parts(_variables(self._environ), name=self._function)
-        return self.mask(mask_values(text, variables))
+        values = [value for name, value in self._environ.items() if _may_be_secret(name, value)]
+        return self.mask(mask_values(text, distinct_parts(values, name=self._function)))
 
     def _read_changed_files(self) -> None:
         """The local backend replaces a secret's file while the old replicas still run."""
@@ -75,12 +77,11 @@ def mask_step_failure(failure: Mapping[str, Any]) -> dict[str, Any]:
     return {**failure, **{field: mask(failure[field]) for field in fields}}
 
 
-def _variables(environ: Mapping[str, str]) -> Iterator[str]:
-    for name, value in environ.items():
-        top_directory = re.match(r"/[^/:]+", value)
-        is_path = top_directory and os.path.lexists(top_directory[0])
-        if not (is_path or re.fullmatch(_PLATFORM_VARIABLES, name)):
-            yield value
+def _may_be_secret(name: str, value: str) -> bool:
+    """Whether a variable is neither a path nor one of the platform's."""
+    top_directory = re.match(r"/[^/:]+", value)
+    is_path = top_directory and os.path.lexists(top_directory[0])
+    return not (is_path or re.fullmatch(_PLATFORM_VARIABLES, name))
 
 
 def _secret_files(environ: Mapping[str, str]) -> list[str]:

@@ -113,6 +113,15 @@ def test_a_secret_with_a_path_of_its_own_is_masked(secret, tmp_path):
     assert settings_of(variables)["env"] == {}
 
 
+@pytest.mark.parametrize("name", ["DB_PASSWORD", "api_token", "STRIPE_KEY", "SECRET_KEY_BASE"])
+def test_a_variable_that_is_named_like_a_credential_is_masked(name):
+    assert HiddenValues({name: "zq7marker"}).mask("bad zq7marker") == "bad (hidden)"
+
+
+def test_the_variables_of_the_shell_and_the_base_image_are_no_credentials():
+    assert HiddenValues({"PWD": "/tmp/orders", "GPG_KEY": "A035C8C19219BA82"}).is_empty
+
+
 def test_the_error_of_a_call_keeps_other_variables():
     assert HiddenValues({"STAGE": "production"}).mask("in production") == "in production"
 

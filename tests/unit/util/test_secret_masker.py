@@ -27,6 +27,8 @@ SHAPES = {
     "indented JSON": '{{\n  "user": "shop",\n  "client_secret": "{}"\n}}',
     "env file": '# billing\nexport STRIPE_KEY="{}"\nREGION=north',
     "env file with a comment": "SMTP_PASS={} # mail\nREGION=north",
+    "fields with commas": "cache:6379,password={},ssl=False",
+    "env file with other names": "ADMIN_PW={}\nREGION=north",
     "YAML": "user: shop\npassword: {}",
     "lines": "shop\n{}",
 }
@@ -82,6 +84,8 @@ def test_an_escaped_secret_is_masked(encoding, secret):
             "postgres://me:zq7marker@127.0.0.1:5432/orders",
             "postgres at 127.0.0.1:5432 lacks orders",
         ),
+        ("db.internal:5432:shop:me:zq7marker", "no route to db.internal:5432"),
+        ("scott/zq7marker@127.0.0.1:1521/orcl", 'server at "127.0.0.1", port 1521'),
         ("my-database-2024", "the database is down"),
         ("password1", "password authentication failed"),
         ('{"type": "service_account", "token": "zq7marker"}', "expected a service_account"),
@@ -90,6 +94,10 @@ def test_an_escaped_secret_is_masked(encoding, secret):
 )
 def test_the_words_and_addresses_in_a_secret_stay_readable(secret, text):
     assert masker_of(secret).mask(text) == text
+
+
+def test_a_password_is_masked_although_its_field_is_named_after_its_user():
+    assert masker_of('{"alice": "Wonderland1"}').mask("alice: Wonderland1") == "alice: (hidden)"
 
 
 def test_a_word_is_masked_if_it_is_the_whole_secret():
