@@ -29,7 +29,7 @@ from funker.backends.errors import (
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment, ExpectedState, Outcome
 from funker.spec import FunctionSpec, startup_hints
-from funker.spec.access import Access, options_of
+from funker.spec.access import Access, effects_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.rollout import version_id
@@ -249,7 +249,8 @@ def require_expected(
         access = Access.of(current)
         closed = Access.of(seen).beyond(access)
         if reopened := [each for each in Access.of(spec).beyond(access) if each in closed]:
-            raise Overtaken(f"{message}, which has turned off {options_of(reopened)}", hint=hint)
+            effect = f"With this deploy, {effects_of(reopened)}"
+            raise Overtaken(f"{message}, and its access was narrowed. {effect}", hint=hint)
     return () if is_same(current, spec) else (f"{message}. This deploy replaces that version",)
 
 

@@ -143,7 +143,7 @@ def test_a_slow_deploy_does_not_undo_what_another_has_changed_meanwhile(platform
 
     with pytest.raises(Overtaken, match="changed by another command"):
         deploy_slowly(is_exact=True, labels={"a": "b"})
-    with pytest.raises(Overtaken, match="has turned off `--public`"):
+    with pytest.raises(Overtaken, match="With this deploy, it is public"):
         deploy_slowly(is_exact=False, public=False)
     assert not backend.access(name).own.public
     assert backend.deployed()[name].labels["a"] == "b"

@@ -34,7 +34,10 @@ from funker.backends.local.builder import snapshot, volumes
 from funker.backends.local.control_plane.lifecycle import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, read_public_key
 from funker.backends.local.fleet import notify_agent
-from funker.backends.local.one_off.release_command import run_release_command
+from funker.backends.local.one_off.release_command import (
+    run_release_command,
+    wait_for_release_command,
+)
 from funker.backends.local.preflight import run_preflight
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
@@ -153,13 +156,19 @@ class LocalRollout:
         With `stop-first`, the old version is stopped for both, and restarted if either fails. The
         block then gets the record from before the stop.
         """
-        before = self._state.record(self._spec.name) if self._needs_release_command else None
-        if before is None or not (before.spec.stops_first or self._spec.stops_first):
-            if self._needs_release_command:
-                run_release_command(self._state, self._spec)
+        name = self._spec.name
+        before = self._state.record(name)
+        if not self._needs_release_command:
+            if (
+                before and not before.spec.replicas
+            ):  # perhaps for another deploy's command
+                wait_for_release_command(self._state, name)
             yield None
             return
-        name = self._spec.name
+        if before is None or not (before.spec.stops_first or self._spec.stops_first):
+            run_release_command(self._state, self._spec)
+            yield None
+            return
         report_progress(f"{name}: stopping the old version for the release command")
         stopped = replace(before.scaled(0), pinned=before.spec.scale is not None)
         with stopped_for_release_command(name):

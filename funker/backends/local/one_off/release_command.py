@@ -6,12 +6,13 @@ lock, so if a deploy is interrupted, the command can finish, and the next deploy
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import shlex
 import subprocess
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -41,15 +42,7 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
     """Run the spec's release command, and report its output. Raises `ReleaseCommandFailed`."""
     function = (is_canary(spec.labels) and function_of_canary(spec.name)) or spec.name
     scratch = state.releases / function
-    with state.translate_errors():
-        state.releases.mkdir(mode=0o700, exist_ok=True)
-        lock = (state.releases / f"{function}.lock").open("w")
-    with lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            report_progress(f"{function}: waiting for the release command of an earlier deploy")
-            fcntl.flock(lock, fcntl.LOCK_EX)
+    with _locked(state, function) as lock:
         command = shlex.join(spec.release_command_arguments)
         report_progress(f"{function}: running the release command: {command}")
         remove_tree(scratch)
@@ -69,6 +62,27 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
         fcntl.flock(lock, fcntl.LOCK_UN)  # a daemon that the command has started may still have it
     if failure:
         raise ReleaseCommandFailed(function, failure, output_tail=tail)
+
+
+def wait_for_release_command(state: StateDirectory, function: str) -> None:
+    """Wait until the release command of another deploy of the function has ended, if one runs."""
+    if (state.releases / function).exists():  # its scratch directory
+        with _locked(state, function):
+            pass
+
+
+@contextlib.contextmanager
+def _locked(state: StateDirectory, function: str) -> Iterator[IO[str]]:
+    with state.translate_errors():
+        state.releases.mkdir(mode=0o700, exist_ok=True)
+        lock = (state.releases / f"{function}.lock").open("w")
+    with lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            report_progress(f"{function}: waiting for the release command of an earlier deploy")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        yield lock
 
 
 def _start(

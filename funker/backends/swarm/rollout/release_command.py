@@ -57,10 +57,7 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
     services = Services(engine)
     spec = _release_spec(engine, desired_spec, arguments)
     function = spec["Labels"][RELEASE_COMMAND_LABEL]
-    for earlier in _services_of(engine, function):
-        if not is_abandoned(engine, earlier):
-            report_progress(f"{function}: waiting for the release command of an earlier deploy")
-            _wait_for_earlier(engine, earlier)
+    for earlier in wait_for_release_commands(engine, function):
         services.remove(earlier, quietly=True)
     report_progress(f"{function}: running the release command: {shlex.join(arguments)}")
     spec["Name"] = available_name(engine, spec)
@@ -145,6 +142,16 @@ def has_release_command(engine: Engine, function: str) -> bool:
     return bool(_services_of(engine, function))
 
 
+def wait_for_release_commands(engine: Engine, function: str) -> list[Service]:
+    """Wait for the release commands of other deploys of the function, and return their services."""
+    services = _services_of(engine, function)
+    for earlier in services:
+        if not is_abandoned(engine, earlier):
+            report_progress(f"{function}: waiting for the release command of an earlier deploy")
+            _wait_for_earlier(engine, earlier)
+    return services
+
+
 def remove_release_commands(engine: Engine, function: str) -> None:
     """Remove the services that interrupted deploys of the function have left behind."""
     for service in _services_of(engine, function):
@@ -211,7 +218,8 @@ class _Output:
     def __init__(self, engine: Engine, service: Service) -> None:
         self._engine = engine
         self._service = service
-        self._since: float | None = None
+        #: The timestamp of the last line that was read.
+        self._read_until = ""
         self._tail: deque[str] = deque(maxlen=LOG_TAIL_LINES)
         spec = service["Spec"]
         self._is_shown = not _has_secrets(spec) or "FUNKER_MASK_OUTPUT" in variables_of(spec)
@@ -235,12 +243,14 @@ class _Output:
 
     def report_new_lines(self) -> None:
         with contextlib.suppress(BackendError):  # the container may not exist yet
-            lines = logs.read(
-                self._engine, self._service, follow=False, tail=None, since=self._since
-            )
-            for line in lines:
-                if line.task:
-                    self._since = datetime.fromisoformat(line.time).timestamp() + 1e-6
+            known = self._read_until
+            # A float is too coarse to exclude just the last line, so the texts are compared, too.
+            since = datetime.fromisoformat(known).timestamp() if known else None
+            for line in logs.read(
+                self._engine, self._service, follow=False, tail=None, since=since
+            ):
+                if line.task and line.time > known:
+                    self._read_until = line.time
                     self._tail.append(line.text)
                     if self._is_shown:
                         report_progress(f"  {line.text}")

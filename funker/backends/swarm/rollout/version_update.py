@@ -24,9 +24,12 @@ from funker.backends.models import Outcome
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec, Task
-from funker.backends.swarm.rollout import one_off, volume_affinity
+from funker.backends.swarm.rollout import one_off, stop_first, volume_affinity
 from funker.backends.swarm.rollout.preflight import run_preflight
-from funker.backends.swarm.rollout.release_command import run_release_command
+from funker.backends.swarm.rollout.release_command import (
+    run_release_command,
+    wait_for_release_commands,
+)
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services import log_rotation
@@ -225,6 +228,8 @@ class ServiceRollout:
         With `stop-first`, the old version is stopped for both, and restarted if either fails.
         """
         if not self._needs_release_command:
+            if change.before and stop_first.is_stopped(self._services.existing(change.name)):
+                wait_for_release_commands(self._engine, change.name)  # no version may start yet
             yield
             return
         with change.old_replicas_stopped(self._permit, for_release_command=True):

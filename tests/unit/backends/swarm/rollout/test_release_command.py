@@ -69,6 +69,14 @@ def test_a_failed_release_command_reports_its_reason_and_its_output(swarm, statu
     assert not swarm.services
 
 
+def test_a_line_is_printed_once_although_the_engine_sends_it_in_each_poll(swarm):
+    swarm.statuses = [{"State": "running"}] * 3 + [{"State": "complete"}]
+    swarm.output, messages = "migrating", []
+    with progress_handler(messages.append):
+        run_release_command(swarm.engine, app(2), ["migrate"])
+    assert messages.count("  migrating") == 1
+
+
 def test_a_release_command_that_never_ends_is_removed_after_its_timeout(swarm, monkeypatch):
     monkeypatch.setattr(release_command, "RELEASE_COMMAND_TIMEOUT_S", 0.0)
     swarm.statuses = [{"State": "running"}]
