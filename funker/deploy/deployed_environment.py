@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from funker.admin import jobs_admin_api
@@ -88,15 +89,15 @@ def cancel_jobs(backend: Connector, functions: Functions) -> list[str]:
     return []
 
 
-def count_unfinished_jobs(backend: Connector, names: Collection[str]) -> dict[str, int]:
-    """Return the functions that have unfinished jobs, as far as a job service responds."""
+def count_jobs(backend: Connector, names: Collection[str]) -> dict[str, Counter[str]]:
+    """Return each function's number of jobs by state, as far as a job service responds."""
     counts = {}
     with contextlib.suppress(FunkerError), backend.controller() as controller:
         for name in names:
             request = jobs_admin_api.count(function=name)
             by_state = request.result(controller.run(request.call(deadline=_COUNT_TIMEOUT_S)))
-            counts[name] = by_state["waiting"] + by_state["running"]
-    return {name: count for name, count in counts.items() if count}
+            counts[name] = Counter(by_state)
+    return counts
 
 
 def remove(

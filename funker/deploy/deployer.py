@@ -44,7 +44,7 @@ from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from funker.spec.access import Access, effects_of, options_of
-from funker.spec.canary import as_canary, is_canary
+from funker.spec.canary import as_canary, is_canary, read_canary
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
 from funker.spec.export import Difference, differences, export_settings
@@ -252,7 +252,7 @@ class Deployer:
         if canary := self._canary_to_withdraw(spec):
             warnings += check_replays(self.backend, spec, canary, mode)
             self._withdraw_canary(spec)
-            warnings += (f"the canary {canary.name} was removed, so its version gets no calls",)
+            warnings += (_removed_canary_warning(canary.name),)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         url_check = None
         if config and config.url_check:
@@ -343,8 +343,14 @@ class Deployer:
             if uses_canary:
                 self._remove_canary(canary_name)
             raise
-        if checks or self._is_canary(canary_name):  # the canary has been promoted
+        if checks or self._is_canary(canary_name):  # this version has replaced the canary
             self._remove_canary(canary_name)
+        earlier = (
+            read_canary(self.before[canary_name].labels) if canary_name in self.before else None
+        )
+        if earlier and not is_same(earlier.spec, spec):
+            warnings = (*deployment.warnings, _removed_canary_warning(canary_name))
+            return replace(deployment, warnings=warnings)
         return deployment
 
     def _canary_warnings(self, spec: FunctionSpec) -> tuple[str, ...]:
@@ -596,6 +602,10 @@ def with_error_location(function: DesiredFunction) -> Iterator[None]:
         raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
         raise function.locate(error) from None
+
+
+def _removed_canary_warning(name: str) -> str:
+    return f"the canary {name} was removed, so its version gets no calls"
 
 
 def _is_up_to_date(deployed: FunctionSpec, spec: FunctionSpec) -> bool:

@@ -142,7 +142,7 @@ def test_the_stored_error_of_a_step_has_no_secret(platform, file, isolation):
     steps = call_jobs_api(platform, do="steps", id=job)
     assert ["(hidden)" in str(step) for step in steps] == [True] * 3
     assert MARKER not in str([status, steps])
-    platform.funker.ok("rm", "-y", name)
+    assert f"{name} has 1 failed job" in platform.funker.ok("rm", "-y", name).stderr
 
 
 @pytest.mark.parametrize(

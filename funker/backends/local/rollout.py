@@ -159,9 +159,7 @@ class LocalRollout:
         name = self._spec.name
         before = self._state.record(name)
         if not self._needs_release_command:
-            if (
-                before and not before.spec.replicas
-            ):  # perhaps for another deploy's command
+            if before and not before.spec.replicas:  # perhaps for another deploy's command
                 wait_for_release_command(self._state, name)
             yield None
             return

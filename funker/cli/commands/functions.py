@@ -268,13 +268,20 @@ def warn_of_databases(backend: Connector, functions: Sequence[DeployedFunction])
 
 
 def _warn_of_jobs(backend: Connector, names: Sequence[str]) -> None:
-    from funker.deploy.deployed_environment import count_unfinished_jobs
+    from funker.deploy.deployed_environment import count_jobs
 
-    for name, count in count_unfinished_jobs(backend, names).items():
-        output.warn(
-            f"{name} has {count} unfinished job{'s' * (count > 1)}. A job fails if it becomes due "
-            f"while {name} doesn't exist. `funker jobs cancel --function {name}` cancels them"
-        )
+    for name, by_state in count_jobs(backend, names).items():
+        if count := by_state["waiting"] + by_state["running"]:
+            output.warn(
+                f"{name} has {count} unfinished job{'s' * (count > 1)}. A job fails if it becomes "
+                f"due while {name} doesn't exist. `funker jobs cancel --function {name}` cancels "
+                "them"
+            )
+        if count := by_state["dead"] + by_state["lost"]:
+            output.warn(
+                f"{name} has {count} failed job{'s' * (count > 1)}. While {name} doesn't exist, no "
+                f"status or alert reports that, but `funker jobs ls {name}` does"
+            )
 
 
 def _remove_by_key(key: str, environment_name: str, session: Session) -> None:

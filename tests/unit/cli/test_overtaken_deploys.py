@@ -3,6 +3,7 @@
 import pytest
 
 from funker.cli.commands import build
+from funker.spec.canary import as_canary
 
 #: By name, the other command's words after the source and the name, or None for `rm`.
 OTHERS = {"closes": ["--keep", "--no-public"], "edits": ["--keep", "-e", "B=2"], "removes": None}
@@ -70,3 +71,16 @@ def test_a_deploy_with_all_its_options_replaces_the_other_version_and_says_so(
 def test_keep_warns_if_there_is_no_function_to_keep_options_of(deploy):
     assert "shop isn't deployed, so `--keep` has no options to keep" in deploy("--keep")[2]
     assert "warning" not in deploy("--keep")[2]
+
+
+@pytest.mark.parametrize(("variable", "warns"), [("A=canary", False), ("A=other", True)])
+def test_a_deploy_says_that_it_removes_the_canary_of_another_version(
+    deploy, fake_backend, variable, warns
+):
+    assert deploy("-e", "A=canary")[0] == 0
+    canary = as_canary(fake_backend.deployed()["shop"], 0.5)
+    assert deploy()[0] == 0
+    fake_backend.deploy(canary)
+    code, _, err = deploy("-e", variable)
+    assert (code, canary.name in fake_backend.deployed()) == (0, False)
+    assert (f"the canary {canary.name} was removed" in err) == warns
