@@ -38,9 +38,12 @@ def test_no_request_succeeds_after_the_removal_of_its_key(machine, kind):
                     "GET", "/function/add/", None, {"authorization": f"Bearer {token}"}
                 )
                 response = connection.getresponse()
-                response.read()
                 if is_after:
                     return response.status
+                try:
+                    response.read()
+                except http.client.IncompleteRead:  # the removal aborts a response in progress
+                    connection.close()
 
     def leased_requests():
         with machine.backend.controller() as router:
