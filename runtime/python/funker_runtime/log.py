@@ -37,6 +37,9 @@ WRITE_SIZE = 4096
 HIGH_WATER_BYTES = 256 * 1024
 #: How long reading stays paused while stdout accepts nothing. After that, output is dropped.
 MAX_STALL_S = 0.1
+#: How long an exit waits for a log that is busy, but not blocked. Masking the secrets in 1 MiB
+#: takes half a second on a slow core.
+MAX_FLUSH_S = 5.0
 #: Maximum bytes to drain from a dead worker's pipe: the largest pipe capacity. A limit is needed
 #: because the worker's children may keep writing.
 MAX_DRAIN_BYTES = 1024 * 1024
@@ -125,8 +128,11 @@ class Log:
         return outputs
 
     def flush(self, seconds: float) -> None:
-        """Wait until all lines are written, for at most `seconds`."""
-        self._written.wait(seconds)
+        """Wait until all lines are written. If stdout is blocked, give up after `seconds`."""
+        deadline = time.monotonic() + MAX_FLUSH_S
+        while not self._written.wait(seconds) and time.monotonic() < deadline:
+            if any(self._buffers.values()) and not self._write_poller().poll(0):
+                return
 
     def run_in_thread(self, task: Callable[[], None]) -> None:
         """Run a task in the log thread, after all earlier tasks."""

@@ -130,7 +130,8 @@ def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
 def test_all_that_a_call_prints_is_logged(javascript, isolation):
-    replica = javascript("export const handle = () => console.log('x'.repeat(900_000))", isolation)
+    code = "export const handle = () => console.log('x'.repeat(900_000))"
+    replica = javascript(code, isolation, DB_PASSWORD="k3-Vq9-zT71-pLw")  # masking slows the log
     assert replica() is None
     until(lambda: replica.stdout().count("x") >= 900_000, within=30)
 
