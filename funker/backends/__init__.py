@@ -6,6 +6,7 @@ models, errors       the values and exceptions of those interfaces
 swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
 deployment           the deploy procedure that both backends share
+operations           lets one command at a time change a function
 url_check            requests a web app's URL from its new version
 access_change        narrows a function's access before a deploy, and widens it afterwards
 propagation          waits until the router applies a change

@@ -20,9 +20,16 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from funker.backends import propagation
-from funker.backends.errors import AccessNotEnforced, BackendError, Overtaken
+from funker.backends.errors import (
+    AccessNotEnforced,
+    BackendError,
+    ChangedOutside,
+    EngineUnavailable,
+    NotAManager,
+)
 from funker.backends.interfaces.access import AccessManager
 from funker.backends.models import Deployment
+from funker.backends.operations.held import require_held
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import FunctionStatus, RouterStatus
@@ -66,6 +73,8 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
 
 def _with_delays(deployment: Deployment, warnings: list[str]) -> Deployment:
     """Add the warnings about settings that the router may not apply yet."""
+    with contextlib.suppress(EngineUnavailable, NotAManager):  # it was deployed all the same
+        require_held(deployment.name)  # a rollback may have replaced it during the last wait
     return replace(
         deployment, warnings=(*deployment.warnings, *warnings), is_confirmed=not warnings
     )
@@ -87,13 +96,10 @@ def require_enforceable(backend: AccessManager, spec: FunctionSpec) -> None:
 def access_after_write(name: str, latest: AccessState, own: Access) -> AccessState:
     """Return the state to store with a new version. `latest` is read atomically with the write.
 
-    Raises `Overtaken` if another command has widened the access since `deploy` narrowed it.
+    Raises `Overtaken` if another client has widened the access since `deploy` narrowed it.
     """
     if latest.current.beyond(own):
-        raise Overtaken(
-            f"the access of {name} was changed by another command in the meantime",
-            hint="Deploy again.",
-        )
+        raise ChangedOutside(name)
     return latest.with_version(own)
 
 
@@ -191,7 +197,7 @@ class _AccessChange:
     def _lift_within(self, timeout_s: float) -> list[Exposure]:
         """Return what is still withheld after the timeout."""
         deadline = time.monotonic() + timeout_s
-        # Any other pending restriction belongs to a concurrent deploy.
+        # Any other pending restriction belongs to a client up to release 0.3.0.
         state = self._backend.update_access(
             self._name,
             lambda latest: latest.without_pending() if latest == self._prepared else latest,

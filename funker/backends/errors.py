@@ -218,6 +218,24 @@ class Overtaken(DeployFailed):
     """Raised when a function is modified concurrently with a deploy. The other change wins."""
 
 
+class Preempted(Overtaken):
+    """Raised when a more urgent command, such as a rollback, has cancelled a change."""
+
+
+class ChangedOutside(Overtaken):
+    """Raised when Docker, or a client without operation records, has changed the function."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"{name} was changed by another client in the meantime",
+            hint=f"See `funker versions {name}`, and try again.",
+        )
+
+
+class Busy(BackendError):
+    """Raised when a command can't wait for another change of the function."""
+
+
 class Removed(Overtaken):
     """Raised when the function was removed during a deploy or another change."""
 
@@ -268,8 +286,4 @@ class ReleaseCommandFailed(DeployFailed):
     """Raised when a release command fails or times out. The function is unchanged."""
 
     def __init__(self, name: str, how: str, *, output_tail: str = "") -> None:
-        super().__init__(
-            f"the release command of {name} {how}",
-            hint=f"{name} wasn't changed. If an earlier version was running, it still serves.",
-            output_tail=output_tail,
-        )
+        super().__init__(f"the release command of {name} {how}", output_tail=output_tail)

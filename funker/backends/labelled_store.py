@@ -36,6 +36,8 @@ DIGEST_LABEL = "funker.content-digest"
 PENDING_LABEL = "funker.pending-deploy"
 #: Marks a config that holds the record of a rollout. The value is the function's name.
 ROLLOUT_LABEL = "funker.rollout-of"
+#: Marks a config that holds an operation record. The value is the function's name.
+OPERATION_LABEL = "funker.operation-of"
 #: Marks a config with a hold of `funker wake`. The value is the function's or service's name.
 HOLD_LABEL = "funker.hold-of"
 #: Marks the config with the state of notifications.
@@ -88,6 +90,44 @@ def item_name(owner: str, suffix: str) -> str:
     if len(owner) + len(suffix) > _MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{suffix}"
     return owner[: _MAX_NAME_LENGTH - len(suffix)] + suffix
+
+
+class Revisions(NamedTuple):
+    """The revisions of a function's record, which writers replace by compare-and-swap.
+
+    Items are immutable, and a name can be taken only once. So each revision is an item of its own,
+    and of two writers that start from the same revision, only one succeeds.
+    """
+
+    store: LabelledStore
+    label: str
+    function: str
+    #: Precedes the number in the items' names.
+    prefix: str
+
+    def read(self) -> dict[int, Item]:
+        return {
+            int(number): item
+            for item in self.store.items("config", self.label, self.function)
+            if (number := item.name.rpartition(self.prefix)[2]).isdecimal()
+        }
+
+    def put(self, number: int, content: bytes) -> bool:
+        """Store a revision, remove the older ones, and return whether it is the newest."""
+        name = item_name(self.function, f"{self.prefix}{number}")
+        if not self.store.put("config", name, content, {self.label: self.function}):
+            return False
+        # The name may have been free because later revisions have replaced it meanwhile.
+        revisions = self.read()
+        numbers = sorted(revisions)
+        for older in numbers[:-1]:
+            self.store.remove(revisions[older])
+        return numbers[-1:] == [number]
+
+    def remove_up_to(self, last: int) -> None:
+        for number, item in sorted(self.read().items()):
+            if number <= last:
+                self.store.remove(item)
 
 
 class VersionStore:

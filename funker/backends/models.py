@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from funker.protocol.upstreams import ReportedTraefik
-from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.function import FunctionSettings
@@ -233,6 +232,8 @@ class DeployedFunction:
     was_pinned: bool = False
     #: Whether a rolling update is in progress, so that replicas of two versions are running.
     updating: bool = False
+    #: Whether a `stop-first` change has scaled it to zero, and has yet to undo that.
+    is_stopped_for_update: bool = False
     #: Problems with the function's settings.
     warnings: tuple[str, ...] = ()
     #: The backend's explanation for missing replicas, or else the warnings joined into one line.
@@ -338,16 +339,6 @@ class PreparedImage:
     user: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ExpectedState:
-    """A precondition for `FunctionWriter.deploy`: the function as the caller last read it."""
-
-    #: None if the function didn't exist.
-    spec: FunctionSpec | None
-    #: If False, the function may have changed, unless it was removed or its access was narrowed.
-    is_exact: bool = True
-
-
 #: What a deploy did to a function.
 Outcome = Literal["created", "updated", "unchanged"]
 
@@ -366,8 +357,6 @@ class Deployment:
     restarted: bool
     #: Warnings for the user, for example that the function can run on only one node.
     warnings: tuple[str, ...] = ()
-    #: Whether the replica count was pinned when the deploy ended.
-    is_pinned: bool = False
     #: False if a warning says that the router may not apply the new settings yet.
     is_confirmed: bool = True
 

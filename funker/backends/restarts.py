@@ -11,9 +11,11 @@ import contextlib
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import NamedTuple, Protocol
 
 from funker.backends.errors import BackendError, Removed, Unverified
+from funker.backends.operations.held import enter_phase
 from funker.backends.url_check import CheckedBackend, UrlCheck, url_check_of, was_turned_off
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
@@ -56,8 +58,8 @@ class Restart(Protocol):
     def wait(self) -> None:
         """Wait until the new replicas are serving."""
 
-    def revert(self) -> bool:
-        """Undo `write`. Returns False if the function has changed since."""
+    def restore(self) -> None:
+        """Undo `write`. Raises `Overtaken` if the function has changed since."""
 
 
 class _UrlCheckedRestart:
@@ -86,8 +88,8 @@ class _UrlCheckedRestart:
         for warning in self._url_check.warnings:
             report_warning(warning)
 
-    def revert(self) -> bool:
-        return self._restart.revert()
+    def restore(self) -> None:
+        self._restart.restore()
 
 
 def with_url_checks(restarts: Sequence[Restart], backend: CheckedBackend | None) -> list[Restart]:
@@ -112,7 +114,7 @@ def verify_all(restarts: Sequence[Restart]) -> None:
     executor = ThreadPoolExecutor(_MAX_PARALLEL_PREFLIGHTS, thread_name_prefix="funker-preflight")
     try:
         for future in [
-            executor.submit(restart.verify, stable_s=PREFLIGHT_STABLE_S) for restart in restarts
+            executor.submit(copy_context().run, _verify, restart) for restart in restarts
         ]:
             future.result()
     except KeyboardInterrupt:
@@ -133,8 +135,10 @@ def apply_all(
     try:
         for restart in restarts:
             with contextlib.suppress(Removed):
+                enter_phase(restart.name, "writing")
                 restart.write()
                 written.append(restart)
+                enter_phase(restart.name, "starting")
         for restart in written if wait else ():
             _wait(restart)
     except BaseException:
@@ -143,7 +147,7 @@ def apply_all(
                 undo()
         finally:
             for restart in reversed(written):
-                _revert(restart)
+                _restore(restart)
         raise
 
 
@@ -211,6 +215,11 @@ def with_old_value_hint(secret: str, *, is_forced: bool = False) -> Iterator[Non
         raise
 
 
+def _verify(restart: Restart) -> None:
+    enter_phase(restart.name, "preflight")
+    restart.verify(stable_s=PREFLIGHT_STABLE_S)
+
+
 def _wait(restart: Restart) -> None:
     try:
         restart.wait()
@@ -221,8 +230,9 @@ def _wait(restart: Restart) -> None:
             raise
 
 
-def _revert(restart: Restart) -> None:
+def _restore(restart: Restart) -> None:
     try:
-        restart.revert()
+        enter_phase(restart.name, "restoring")
+        restart.restore()
     except BackendError as error:  # the other functions must still be reverted
         report_progress(f"{restart.name} can't be restored: {error.message}")

@@ -53,10 +53,11 @@ def deploy_all(
     plans, errors = _plan_each(deployer.plan, functions)
     if errors:
         return _report_invalid(errors, output_format)
-    changing = [name for name, plan in plans.items() if plan.is_change]
-    deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
     code = _deploy_each(
-        lambda function: deployer.apply(plans[function.name]), functions, output_format
+        lambda function: deployer.apply(plans[function.name]),
+        functions,
+        output_format,
+        within=deployer.applying(plans.values(), left_out),
     )
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
         deployer.backend.prune_contents()
@@ -174,6 +175,8 @@ def _deploy_each(
     deploy: Callable[[DesiredFunction], Deployment],
     functions: Sequence[DesiredFunction],
     output_format: Format,
+    *,
+    within: contextlib.AbstractContextManager[None] | None = None,
 ) -> int:
     """Deploy functions in parallel and report each result. Return the exit code."""
     from funker.deploy.deployer import TakenBack
@@ -181,7 +184,7 @@ def _deploy_each(
     deployed: list[tuple[DesiredFunction, Deployment]] = []
     failed: list[str] = []
     code = exit_codes.OK
-    with output.progress():
+    with output.progress(), within or contextlib.nullcontext():
         for function, result in in_deploy_order(functions, deploy):
             if isinstance(result, TakenBack):
                 output.warn(f"{result.message}. {result.hint}")
@@ -295,8 +298,6 @@ def describe_deployment(deployment: Deployment, function: FunctionSettings) -> s
     count = deployment.replicas
     scale = function.scale
     scaling = f" (scales from {scale.min} to {scale.max})" if scale else ""
-    if deployment.is_pinned:
-        scaling = " (pinned)"
     return (
         f"{deployment.name} {deployment.outcome}: {count} replica{'' if count == 1 else 's'}"
         f" of {deployment.image}{scaling}"

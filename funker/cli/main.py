@@ -27,7 +27,7 @@ from funker.cli.given_values import (
     with_flag,
 )
 from funker.protocol.errors import FunkerError
-from funker.util.interrupt_guard import active_notices, active_warnings
+from funker.util.interrupt_guard import active_warnings
 
 #: Net allocations between garbage collections. Imports create many objects and no garbage.
 _GC_THRESHOLD = 100_000
@@ -164,19 +164,17 @@ def _interrupt_on_signals() -> None:
     """
     is_shutting_down = has_warned = False
 
-    def warn(warnings: list[str], ending: str = "") -> None:
+    def warn(warnings: list[str]) -> None:
         text = "".join(f"warning: {warning}\n" for warning in warnings)
         with contextlib.suppress(OSError):  # `sys.stderr` isn't reentrant
-            os.write(2, f"\n{text}{ending}".encode())
+            os.write(2, f"\n{text}Continuing. Press Ctrl-C again to quit.\n".encode())
 
     def interrupt(signum: int, _: FrameType | None) -> None:
         nonlocal is_shutting_down, has_warned
         if not has_warned and (warnings := active_warnings()):
             has_warned = True
-            warn(warnings, "Continuing. Press Ctrl-C again to quit.\n")
+            warn(warnings)
         elif signum == signal.SIGINT or not is_shutting_down:
-            if not is_shutting_down and (notices := active_notices()):
-                warn(notices)
             is_shutting_down = True
             raise KeyboardInterrupt
 

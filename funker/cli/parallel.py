@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextvars import copy_context
 from typing import TypeVar
 
 from funker.protocol.errors import FunkerError
@@ -34,11 +35,13 @@ def parallel_map(
         for item, future in pending:
             try:
                 future.set_result(operation(item))
-            except Exception as error:  # noqa: BLE001  # passed on to the consuming thread
+            except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # for the consumer
                 future.set_exception(error)
 
     for _ in range(min(MAX_THREADS, len(items))):
-        threading.Thread(target=work, name="side-by-side", daemon=True).start()
+        threading.Thread(
+            target=copy_context().run, args=(work,), name="side-by-side", daemon=True
+        ).start()
     for item, future in futures:
         error = future.exception()
         yield item, error if isinstance(error, FunkerError) else future.result()

@@ -13,15 +13,15 @@ from typing import Literal, NamedTuple, TypeVar
 
 from funker.backends import traefik_labels
 from funker.backends.access_change import require_enforceable
-from funker.backends.deployment import needs_release_command, require_expected
-from funker.backends.errors import NameOfAdoptedService, NameTaken, Overtaken, Unsupported
+from funker.backends.deployment import needs_release_command
+from funker.backends.errors import NameOfAdoptedService, NameTaken, Unsupported
 from funker.backends.interfaces.combined import DeployBackend, FunctionLocator
-from funker.backends.interfaces.function_writer import Permit
-from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
+from funker.backends.models import DeployedFunction, Deployment, Outcome
+from funker.backends.operations.held import require_held
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
 from funker.backends.url_check import UrlCheck, url_check_of
-from funker.deploy import pending_deploys
+from funker.deploy import pending_deploys, stale_deploys
 from funker.deploy.app_url import with_url
 from funker.deploy.controller_support import require_support
 from funker.deploy.data_warnings import database_warnings
@@ -120,11 +120,12 @@ class Deployer:
     #: Whether the user named the functions explicitly, which allows redeploying rolled-back
     #: versions.
     is_named: bool = False
-    #: Whether to fail instead of overwriting a function that a concurrent deploy has changed.
+    #: Whether to fail instead of overwriting a change that has begun later than this deploy.
     is_guarded: bool = True
     #: Functions that are deployed or removed together, so that one can take over another's address.
     together: Collection[str] = ()
-    permit: Permit = contextlib.nullcontext
+    #: Called with a function's name once its operation record is held. Raises to cancel its deploy.
+    precondition: Callable[[str], None] = field(default=lambda _: None)
     #: The initial traffic weight of a new version's canary. 0 for no canary.
     canary_weight: float = 0.0
     #: Runs the smoke tests that a new version must pass.
@@ -139,9 +140,12 @@ class Deployer:
     _contents: ContentCache = field(init=False)
     #: Functions that are marked as pending by an unfinished deploy.
     _pending: set[str] = field(init=False)
+    #: Functions that other commands were changing, so that `before` may be outdated.
+    _busy: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
         self.backend.require_ready()
+        self._busy = {*self.backend.operations.unfinished()}
         self.before = self.backend.deployed()
         self._contents = ContentCache(self.backend.store_content)
         self._pending = {*self.backend.pending_deploys()}
@@ -197,7 +201,7 @@ class Deployer:
         if before is not None and _is_up_to_date(before, spec):
             return self._is_canary(canary_of(spec.name))
         try:
-            self._require_not_rolled_back(spec, ExpectedState(before))
+            self._require_not_rolled_back(spec, before)
         except TakenBack:
             return False
         validate_checks(checks)
@@ -216,6 +220,15 @@ class Deployer:
             pending_deploys.begin(self.backend, owner, changing, left_out=left_out)
             self._pending.update(changing)
 
+    @contextlib.contextmanager
+    def applying(self, plans: Collection[Plan], left_out: Collection[str]) -> Iterator[None]:
+        """Take all operation records at once, so that two deploys of a project don't interleave."""
+        self._busy |= self.backend.operations.unfinished().keys()
+        changing = [plan.name for plan in plans if plan.is_change or plan.name in self._busy]
+        with self.backend.operations.hold("deploy", *changing):
+            self.begin([plan.spec for plan in plans], changing, left_out)
+            yield
+
     def apply(self, plan: Plan) -> Deployment:
         """Deploy a planned function. Raises like `deploy`."""
         with progress_prefix(plan.name):
@@ -224,6 +237,7 @@ class Deployer:
                 configs=[self._contents.commit("config", file) for file in plan.spec.configs],
             )
             deployment = self.deploy_spec(spec, plan.function.config, plan.about)
+        self.backend.operations.release(plan.name)
         return replace(deployment, warnings=(*deployment.warnings, *plan.warnings))
 
     def spec_for(self, function: DesiredFunction, source: Source | None) -> FunctionSpec:
@@ -246,26 +260,13 @@ class Deployer:
         """
         checks = config.checks if config else ()
         warnings = self._require_names(spec, checks)
-        self._remove_temporary(spec)
-        expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
-        mode = config.replay_check if config else "warn"
-        if canary := self._canary_to_withdraw(spec):
-            warnings += check_replays(self.backend, spec, canary, mode)
-            self._withdraw_canary(spec)
-            warnings += (_removed_canary_warning(canary.name),)
-        deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         url_check = None
         if config and config.url_check:
             url_check = url_check_of(self.backend, spec, [*self.before.values()])
+        deployment = self._unchanged(spec)
         if deployment is None:
-            self._require_not_rolled_back(spec, expected)
-            # Before the release command, so that a refused version has changed nothing.
-            warnings += check_replays(self.backend, spec, expected.spec, mode)
-            old = [expected.spec] if expected.spec else []
-            for warning in database_warnings(self.backend, old).values():
-                report_warning(warning)
-            deployment = self._roll_out(spec, expected, checks, url_check, about or self.about)
-            warnings += tuple(database_warnings(self.backend, [] if old else [spec]).values())
+            with self.backend.operations.hold("deploy", spec.name):
+                deployment = self._change(spec, config, url_check, about or self.about)
         elif url_check:  # the command prints the URL all the same
             url_check.judge_replicas(spec.name, may_sleep=True)
         warnings += tuple(url_check.warnings) if url_check else ()
@@ -273,23 +274,57 @@ class Deployer:
             self.backend.clear_pending_deploy(spec.name)
         if not deployment.is_confirmed:
             self.unconfirmed.add(spec.name)
-        outcome = "updated" if canary else deployment.outcome
-        return replace(deployment, outcome=outcome, warnings=(*warnings, *deployment.warnings))
+        return replace(deployment, warnings=(*warnings, *deployment.warnings))
 
-    def _canary_to_withdraw(self, spec: FunctionSpec) -> FunctionSpec | None:
-        """Return the function's canary if `spec` is the current version, which it would replace."""
-        name = canary_of(spec.name)
-        is_current = is_same(self.before.get(spec.name), spec)
-        return self.before[name] if is_current and self._is_canary(name) else None
-
-    def _withdraw_canary(self, spec: FunctionSpec) -> None:
-        """Raises `Overtaken` if the canary's promotion has begun, for example during the build."""
-        withdraw_canary(self.backend, spec.name)
-        if not is_same(self.backend.deployed().get(spec.name), spec):
-            raise Overtaken(
-                f"{spec.name} has got another version since this deploy began, probably its canary",
-                hint="Deploy again.",
+    def _change(
+        self,
+        spec: FunctionSpec,
+        config: FunctionConfig | None,
+        url_check: UrlCheck | None,
+        about: DeployInfo,
+    ) -> Deployment:
+        """Deploy a spec. The caller holds the function's operation record."""
+        name = spec.name
+        require_held(name)
+        self.precondition(name)
+        self._remove_temporary(spec)
+        current = self.backend.deployed_spec(name)
+        warnings = stale_deploys.check(spec, self.before.get(name), current)
+        if warnings:
+            warnings += require_replaceable(current, spec, is_named=self.is_named)
+            if self.is_guarded and not self._is_latest(name):
+                raise stale_deploys.stale_error(name)
+        self._require_not_rolled_back(spec, current)
+        canary = self.backend.deployed_spec(canary_of(name))
+        canary = canary if canary and is_canary(canary.labels) else None
+        is_current = is_same(current, spec)
+        # Before the release command, so that a refused version has changed nothing.
+        replaced = canary if canary and is_current else current
+        warnings += check_replays(
+            self.backend, spec, replaced, config.replay_check if config else "warn"
+        )
+        if canary and is_current:
+            withdraw_canary(self.backend, name)
+        elif canary and spec.stops_first:  # its replicas must exit, too
+            self.backend.remove(canary.name)
+        if is_current and (canary or name in self._busy):  # it needs neither checks nor a canary
+            deployment = self.backend.deploy(spec, about=about, url_check=url_check)
+        else:
+            for warning in database_warnings(self.backend, [current] if current else []).values():
+                report_warning(warning)
+            deployment = self._roll_out(
+                spec, current, config.checks if config else (), url_check, about
             )
+            warnings += tuple(database_warnings(self.backend, [] if current else [spec]).values())
+        if canary and name not in self.canaries:  # this version has replaced the canary
+            self._remove_canary(canary.name)
+            deployment = replace(deployment, outcome="updated" if current else "created")
+            if (earlier := read_canary(canary.labels)) and not is_same(earlier.spec, spec):
+                warnings += (f"the canary {canary.name} was removed, so its version gets no calls",)
+        return replace(deployment, warnings=(*warnings, *deployment.warnings))
+
+    def _is_latest(self, name: str) -> bool:
+        return name in self._busy
 
     def _remove_temporary(self, spec: FunctionSpec) -> None:
         """Remove the function that `funker dev` runs under the name of a permanent one.
@@ -298,22 +333,23 @@ class Deployer:
         """
         before = self.before.get(spec.name)
         if before and temporary_owner(before.labels) and not temporary_owner(spec.labels):
-            with contextlib.suppress(FunctionNotFound):
+            current = self.backend.deployed_spec(spec.name)
+            if current and temporary_owner(current.labels):
                 self.backend.remove(spec.name)
             del self.before[spec.name]
 
     def _roll_out(
         self,
         spec: FunctionSpec,
-        expected: ExpectedState,
+        current: FunctionSpec | None,
         checks: Sequence[str],
         url_check: UrlCheck | None,
         about: DeployInfo,
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
-        gets_traffic = bool(self.canary_weight) and expected.spec is not None
-        with_release_command = needs_release_command(spec, expected.spec)
+        gets_traffic = bool(self.canary_weight) and current is not None
+        with_release_command = needs_release_command(spec, current)
         if uses_canary := bool(checks) or gets_traffic:
             require_enforceable(self.backend, spec)
             for warning in self._canary_warnings(spec):
@@ -327,30 +363,16 @@ class Deployer:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
-                # The promotion replaces whichever version runs when the canary starts.
-                current = self.backend.deployed().get(spec.name)
-                warnings = require_expected(spec, current, expected)
-                return replace(self._start_canary(spec, about), warnings=warnings)
+                return self._start_canary(spec, about)
             deployment = self.backend.deploy(
-                spec,
-                about=about,
-                expected=expected,
-                permit=self.permit,
-                with_release_command=with_release_command,
-                url_check=url_check,
+                spec, about=about, with_release_command=with_release_command, url_check=url_check
             )
         except BaseException:
             if uses_canary:
                 self._remove_canary(canary_name)
             raise
-        if checks or self._is_canary(canary_name):  # this version has replaced the canary
+        if checks:
             self._remove_canary(canary_name)
-        earlier = (
-            read_canary(self.before[canary_name].labels) if canary_name in self.before else None
-        )
-        if earlier and not is_same(earlier.spec, spec):
-            warnings = (*deployment.warnings, _removed_canary_warning(canary_name))
-            return replace(deployment, warnings=warnings)
         return deployment
 
     def _canary_warnings(self, spec: FunctionSpec) -> tuple[str, ...]:
@@ -386,11 +408,14 @@ class Deployer:
     def _latest_version(self, name: str) -> int:
         return max((version.number for version in self.backend.versions(name)), default=0)
 
-    def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
+    def _unchanged(self, spec: FunctionSpec) -> Deployment | None:
         """Return the result for a function that is already up to date, or None if it isn't.
 
         `_list_serving` lists all functions once. Deploying each would query the engine many times.
         """
+        before = self.before.get(spec.name)
+        if before is None or spec.name in self._busy or self._is_canary(canary_of(spec.name)):
+            return None
         # Once the image is in a registry, every node can pull it, so the function must be updated.
         is_newly_pushed = "@" in spec.image and "@" not in before.image
         if not _is_up_to_date(before, spec) or is_newly_pushed:
@@ -444,13 +469,17 @@ class Deployer:
         if not (changes or has_canary):
             return Change(name, "unchanged", warnings=warnings)
         try:
-            self._require_not_rolled_back(spec, ExpectedState(before))
+            self._require_not_rolled_back(spec, before)
         except TakenBack as error:
             return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
         warnings += self._canary_warnings(spec)
         if has_canary:
             changes += (Difference("canary", before=canary_of(name), after="(removed)"),)
-        replaced = self._canary_to_withdraw(spec) or before
+        replaced = (
+            self.before[canary_of(name)]
+            if has_canary and is_same(self.before.get(name), spec)
+            else before
+        )
         obstacle = "a dry run doesn't store its new secrets and configs" if new_contents else ""
         with progress_prefix(name):
             warnings += check_replays(
@@ -526,12 +555,12 @@ class Deployer:
     def _adopted_names(self) -> set[str]:
         return {service.name for service in self.backend.adopted()}
 
-    def _require_not_rolled_back(self, spec: FunctionSpec, expected: ExpectedState) -> None:
-        if self.is_named or expected.spec is None or is_same(expected.spec, spec):
+    def _require_not_rolled_back(self, spec: FunctionSpec, current: FunctionSpec | None) -> None:
+        if self.is_named or current is None or is_same(current, spec):
             return
         if version := find_rolled_back(self.backend.versions(spec.name), spec):
             reason = f"this is its version {version.number}, which was rolled back"
-            if still_open := Access.of(expected.spec).beyond(Access.of(spec)):
+            if still_open := Access.of(current).beyond(Access.of(spec)):
                 reason += f". It is still open: {effects_of(still_open)}"
             hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
             raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)
@@ -602,10 +631,6 @@ def with_error_location(function: DesiredFunction) -> Iterator[None]:
         raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
         raise function.locate(error) from None
-
-
-def _removed_canary_warning(name: str) -> str:
-    return f"the canary {name} was removed, so its version gets no calls"
 
 
 def _is_up_to_date(deployed: FunctionSpec, spec: FunctionSpec) -> bool:

@@ -44,11 +44,12 @@ def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> De
     deployed = backend.deployed()
     before = deployed.get(target.spec.name)
     spec = with_url(backend, target.spec, deployed)
-    deployment = backend.roll_back(replace(target, spec=spec), about=about)
-    # Afterwards, because the canary may be all that keeps the replaced version's access narrow. A
-    # promotion that has begun ends by itself, since the function has changed.
-    with contextlib.suppress(Overtaken):
-        abort_canary(backend, deployment.name, about)
+    with backend.operations.hold("rollback", spec.name):
+        deployment = backend.roll_back(replace(target, spec=spec), about=about)
+        # Afterwards, because the canary may be all that keeps the replaced version's access
+        # narrow. A promotion that has begun ends by itself, since the function has changed.
+        with contextlib.suppress(Overtaken):
+            abort_canary(backend, deployment.name, about)
     warnings = check_replays(backend, target.spec, before)
     return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
@@ -105,10 +106,11 @@ def _end_canary(
             f"the canary of {name} is already being promoted",
             hint=f"Wait until `funker ls` no longer lists {canary_of(name)}, and {next_step} then.",
         )
-    while record.id == id and record.has_step:
-        stored = rollout_steps.advance(
-            backend, record, lambda current: rollout_steps.run_step(backend, current, now)
-        )
-        record = stored or replace(record, phase="ended")  # the function has been removed
+    with backend.operations.hold("rollback", name):
+        while record.id == id and record.has_step:
+            stored = rollout_steps.advance(
+                backend, record, lambda current: rollout_steps.run_step(backend, current, now)
+            )
+            record = stored or replace(record, phase="ended")  # the function has been removed
     propagation.wait_for_removal(backend, [canary_of(name)])
     return record

@@ -1,5 +1,7 @@
 """Carries out the decisions in rollout records. `spec.rollout` has the phases.
 
+The caller holds the function's operation record.
+
 Every step is idempotent. It reads the backend first, does only what is still missing, and leaves
 alone a function that another command has changed since the decision. An error that may be transient
 is raised, so that the step is retried, until the record's deadline.
@@ -19,14 +21,13 @@ from funker.backends.errors import (
     NameTaken,
     NoNodeFits,
     Overtaken,
+    Preempted,
     Unsupported,
     Unverified,
 )
 from funker.backends.interfaces.combined import RolloutBackend
 from funker.backends.interfaces.fleet import Fleet
-from funker.backends.interfaces.function_reader import FunctionReader
 from funker.backends.interfaces.rollouts import RolloutRecords
-from funker.backends.models import ExpectedState
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy.app_url import with_url
 from funker.deploy.rollback_target import automatic_target, with_access_limit
@@ -46,7 +47,7 @@ from funker.spec.versions import (
 )
 
 #: Errors that say something about the version itself, so that a retry wouldn't help.
-_PERMANENT_ERRORS = (
+PERMANENT_ERRORS = (
     DeployFailed,
     ImageMissing,
     MissingResource,
@@ -79,7 +80,8 @@ def run_step(backend: RolloutBackend, record: RolloutRecord, now: float) -> Roll
         case "promoting":
             result = _promote(backend, record, now)
             # An attempt that was interrupted may have narrowed the function's access.
-            access_change.clear_pending(backend, record.function, record.access)
+            with contextlib.suppress(Preempted):
+                access_change.clear_pending(backend, record.function, record.access)
             return result
         case "aborting":
             return _reject(backend, record)
@@ -127,10 +129,12 @@ def _promote(backend: RolloutBackend, record: RolloutRecord, now: float) -> Roll
     about = _with_outcome(canary.about, f"promoted: {record.reason}")
     try:
         require_free_address(canary.spec, backend.functions())
-        backend.deploy(canary.spec, about=about, expected=ExpectedState(current))
+        backend.deploy(canary.spec, about=about)
+    except Preempted as error:
+        return _removing(record, "withdrawn", error.message)
     except FunkerError as error:
         reason = f"it can't replace the current version: {error.message}"
-        if isinstance(error, _PERMANENT_ERRORS) and not isinstance(error, Unverified | Overtaken):
+        if isinstance(error, PERMANENT_ERRORS) and not isinstance(error, Unverified | Overtaken):
             return record.decide("aborting", reason, now)
         if now < record.deadline:
             raise
@@ -205,31 +209,18 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
             _restore_previous(backend, record, now)
         elif rolled_back(record, labels):  # an earlier attempt has written it, so only verify it
             spec = backend.deployed()[name]
-            backend.deploy(spec, expected=ExpectedState(spec))
+            backend.deploy(spec)
         ended = rolled_back(record, backend.find(name).labels)
     except (FunctionNotFound, KeyError):
         ended = None
+    except Overtaken as error:
+        return record.end("withdrawn", error.message)
     except FunkerError as error:
-        if isinstance(error, Overtaken) and _is_replaced(backend, record):
-            return _withdrawn(record)
         # Each attempt that gets as far as a deploy stops the current replicas, so it is the last.
-        if not isinstance(error, _PERMANENT_ERRORS) and now < record.deadline:
+        if not isinstance(error, PERMANENT_ERRORS) and now < record.deadline:
             raise
         return record.end("failed", f"{record.reason}; it can't be rolled back: {error.message}")
-    return ended or _withdrawn(record)
-
-
-def _is_replaced(backend: FunctionReader, record: RolloutRecord) -> bool:
-    """Whether the function has neither the record's version nor its rollback."""
-    try:
-        labels = backend.find(record.function).labels
-    except FunctionNotFound:
-        return True
-    return version_id(labels) != record.id and not rolled_back(record, labels)
-
-
-def _withdrawn(record: RolloutRecord) -> RolloutRecord:
-    return record.end("withdrawn", "another version was deployed in the meantime")
+    return ended or record.end("withdrawn", "another version was deployed in the meantime")
 
 
 def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float) -> None:

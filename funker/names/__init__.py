@@ -1,1 +1,1 @@
-"""Resolves function names in calls. Avoids pydantic, because the router imports this package."""
+"""Names of functions and users. Avoids pydantic, because the router imports this package."""

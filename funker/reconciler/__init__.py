@@ -15,6 +15,7 @@ rollout           canary releases and automatic rollbacks
 api               the admin API `funker.fleet`, for callers without access to the engine
 key_grace_period  keeps the keys of removed functions valid while their replicas drain (pure)
 expiry            removes expired environments
+recovery          cleans up after commands that were interrupted or killed
 unhealthy         restarts functions whose replicas all fail their health check
 notifications     runs notifications and the heartbeat in a thread
 backups           runs scheduled backups in a thread

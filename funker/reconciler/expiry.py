@@ -50,13 +50,14 @@ class Expiry:
         """Remove one environment, after checking that no deploy has renewed it in the meantime."""
         listed = ", ".join(sorted(names))
         try:
-            deployed = self._backend.deployed()
-            labels = [(name, spec.labels) for name, spec in deployed.items()]
-            if names in map(frozenset, expired(labels, time.time())):
-                functions = {name: spec for name, spec in deployed.items() if name in names}
-                for warning in deployed_environment.remove(self._backend, functions):
-                    log.warning(warning)
-                log.info("removed %s: their environment has expired", listed)
+            with self._backend.operations.hold("expiry", *names):
+                deployed = self._backend.deployed()
+                labels = [(name, spec.labels) for name, spec in deployed.items()]
+                if names in map(frozenset, expired(labels, time.time())):
+                    functions = {name: spec for name, spec in deployed.items() if name in names}
+                    for warning in deployed_environment.remove(self._backend, functions):
+                        log.warning(warning)
+                    log.info("removed %s: their environment has expired", listed)
         except FunkerError as error:
             log.warning("can't remove the expired functions %s: %s", listed, error.message)
         finally:

@@ -42,6 +42,7 @@ from funker.reconciler.commands import (
 )
 from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
+from funker.reconciler.recovery import Recovery
 from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.reconciler.router_link import Link, RouterSilent, SnapshotRefused, open_link
 from funker.reconciler.unhealthy import UnhealthyRestarts
@@ -92,7 +93,9 @@ class Reconciler:
         backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
         prometheus_url: str = "",
         on_unhealthy: Callable[[Sequence[str], float], None] = lambda *_: None,
+        recover: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
     ) -> None:
+        self._recover = recover
         self._on_unhealthy = on_unhealthy
         self._prometheus = Prometheus(prometheus_url)
         self._adopted: Sequence[DeployedFunction] = ()
@@ -222,6 +225,7 @@ class Reconciler:
         )
         self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._planner.fleet_reports = self._fleet.health_reports()
+        await self._run_in(self._fleet_thread, self._recover, observed)
         await self._observe_adopted()
         self._engine.record_success()
         self._on_observed(observed)
@@ -408,6 +412,7 @@ async def _serve() -> None:
             backups.start(os.environ, backend),
             os.environ.get("FUNKER_PROMETHEUS", ""),
             UnhealthyRestarts(backend).observe,
+            Recovery(backend).observe,
         )
         server = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import NamedTuple
 
-from funker.names.canaries import canary_of
+from funker.names.canaries import canary_of, function_of_canary
 from funker.spec.access import Access
 from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
@@ -97,6 +97,11 @@ def as_canary(
 def is_canary(labels: Mapping[str, str]) -> bool:
     """Whether a function is a canary. The name isn't enough: any function may be `shop--next`."""
     return LABEL in labels
+
+
+def main_function(name: str, labels: Mapping[str, str]) -> str:
+    """Return the name of a canary's function, or any other function's own name."""
+    return (is_canary(labels) and function_of_canary(name)) or name
 
 
 def weight_of(labels: Mapping[str, str]) -> float:

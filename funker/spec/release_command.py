@@ -42,7 +42,3 @@ def arguments_of(command: str) -> list[str]:
 
 def _invalid(problem: str) -> SpecError:
     return SpecError("release-command", problem, hint="Write it like `python manage.py migrate`.")
-
-
-def interruption_warning(function: str) -> str:
-    return f"the release command of {function} keeps running, and the next deploy waits for it"

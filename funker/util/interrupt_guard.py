@@ -8,9 +8,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-#: These have no lock, because a signal handler reads them. Each list operation is atomic.
+#: This has no lock, because a signal handler reads it. Each list operation is atomic.
 _warnings: list[str] = []
-_notices: list[str] = []
 
 
 @contextlib.contextmanager
@@ -26,18 +25,3 @@ def interrupt_guard(warning: str) -> Iterator[None]:
 def active_warnings() -> list[str]:
     """Return the warnings of the guarded blocks that are running, in any thread."""
     return _warnings.copy()
-
-
-@contextlib.contextmanager
-def interrupt_notice(notice: str) -> Iterator[None]:
-    """Let a signal interrupt the block, but tell the user what that leaves behind."""
-    _notices.append(notice)
-    try:
-        yield
-    finally:
-        _notices.remove(notice)
-
-
-def active_notices() -> list[str]:
-    """Return the notices of the blocks that are running, in any thread."""
-    return _notices.copy()

@@ -5,14 +5,15 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
+from contextvars import Context
 from typing import Any
 
 import pytest
 
 from funker.backends import propagation
-from funker.backends.errors import DeployFailed, Overtaken, Removed
-from funker.backends.models import ExpectedState
+from funker.backends.errors import DeployFailed, Overtaken, Preempted, Removed
+from funker.deploy.deployer import Deployer
 from funker.progress_log import progress_handler
 from funker.protocol.errors import FunctionNotFound
 from funker.spec.versions import DeployInfo, is_same, rollback_target
@@ -51,18 +52,11 @@ def test_the_deployed_spec_can_be_read_back(platform) -> None:
 def test_a_deploy_fails_if_the_function_changed_since_it_was_read(platform) -> None:
     name = platform.name()
     platform.deploy(name)
-    seen = ExpectedState(platform.backend.deployed()[name])
-    platform.backend.scale(name, 2)  # scaling makes no new version
-    assert seen.spec is not None
-    mine = seen.spec.changed(timeout=7, replicas=2)
-    assert (
-        platform.backend.deploy(mine, expected=ExpectedState(mine.changed(timeout=60))).outcome
-        == "updated"
-    )
+    deployer = Deployer(platform.backend)
+    seen = deployer.before[name]
+    platform.backend.deploy(seen.changed(timeout=7))
     with pytest.raises(Overtaken, match="changed by another command"):
-        platform.backend.deploy(seen.spec.changed(timeout=9), expected=seen)
-    with pytest.raises(Overtaken):
-        platform.backend.deploy(seen.spec, expected=ExpectedState(None))
+        deployer.deploy_spec(seen.changed(timeout=9))
     assert platform.backend.deployed()[name].timeout == 7
 
 
@@ -77,7 +71,7 @@ def test_a_removal_during_a_deploy_is_an_error(platform) -> None:
     def remove(line: str) -> None:
         if not removed and "replica" in line:
             removed.append(line)
-            platform.backend.remove(spec.name, wait=False)
+            Context().run(platform.backend.remove, spec.name, wait=False)
 
     with progress_handler(remove), pytest.raises(Overtaken):
         platform.backend.deploy(spec)
@@ -90,64 +84,23 @@ def test_an_overtaken_command_does_not_report_what_it_has_written(platform, monk
     platform.deploy(name, isolation="none", scale={"min": 1, "max": 3})
     spec, first = backend.deployed()[name], backend.versions(name)[0]
 
-    def scale_down(line: str) -> None:
-        if "replicas up" in line:
-            backend.scale(name, 1, wait=False)
-
-    with progress_handler(scale_down), pytest.raises(Overtaken):
-        backend.scale(name, 2)
-    backend.unpin(name)
-
-    def pin_before_the_write() -> AbstractContextManager[None]:
-        backend.scale(name, 1, wait=False)
-        return nullcontext()
-
     def during_the_last_wait(command: Callable[[], object]) -> None:
         def wait_for_version(*_, **__) -> list[str]:
             monkeypatch.undo()
-            command()
+            Context().run(command)  # without the deploy's operation record
             return []
 
         monkeypatch.setattr(propagation, "wait_for_version", wait_for_version)
 
-    during_the_last_wait(lambda: backend.scale(name, 0, wait=False))
-    deployment = backend.deploy(spec.changed(labels={"a": "b"}), permit=pin_before_the_write)
-    assert (deployment.replicas, deployment.is_pinned) == (0, True)
-    assert "is autoscaled again" in deployment.warnings[-2]
-    assert f"has scaled {name} to 0" in deployment.warnings[-1]
-
-    during_the_last_wait(lambda: backend.roll_back(first, about=DEPLOY_INFO))
-    with pytest.raises(Overtaken, match="rolled back in the meantime"):
-        backend.deploy(spec.changed(env={"VERSION": "3"}))
-
-    during_the_last_wait(lambda: backend.remove(name, wait=False))
-    with pytest.raises(Removed):
-        backend.deploy(spec.changed(labels={"a": "c"}))
-
-
-@on_both_backends
-def test_a_slow_deploy_does_not_undo_what_another_has_changed_meanwhile(platform) -> None:
-    name, backend = platform.name(), platform.backend
-    platform.deploy(name, isolation="none", public=True)
-    public = backend.deployed()[name]
-    slow = public.changed(release_command="true")
-
-    def deploy_slowly(*, is_exact: bool, **other):
-        def overtake(line: str) -> None:
-            if "running the release command" in line:
-                backend.deploy(backend.deployed()[name].changed(**other))
-
-        expected = ExpectedState(backend.deployed()[name], is_exact)
-        with progress_handler(overtake):
-            return backend.deploy(slow, expected=expected, with_release_command=True)
-
-    with pytest.raises(Overtaken, match="changed by another command"):
-        deploy_slowly(is_exact=True, labels={"a": "b"})
-    with pytest.raises(Overtaken, match="With this deploy, it is public"):
-        deploy_slowly(is_exact=False, public=False)
-    assert not backend.access(name).own.public
-    assert backend.deployed()[name].labels["a"] == "b"
-    assert "replaces that version" in deploy_slowly(is_exact=False, labels={"a": "c"}).warnings[0]
+    commands = {
+        "scaling to zero": lambda: backend.scale(name, 0, wait=False),
+        "rollback": lambda: backend.roll_back(first, about=DEPLOY_INFO),
+        "removal": lambda: backend.remove(name, wait=False),
+    }
+    for kind, command in commands.items():
+        during_the_last_wait(command)
+        with pytest.raises(Preempted, match=f"the {kind} by .* has cancelled this deploy"):
+            backend.deploy(spec.changed(labels={"a": kind}))
 
 
 @on_both_backends
@@ -157,14 +110,17 @@ def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     seen, version = backend.deployed()[name], backend.versions(name)[0]
     other = seen.changed(timeout=9)
 
-    def remove(_: str) -> None:
-        backend.remove(name, wait=False)
+    deployer = Deployer(backend, is_guarded=False)
+
+    def remove(line: str) -> None:
+        if "cancelling" not in line and name in backend.deployed():
+            Context().run(backend.remove, name, wait=False)
 
     with progress_handler(remove), pytest.raises(Overtaken):
-        backend.deploy(other, expected=ExpectedState(seen, is_exact=False))
+        deployer.deploy_spec(other)
     assert name not in backend.deployed()
     with pytest.raises(Removed):
-        backend.deploy(other, expected=ExpectedState(seen, is_exact=False))
+        deployer.deploy_spec(other)
     with pytest.raises(Removed):
         backend.roll_back(version, about=DEPLOY_INFO)
     with pytest.raises(FunctionNotFound):

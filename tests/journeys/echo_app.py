@@ -23,14 +23,14 @@ from tests.waiting import until
 class EchoApp(Website):
     """The app has the host name NAME.test, and keeps its data in a directory of this machine."""
 
-    def __init__(self, platform: Platform, name: str) -> None:
+    def __init__(self, platform: Platform, name: str, *, website: str = "echo") -> None:
         host, _, port = platform.url.removeprefix("http://").partition(":")
         self.platform = platform
         self.data = platform.sources / f"{name}-data"
         self.data.mkdir()
         self.data.chmod(0o777)
         super().__init__(name, (host, int(port)), self.data / "events")
-        self.source = shutil.copytree(APPS / "echo", platform.sources / name)
+        self.source = shutil.copytree(APPS / website, platform.sources / name)
         #: For `funker deploy`.
         self.arguments = [str(self.source), "--http-host", self.host, "--port", str(free_port())]
         self.arguments += ["--command", "python3 app.py"]

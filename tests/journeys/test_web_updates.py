@@ -157,55 +157,6 @@ def test_an_app_stays_stopped_while_the_release_command_of_an_interrupted_deploy
 
 
 @on_both_backends
-def test_a_rollback_starts_no_version_while_the_app_is_stopped_for_a_release_command(platform, app):
-    options = (*STOP_FIRST, *MIGRATE)
-    app.deploy(*options)
-    app.deploy(*options, "-e", "VERSION=2")
-    app.edit()
-    (app.data / "hold").touch()
-    with contextlib.ExitStack() as stack:
-        try:
-            words = ("deploy", *app.arguments, *options, "-e", "VERSION=3")
-            deploy = stack.enter_context(platform.funker.started(*words))
-            until(lambda: "migrate 3" in app.events(), within=120)
-            deploy.kill()
-            rollback = stack.enter_context(platform.funker.started("rollback", app.name))
-            assert any(b"waiting for the release command" in line for line in rollback.stderr)
-            assert app.events()[-1] == "migrate 3"
-        finally:
-            (app.data / "hold").unlink()
-        assert rollback.wait(120) == 0
-    assert app.echo()["version"] == "1"
-
-
-@on_both_backends
-def test_a_deploy_waits_for_the_release_command_of_another_and_leaves_it_the_result(platform, app):
-    options = (*app.arguments, "--public", *MIGRATE)
-    app.deploy("--public", *MIGRATE)
-    app.edit()
-    (app.data / "hold").touch()
-    with contextlib.ExitStack() as stack:
-        try:
-            first = stack.enter_context(
-                platform.funker.started("deploy", *options, "-e", "VERSION=2")
-            )
-            until(lambda: "migrate 2" in app.events(), within=120)
-            second = stack.enter_context(
-                platform.funker.started("deploy", *options, "-e", "VERSION=3")
-            )
-            assert any(b"waiting for the release command" in line for line in second.stderr)
-        finally:
-            (app.data / "hold").unlink()
-        first_output, second_output = (each.communicate(timeout=120)[1] for each in (first, second))
-    assert second.returncode == 0, second_output
-    assert b"migrating to 2" not in second_output
-    # The second deploy may overtake the first, but only after the first has its command's result.
-    assert b"error: the release command" not in first_output
-    assert first.returncode == 0 or b"in the meantime" in first_output or b"another" in first_output
-    until(lambda: app.echo()["version"] == "3")
-
-
-@on_both_backends
 def test_a_new_secret_neither_stops_nor_repeats_a_release_command(platform, app):
     funker, secret = platform.funker, f"{app.name}-token"
     options = ("--public", "--secret", secret, *MIGRATE)

@@ -14,10 +14,11 @@ from collections import Counter
 from dataclasses import dataclass
 
 from funker.backends import access_change, deployment
-from funker.backends.deployment import RunningVersion, WriteResult
+from funker.backends.deployment import RolloutPlan, RunningVersion
 from funker.backends.errors import DeployFailed, EngineUnavailable
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.models import DeployedFunction, ExpectedState, OldReplicas
+from funker.backends.models import DeployedFunction, OldReplicas
+from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
@@ -28,7 +29,7 @@ from funker.spec.access import Access, AccessState, with_own_access
 from funker.spec.canary import weight_of
 from funker.spec.labels import write_policies
 from funker.spec.versions import NO_DEPLOY_INFO, version_number_of, without_version_labels
-from tests.unit.cli.fake_backend import MemoryStore
+from tests.unit.cli.fake_backend import MemoryStore, NoLeftovers
 
 CRASH_LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
 #: The states that an old replica may enter next. The router lists a `starting` replica only later,
@@ -114,6 +115,7 @@ class Backend(StoreBackend, RolloutStore):
 
     def __init__(self, faults):
         super().__init__(_Store(faults))
+        self.operations = Operations(self._store, NoLeftovers())
         self.faults = faults
         #: Specs in their stored form.
         self.specs = {}
@@ -164,6 +166,9 @@ class Backend(StoreBackend, RolloutStore):
                 for name, spec in self.specs.items()
             }
 
+    def deployed_spec(self, name):
+        return self.deployed().get(name)
+
     def functions(self):
         with self.faults.operation():
             return [*self.observe().values()]
@@ -177,7 +182,7 @@ class Backend(StoreBackend, RolloutStore):
     def versions(self, name):
         return deployment.version_history(self._versions.history(name), self._running(name))
 
-    def deploy(self, spec, *, about=NO_DEPLOY_INFO, expected=None, back_to=0):
+    def deploy(self, spec, *, about=NO_DEPLOY_INFO, back_to=0):
         running = self._running(spec.name)
         spec = deployment.assign_version(
             spec, running, self._versions, about=about, back_to=back_to
@@ -186,12 +191,11 @@ class Backend(StoreBackend, RolloutStore):
         return access_change.deploy(
             self,
             spec,
-            lambda: deployment.deploy(spec, rollout, self._versions, network="", expected=expected),
+            lambda: deployment.deploy(spec, rollout, self._versions, self.operations, network=""),
         )
 
     def roll_back(self, version, *, about):
-        expected = ExpectedState(version.spec, is_exact=False)
-        return self.deploy(version.spec, about=about, expected=expected, back_to=version.number)
+        return self.deploy(version.spec, about=about, back_to=version.number)
 
     def remove(self, name, **_):
         self._versions.remove_all(name)
@@ -250,37 +254,41 @@ class _Rollout:
     def __init__(self, backend, spec):
         self._backend, self._spec = backend, spec
         self._before = backend.specs.get(spec.name)
+        self._old = self._before and with_own_access(self._before)
 
-    def old_spec(self):
-        return self._before and with_own_access(self._before)
+    def prepare(self):
+        outcome = "unchanged" if self._old == self._spec else "updated" if self._old else "created"
+        self._is_written = False
+        return RolloutPlan(old=self._old, outcome=outcome, restarted=True)
 
-    def new_spec(self):
-        return self._spec
+    def preflight(self, _url_check):
+        if self._spec.image == "sha256:broken":
+            raise DeployFailed(f"{self._spec.name} can't load its handler")
+        return False
 
-    def write(self, _before_update):
+    def write(self):
         spec = self._spec
         if self._before is None:
             self._backend.write(spec)
-            return WriteResult(outcome="created", replicas=1, restarted=True)
-        if spec.image == "sha256:broken":
-            raise DeployFailed(f"{spec.name} can't load its handler")
+            return 1
         with self._backend.faults.operation():
             latest = AccessState.from_stored(self._backend.specs[spec.name])
             access = access_change.access_after_write(spec.name, latest, Access.of(spec))
             self._backend.write(access.to_stored(spec))
-        outcome = "unchanged" if self.old_spec() == spec else "updated"
-        return WriteResult(outcome=outcome, replicas=1, restarted=True)
+        self._is_written = True
+        return 1
 
     def wait(self):
         with self._backend.faults.operation():
             pass
 
-    def revert(self):
+    def restore(self):
+        if not self._is_written:
+            return
         with self._backend.faults.operation():
-            old = self.old_spec()
+            old = self._old
             latest = AccessState.from_stored(self._backend.specs[old.name])
             self._backend.write(latest.with_version(Access.of(old)).to_stored(old))
-        return True
 
 
 class DeployClock:

@@ -25,7 +25,6 @@ from funker.backends.errors import (
     NameTaken,
     NetworkUnusable,
     NoNodeFits,
-    Overtaken,
 )
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
@@ -174,16 +173,13 @@ def test_a_deploy_keeps_the_force_update_counter_of_a_service(
     assert _service(engine, spec.name)["Spec"]["TaskTemplate"]["ForceUpdate"] == 1
 
 
-def test_deploys_at_the_same_time_succeed_unless_they_are_overtaken(
-    swarm: Swarm, spec: FunctionSpec
-) -> None:
+def test_deploys_at_the_same_time_take_turns(swarm: Swarm, spec: FunctionSpec) -> None:
     swarm.deploy(spec)
     specs = [spec.changed(labels={f"n{number}": "1"}) for number in range(4)]
     with ThreadPoolExecutor(4) as pool:
         errors = [done.exception() for done in [pool.submit(swarm.deploy, each) for each in specs]]
-    last = [each.labels for each in specs].index(swarm.deployed()[spec.name].labels)
-    assert errors[last] is None
-    assert all(error is None or isinstance(error, Overtaken) for error in errors), errors
+    assert errors == [None] * 4
+    assert [version.number for version in swarm.versions(spec.name)] == [5, 4, 3, 2, 1]
 
 
 def test_a_new_function_with_a_broken_handler_stays_and_reports_the_error(

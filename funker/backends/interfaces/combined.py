@@ -31,7 +31,7 @@ class SignInBackend(KeyManager, FunctionLocator, Protocol):
     """Creates links that sign in to the dashboard or to a web app."""
 
 
-class StatusBackend(Connector, ImageBuilder, PendingDeployStore, Protocol):
+class StatusBackend(Connector, FunctionWriter, ImageBuilder, PendingDeployStore, Protocol):
     """Collects the live status of functions."""
 
 

@@ -18,6 +18,9 @@ class FunctionReader(Protocol):
     def deployed(self) -> dict[str, FunctionSpec]:
         """Return the spec of each deployed function, excluding those from stack files."""
 
+    def deployed_spec(self, name: str) -> FunctionSpec | None:
+        """Like `deployed().get(name)`, but reads only that function."""
+
     def functions(self) -> list[DeployedFunction]:
         """Return all functions, including those from stack files, sorted by name."""
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Protocol
 
 from funker.backends.models import (
     Deployment,
-    ExpectedState,
 )
+from funker.backends.operations.manager import Operations
 from funker.spec import FunctionSpec
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
@@ -17,13 +15,10 @@ if TYPE_CHECKING:
     from funker.backends.url_check import UrlCheck
 
 
-#: Returns a context manager that a deploy holds while it writes the function. Entering it raises
-#: `Overtaken` if the deploy was cancelled.
-Permit = Callable[[], AbstractContextManager[None]]
-
-
 class FunctionWriter(Protocol):
-    """Creates, updates and removes functions."""
+    """Creates, updates and removes functions. Each change holds the function's operation record."""
+
+    operations: Operations
 
     def require_ready(self) -> None:
         """Raise unless a deploy can start. Lets callers fail fast, before a slow build."""
@@ -33,8 +28,6 @@ class FunctionWriter(Protocol):
         spec: FunctionSpec,
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
-        expected: ExpectedState | None = None,
-        permit: Permit = nullcontext,
         with_release_command: bool = False,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
@@ -42,8 +35,8 @@ class FunctionWriter(Protocol):
 
         If an update fails, the previous version keeps serving. `about` is stored with the new
         version. With `with_release_command`, the spec's release command runs first. The version has
-        to pass `url_check`. Raises `DeployFailed`, `Unverified`, `AccessNotEnforced`, or
-        `Overtaken` if the function no longer matches `expected` (optimistic concurrency control).
+        to pass `url_check`. Raises `DeployFailed`, `Unverified`, `AccessNotEnforced` or
+        `Overtaken`.
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:

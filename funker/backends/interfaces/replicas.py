@@ -30,6 +30,6 @@ class ReplicaManager(Protocol):
         raises the same errors as `deploy`. A function without replicas is left as it is.
         With `url_check`, an app whose deploys have the URL check must pass it.
 
-        `only_if` marks an automatic restart, which gives way to a running deploy. If it is false
+        `only_if` marks an automatic restart, which gives way to any other change. If it is false
         after the preflight, nothing is replaced, and the result is 0.
         """

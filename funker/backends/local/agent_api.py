@@ -52,8 +52,8 @@ _MAX_REQUEST_BYTES = 4 * 1024 * 1024
 _READ_BYTES = 65536
 #: How long to wait for the agent's response, in addition to the duration of a long poll.
 _REQUEST_TIMEOUT_S = 10.0
-#: The maximum duration of a long poll for the next status.
-_LONG_POLL_S = 30.0
+#: Maximum duration of a long poll. A waiting command checks its operation record after each.
+_LONG_POLL_S = 0.5
 
 #: The counters that `wait` accepts. An unknown name raises `KeyError`, which closes the connection.
 _COUNTERS = {"generation": "generation", "edition": "edition"}

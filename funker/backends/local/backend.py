@@ -22,7 +22,6 @@ from funker.backends import access_change, deployment
 from funker.backends.errors import BackendError, NoController, NoPolicy, Removed, Unsupported
 from funker.backends.hold_store import HoldStore
 from funker.backends.interfaces.connections import Controller, Transport
-from funker.backends.interfaces.function_writer import Permit
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, is_running, logs
 from funker.backends.local.backup import files as backup_files
@@ -38,12 +37,12 @@ from funker.backends.local.fleet import (
     old_replicas,
     update_record,
 )
+from funker.backends.local.one_off.leftovers import LocalLeftovers
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backends.models import (
     DeployedFunction,
     Deployment,
-    ExpectedState,
     LogLine,
     NodeReport,
     OldReplicas,
@@ -51,6 +50,8 @@ from funker.backends.models import (
     PreparedImage,
     SecretChange,
 )
+from funker.backends.operations.held import enter_phase
+from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backup.restore_state import require_complete
@@ -91,6 +92,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         self._environ = dict(os.environ if environ is None else environ)
         self._state = StateDirectory.of(self._environ)
         super().__init__(FileStore(self._state))
+        self.operations = Operations(self._store, LocalLeftovers(self._state))
 
     @property
     def location(self) -> str:
@@ -175,30 +177,15 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         spec: FunctionSpec,
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
-        expected: ExpectedState | None = None,
-        permit: Permit = contextlib.nullcontext,
         with_release_command: bool = False,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
-        from funker.backends.local.rollout import LocalRollout
-
         self._require_supported(spec)
-        function_secrets.require(self._state, spec)
-        spec = deployment.assign_version(
-            self._without_unsupported_url(spec),
-            self._running(spec.name),
-            self._versions,
-            about=about,
-        )
-        rollout = LocalRollout(
-            self._state,
-            spec,
-            permit=permit,
-            with_release_command=with_release_command,
-            url_check=url_check,
-        )
-        before = self._state.record(spec.name)
-        deployed = self._roll_out(spec, rollout, expected, url_check)
+        with self.operations.hold("deploy", spec.name):
+            before = self._state.record(spec.name)
+            deployed = self._roll_out(
+                spec, about, with_release_command=with_release_command, url_check=url_check
+            )
         if not temporary_owner(spec.labels):
             for mount in spec.mounts:
                 if before is None or mount not in before.spec.mounts:
@@ -223,18 +210,32 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     def _roll_out(
         self,
         spec: FunctionSpec,
-        rollout: deployment.Rollout,
-        expected: ExpectedState | None,
+        about: DeployInfo,
+        *,
+        back_to: int = 0,
+        with_release_command: bool = False,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
-        result = access_change.deploy(
-            self,
-            spec,
-            lambda: deployment.deploy(
-                spec, rollout, self._versions, network="", expected=expected, url_check=url_check
-            ),
+        from funker.backends.local.rollout import LocalRollout
+
+        function_secrets.require(self._state, spec)
+        spec, running = self._without_unsupported_url(spec), self._running(spec.name)
+        spec = deployment.assign_version(
+            spec, running, self._versions, about=about, back_to=back_to
         )
-        return deployment.as_observed(result, rollout)
+
+        def run() -> Deployment:
+            return deployment.deploy(
+                spec,
+                LocalRollout(self._state, spec, immediate=bool(back_to)),
+                self._versions,
+                self.operations,
+                network="",
+                with_release_command=with_release_command,
+                url_check=url_check,
+            )
+
+        return access_change.deploy(self, spec, run)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         self._require_supported(spec)
@@ -262,9 +263,13 @@ class Local(StoreBackend, RolloutStore, HoldStore):
 
     def deployed(self) -> dict[str, FunctionSpec]:
         return {
-            name: without_version_labels(record.spec)
+            name: without_version_labels(record.resumed().spec)
             for name, record in self._state.records().items()
         }
+
+    def deployed_spec(self, name: str) -> FunctionSpec | None:
+        record = self._state.record(name)
+        return without_version_labels(record.resumed().spec) if record else None
 
     def versions(self, name: str) -> Sequence[Version]:
         name = self._full_name(name)
@@ -272,17 +277,9 @@ class Local(StoreBackend, RolloutStore, HoldStore):
 
     def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""
-        from funker.backends.local.rollout import LocalRollout
-
         assert version.spec is not None
-        function_secrets.require(self._state, version.spec)
-        running = self._running(version.spec.name)
-        expected = ExpectedState(running.spec if running else version.spec, is_exact=False)
-        spec = self._without_unsupported_url(version.spec)
-        spec = deployment.assign_version(
-            spec, running, self._versions, about=about, back_to=version.number
-        )
-        return self._roll_out(spec, LocalRollout(self._state, spec, immediate=True), expected)
+        with self.operations.hold("rollback", version.spec.name):
+            return self._roll_out(version.spec, about, back_to=version.number)
 
     def functions(self) -> list[DeployedFunction]:
         return with_owners(deployed_functions(self._state, self._status()))
@@ -357,28 +354,27 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         Surplus replicas may still finish a call. Raises `FunctionNotFound`, `StateUnusable`, or
         the errors of `wait_for_replicas`.
         """
-        from funker.backends.local.rollout import wait_for_scaling
+        from funker.backends.local.rollout import wait_for_replicas
 
         name = self._record(name).spec.name
-
-        def scaled(record: Record) -> Record:
-            return replace(record.scaled(replicas), pinned=record.spec.scale is not None)
-
-        written = update_record(self._state, name, scaled)
-        notify_agent(self._state, retry=name)  # an earlier failure says nothing about new replicas
-        if wait and self.has_controller():
-            wait_for_scaling(self._state, written)
-        elif wait and replicas:
-            report_warning(f"no controller is up, so {name} has no replicas until `funker up`")
+        with self.operations.hold("scaling" if replicas else "scaling to zero", name):
+            enter_phase(name, "writing")
+            written = update_record(self._state, name, lambda record: record.pinned_at(replicas))
+            notify_agent(self._state, retry=name)  # new replicas may work despite a failure
+            if wait and self.has_controller():
+                wait_for_replicas(self._state, written)
+            elif wait and replicas:
+                report_warning(f"no controller is up, so {name} has no replicas until `funker up`")
 
     def unpin(self, name: str) -> None:
 
         def unpinned(record: Record) -> Record:
             if record.spec.scale is None:
                 raise NoPolicy(record.spec.name)
-            return replace(record, pinned=False)
+            return replace(record.resumed(), pinned=False)
 
-        update_record(self._state, self._record(name).spec.name, unpinned)
+        with self._holding("scaling", name) as record:
+            update_record(self._state, record.spec.name, unpinned)
         notify_agent(self._state)
 
     def hold_awake(self, name: str, until: float) -> None:
@@ -390,20 +386,23 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     ) -> int:
         from funker.backends.local.rollout import restart
 
-        return restart(self._state, self._record(name), only_if, self if url_check else None)
+        with self._holding("automatic restart" if only_if else "restart", name) as record:
+            return restart(self._state, record, only_if, self if url_check else None)
 
     def remove(self, name: str, *, wait: bool = True) -> None:
         from funker.backends.local.rollout import wait_for_removal
 
         name = self._full_name(name)
         record = self._state.stored().get(name)
-        with self._state.write_lock():
-            self._state.drop(name)
+        with self.operations.hold("removal", name):
+            enter_phase(name, "writing")
+            with self._state.write_lock():
+                self._state.drop(name)
+            self.remove_rollouts(name)
+            super().hold_awake(name, 0)
         if isinstance(record, Record) and not temporary_owner(record.spec.labels):
             for mount in record.spec.mounts:
                 report_note(f"the volume {mount.source} stays: {self._directory_of(mount)}")
-        self.remove_rollouts(name)
-        super().hold_awake(name, 0)
         notify_agent(self._state)
         if not self.has_controller():
             self._state.drop_unused_keys()
@@ -453,16 +452,21 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     ) -> SecretChange:
         from funker.backends.local import secret_replacement
 
+        def users() -> set[str]:
+            records = function_secrets.functions_using(self._state, name) if replace else ()
+            return {record.spec.name for record in records}
+
         self._state.create()
-        return secret_replacement.set_secret(
-            self._state,
-            name,
-            value,
-            replace=replace,
-            force=force,
-            deployer_owned=deployer_owned,
-            url_backend=self if url_check else None,
-        )
+        with self.operations.hold_all("secret replacement", users):
+            return secret_replacement.set_secret(
+                self._state,
+                name,
+                value,
+                replace=replace,
+                force=force,
+                deployer_owned=deployer_owned,
+                url_backend=self if url_check else None,
+            )
 
     def remove_secret(self, name: str) -> None:
         function_secrets.remove(self._state, name)
@@ -592,7 +596,8 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     def rotate_key(self, name: str) -> str:
         from funker.backends.local.rollout import rotate_key
 
-        return rotate_key(self._state, self._record(name).spec.name)
+        with self._holding("key rotation", name) as record:
+            return rotate_key(self._state, record.spec.name)
 
     # Backups
 
@@ -647,7 +652,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
                 return False
             return True
 
-        return deployment.RunningVersion(record.spec, record.updated, works)
+        return deployment.RunningVersion(record.resumed().spec, record.updated, works)
 
     def _status(self) -> agent_api.Status:
         return lifecycle.agent_status(self._state) or {"functions": {}}
@@ -657,6 +662,13 @@ class Local(StoreBackend, RolloutStore, HoldStore):
 
     def _record(self, name: str) -> Record:
         return self._state.existing(self._full_name(name))
+
+    @contextlib.contextmanager
+    def _holding(self, kind: str, name: str) -> Iterator[Record]:
+        """Take the function's operation record, and then read the function."""
+        name = self._full_name(name)
+        with self.operations.hold(kind, name):
+            yield self._state.existing(name)
 
     def _require_supported(self, spec: FunctionSpec) -> None:
         from funker.backends.local.builder import volumes

@@ -251,6 +251,7 @@ def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunct
         cores=len(os.sched_getaffinity(0)),
         needs_router=True,
         updating=_is_updating(record, function_status),
+        is_stopped_for_update=record.stopped is not None,
         records_by_default=True,  # only the local user can read payload samples
         warnings=(problem,) if problem else (),
         problem=problem,

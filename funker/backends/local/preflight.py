@@ -17,6 +17,7 @@ from typing import Any
 from funker.backends.errors import ControllerStalled, DeployFailed, NoController, Unverified
 from funker.backends.local import agent_api, logs
 from funker.backends.local.state import StateDirectory
+from funker.backends.operations.held import require_held
 from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
@@ -87,6 +88,7 @@ def _wait_until_stable(
 ) -> None:
     stable_at = math.inf
     while True:
+        require_held(name)
         preflight: dict[str, Any] | None = status.get("trials", {}).get(id)
         if preflight is None:  # up to release 0.2.0-3, agents run no preflights
             problem = "the controller has restarted, or is from an earlier release"

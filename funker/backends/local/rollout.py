@@ -7,40 +7,31 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 
 from funker.backends import restarts
 from funker.backends.access_change import access_after_write
-from funker.backends.deployment import (
-    CurrentState,
-    WriteResult,
-    changed_error,
-    stopped_for_release_command,
-    with_old_version_hint,
-    with_replicas,
-)
+from funker.backends.deployment import RolloutPlan, with_replicas
 from funker.backends.errors import (
     BackendError,
+    ChangedOutside,
     ControllerFailed,
     DeployFailed,
     Removed,
     Unverified,
 )
-from funker.backends.interfaces.function_writer import Permit
-from funker.backends.labelled_store import VersionStore
 from funker.backends.local import agent_api, logs
 from funker.backends.local.builder import snapshot, volumes
 from funker.backends.local.control_plane.lifecycle import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, read_public_key
 from funker.backends.local.fleet import notify_agent
+from funker.backends.local.one_off.leftovers import LocalLeftovers
 from funker.backends.local.one_off.release_command import (
     run_release_command,
-    wait_for_release_command,
 )
 from funker.backends.local.preflight import run_preflight
 from funker.backends.local.state import Record, StateDirectory
-from funker.backends.local.store import FileStore
+from funker.backends.operations.held import require_held
 from funker.backends.url_check import CheckedBackend, UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
@@ -54,204 +45,128 @@ class LocalRollout:
     """Implements `deployment.Rollout` on a function's file in the state directory."""
 
     def __init__(
-        self,
-        state: StateDirectory,
-        spec: FunctionSpec,
-        *,
-        immediate: bool = False,
-        permit: Permit = nullcontext,
-        with_release_command: bool = False,
-        url_check: UrlCheck | None = None,
+        self, state: StateDirectory, spec: FunctionSpec, *, immediate: bool = False
     ) -> None:
-        """With `immediate`, replicas of the current version stop accepting calls at once.
-
-        With `with_release_command`, `write` first runs the spec's release command. A preflight, if
-        there is one, makes the `url_check`.
-        """
-        self._needs_release_command = with_release_command
-        self._url_check = url_check
-        self._immediate = immediate
-        self._permit = permit
-        self._is_update = False
+        """With `immediate`, replicas of the current version stop accepting calls at once."""
         self._state = state
         self._spec = spec
+        self._immediate = immediate
+        #: The function without any stop, and as this rollout has last read or written it.
         self._before: Record | None = None
-        self._after: Record | None = None
+        self._current: Record | None = None
+        self._is_written = False
 
-    def old_spec(self) -> FunctionSpec | None:
-        before = self._before or (None if self._after else self._state.record(self._spec.name))
-        self._is_update = before is not None
-        return None if before is None else before.spec
-
-    def new_spec(self) -> FunctionSpec:
-        return self._spec
-
-    def write(self, before_update: Callable[[], None]) -> WriteResult:
-        """Write the function's file unless it is unchanged, and notify the agent.
-
-        Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
-        """
+    def prepare(self) -> RolloutPlan:
+        """Raises `NoController`, `ImageMissing` or `StateUnusable`."""
         agent_api.send_request(self._state, "status")
         code_snapshot = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
         for warning in volumes.warnings(self._state, self._spec, code_snapshot):
             report_warning(warning)
-        with self._after_release_command() as stopped:
-            is_verified = self._verify_beforehand()
-            before_update()
-            before, after = self._put(stopped)
-        notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code_snapshot.packages)
-        return WriteResult(
-            outcome="created" if not before else "unchanged" if before is after else "updated",
-            replicas=after.spec.replicas,
-            restarted=before is None or before.revision != after.revision,
-            is_verified=is_verified,
-            was_pinned=before is not None and before.pinned,
-            warnings=(
-                f"packages.txt: the local backend doesn't install {missing}; install them yourself",
-            )
-            if missing
-            else (),
+        warning = (
+            f"packages.txt: the local backend doesn't install {missing}; install them yourself"
+        )
+        warnings = (warning,) if missing else ()
+        current = self._current = self._state.record(self._spec.name)
+        if current is None:
+            return RolloutPlan(old=None, outcome="created", restarted=True, warnings=warnings)
+        before = self._before = current.resumed()
+        after = self._updated(current)
+        return RolloutPlan(
+            old=before.spec,
+            outcome="unchanged" if after is current else "updated",
+            restarted=before.revision != after.revision or current.is_stopped,
+            was_pinned=before.pinned,
+            warnings=warnings,
         )
 
-    def wait(self) -> None:
-        assert self._after is not None
-        try:
-            wait_for_replicas(self._state, self._after)
-        except KeyboardInterrupt:
-            if self._after != self._before:  # the version isn't verified yet
-                self.revert()
-            raise
-
-    def current_state(self) -> CurrentState:
-        if (record := self._state.record(self._spec.name)) is None:
-            raise Removed(self._spec.name)
-        return CurrentState(record.spec, record.pinned)
-
-    def revert(self) -> bool:
-        """Restore the previous file, but keep the autoscaler's replica count."""
-        assert self._after is not None
-        name = self._spec.name
+    def stop(self) -> None:
+        assert self._current is not None
         with self._state.write_lock():
-            current = self._state.record(name)
-            if current is None or not current.is_unchanged_since(self._after):
-                return False
-            if self._before is None:
-                self._state.drop(name)
-            elif self._before.autoscaled:
-                self._restore(self._before.scaled(current.spec.replicas), current)
-            else:
-                self._restore(self._before, current)
+            running = _require_unchanged(self._state, self._current).resumed()
+            stopped = replace(running.pinned_at(0), stopped=(running.spec.replicas, running.pinned))
+            self._state.put(stopped)
+        self._current = stopped
         notify_agent(self._state)
-        return True
+        for status in _status_updates(self._state):
+            _require_unchanged(self._state, stopped)
+            if not status["functions"].get(self._spec.name, {}).get("replicas"):
+                return
 
-    def _restore(self, record: Record, current: Record) -> None:
-        """Write an earlier record, without widening the access. The caller holds the lock."""
-        self._state.put(record.with_access(current.access.with_version(Access.of(record.spec))))
+    def run_release_command(self) -> None:
+        run_release_command(self._state, self._spec)
 
-    @contextmanager
-    def _after_release_command(self) -> Iterator[Record | None]:
-        """Run the release command if it is due, and then the block that writes the record.
-
-        With `stop-first`, the old version is stopped for both, and restarted if either fails. The
-        block then gets the record from before the stop.
-        """
-        name = self._spec.name
-        before = self._state.record(name)
-        if not self._needs_release_command:
-            if before and not before.spec.replicas:  # perhaps for another deploy's command
-                wait_for_release_command(self._state, name)
-            yield None
-            return
-        if before is None or not (before.spec.stops_first or self._spec.stops_first):
-            run_release_command(self._state, self._spec)
-            yield None
-            return
-        report_progress(f"{name}: stopping the old version for the release command")
-        stopped = replace(before.scaled(0), pinned=before.spec.scale is not None)
-        with stopped_for_release_command(name):
-            with self._permit(), self._state.write_lock():
-                self._state.put(stopped)
-            has_command = False
-            try:
-                notify_agent(self._state)
-                for status in _status_updates(self._state):
-                    if not status["functions"].get(name, {}).get("replicas"):
-                        break
-                    _require_unchanged(self._state, stopped)
-                has_command = True
-                run_release_command(self._state, self._spec)
-                has_command = False
-                yield before
-            except BaseException as error:
-                if has_command and isinstance(error, KeyboardInterrupt):
-                    raise  # the command keeps running, and may be changing the data
-                with self._state.write_lock():
-                    current = self._state.record(name)
-                    if current is not None and current.is_unchanged_since(stopped):
-                        self._restore(before, current)
-                notify_agent(self._state)
-                raise
-
-    def _verify_beforehand(self) -> bool:
-        """Run a preflight if the update can't verify the version safely. Return whether one ran."""
-        before = self._state.record(self._spec.name)
-        spec = self._spec
+    def preflight(self, url_check: UrlCheck | None) -> bool:
+        """Run a preflight only if the update itself can't verify the version safely."""
+        assert self._current is not None
+        old, spec = _require_unchanged(self._state, self._current).spec, self._spec
         # A rollback stops the old replicas first, and no new one is ready while its database is
         # down.
         is_risky = self._immediate and spec.has_own_readiness
-        if before is None:
-            return False
         # The URL check protects only an old version that is awake.
-        checks_url = (
-            self._url_check and self._url_check.preflight_variables and before.spec.replicas
-        )
+        checks_url = url_check and url_check.preflight_variables and old.replicas
         # The controller applies these to the old replicas too, as soon as the record is written.
         # A rollback is too urgent to wait for that check.
         has_new_limits = not self._immediate and (
-            spec.calls != before.spec.calls or spec.rate_limit != before.spec.rate_limit
+            spec.calls != old.calls or spec.rate_limit != old.rate_limit
         )
         if with_replicas(spec, None).replicas and not (is_risky or checks_url or has_new_limits):
             return False
-        if replace(before, spec=spec).revision == before.revision:
+        if old.replicas and (old.stops_first or spec.stops_first):
             return False
-        if before.spec.replicas and (before.spec.stops_first or spec.stops_first):
-            return False
-        with with_old_version_hint(spec.name, VersionStore(FileStore(self._state))):
-            run_preflight(self._state, spec, url_check=self._url_check)
+        run_preflight(self._state, spec, url_check=url_check)
         return True
 
-    def _put(self, stopped: Record | None) -> tuple[Record | None, Record]:
-        """Write the record. Return the old and the new one: the same object if nothing changed.
-
-        `stopped` is the old record if `_after_release_command` has scaled the function to zero.
-        """
-        now = time.time()
-        with self._permit(), self._state.write_lock():
-            current = self._state.record(self._spec.name)
-            if current is None and (self._is_update or stopped):
-                raise Removed(self._spec.name)
-            if current is None:  # don't inherit the key of a removed function
-                with self._state.translate_errors():
-                    self._state.function_key(self._spec.name).unlink(missing_ok=True)
-            has_replicas = current is not None and current.spec.replicas > 0
-            # If it has replicas despite the stop, another command has scaled or deployed it.
-            before = self._before = current if has_replicas else stopped or current
-            spec = with_replicas(self._spec, before.spec.replicas if before else None)
-            if before and before.spec == spec and not (before.pinned or stopped):
-                self._after = before
+    def write(self) -> int:
+        name = self._spec.name
+        with self._state.write_lock():
+            current = self._current and _require_unchanged(self._state, self._current)
+            if current:
+                after = self._updated(current)
+            elif self._state.record(name):
+                raise ChangedOutside(name)
             else:
-                old = before or Record(spec=spec, created=now, updated=now)
-                # Up to release 0.2.0-4, agents start replicas without limit if the target counts as
-                # rolled back.
-                is_replaced = self._immediate and replace(old, spec=spec).revision != old.revision
-                rolled_back_revision = old.revision if is_replaced else ""
-                access = access_after_write(spec.name, (current or old).access, Access.of(spec))
-                self._after = replace(
-                    old, spec=spec, updated=now, pinned=False, given_up=rolled_back_revision
-                ).with_access(access)
-                self._state.put(self._after)
-        return before, self._after
+                with self._state.translate_errors():  # don't inherit a removed function's key
+                    self._state.function_key(name).unlink(missing_ok=True)
+                now = time.time()
+                after = Record(spec=with_replicas(self._spec, None), created=now, updated=now)
+            if after is not current:
+                self._state.put(after)
+        self._current, self._is_written = after, True
+        notify_agent(self._state, retry=name)
+        return after.spec.replicas
+
+    def wait(self) -> None:
+        assert self._current is not None
+        wait_for_replicas(self._state, self._current)
+
+    def restore(self) -> None:
+        """Restore the previous file, but keep the autoscaler's count, and widen no access."""
+        name, before = self._spec.name, self._before
+        if not (self._is_written and self._current):
+            LocalLeftovers(self._state).recover(name)
+            return
+        with self._state.write_lock():
+            current = _require_unchanged(self._state, self._current)
+            if before is None:
+                self._state.drop(name)
+            else:
+                before = before.scaled(current.spec.replicas) if before.autoscaled else before
+                access = current.access.with_version(Access.of(before.spec))
+                self._state.put(before.with_access(access))
+        notify_agent(self._state)
+
+    def _updated(self, current: Record) -> Record:
+        """Return the record with the new version: the same object if nothing changes."""
+        spec = with_replicas(self._spec, current.resumed().spec.replicas)
+        if current.spec == spec and not (current.pinned or current.stopped):
+            return current
+        after = replace(current, spec=spec, updated=time.time(), pinned=False, stopped=None)
+        # Up to release 0.2.0-4, agents start replicas without limit if the target counts as rolled
+        # back.
+        is_replaced = self._immediate and after.revision != current.revision
+        after = replace(after, given_up=current.revision if is_replaced else "")
+        return after.with_access(access_after_write(spec.name, current.access, Access.of(spec)))
 
 
 class LocalRestart:
@@ -284,9 +199,7 @@ class LocalRestart:
 
     def write(self) -> None:
         with self._state.write_lock():
-            if (record := self._state.record(self.name)) is None:
-                raise Removed(self.name)
-            self._before = record
+            record = _require_unchanged(self._state, self._before)
             self.after = replace(record, rotated=time.time())
             self._state.put(self.after)
         notify_agent(self._state, retry=self.name)
@@ -294,14 +207,11 @@ class LocalRestart:
     def wait(self) -> None:
         wait_for_replicas(self._state, self.after)
 
-    def revert(self) -> bool:
+    def restore(self) -> None:
         with self._state.write_lock():
-            current = self._state.record(self.name)
-            if current is None or not current.is_unchanged_since(self.after):
-                return False
+            current = _require_unchanged(self._state, self.after)
             self._state.put(replace(current, rotated=self._before.rotated))
         notify_agent(self._state)
-        return True
 
 
 def wait_for_replicas(state: StateDirectory, record: Record) -> None:
@@ -358,13 +268,6 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         wait_for_replica(state, name, old_replicas=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
-def wait_for_scaling(state: StateDirectory, record: Record) -> None:
-    """Like `wait_for_replicas`, but also raises `Overtaken` if autoscaling has been resumed."""
-    wait_for_replicas(state, record)
-    if _require_unchanged(state, record).autoscaled:
-        raise changed_error(record.spec.name)
-
-
 def restart(
     state: StateDirectory,
     record: Record,
@@ -375,13 +278,8 @@ def restart(
     agent_api.send_request(state, "status")
     if not record.spec.replicas:
         return 0
-
-    def is_still_wanted() -> bool:
-        _require_unchanged(state, record)  # a deploy that waits for its replicas would fail
-        return only_if is None or only_if()
-
     change = LocalRestart(state, record)
-    is_restarted = restarts.restart_one(change, is_still_wanted, url_backend)
+    is_restarted = restarts.restart_one(change, only_if, url_backend)
     return _require_unchanged(state, change.after).spec.replicas if is_restarted else 0
 
 
@@ -433,10 +331,14 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
 
 
 def _require_unchanged(state: StateDirectory, record: Record) -> Record:
-    """Return the current record. Raises `Overtaken` if another command has changed the function."""
-    current = state.record(record.spec.name)
-    if current is None or not current.is_unchanged_since(record):
-        raise changed_error(record.spec.name)
+    """Return the current record. Raises `Overtaken` unless this command may still change it."""
+    name = record.spec.name
+    current = state.record(name)
+    require_held(name)
+    if current is None:
+        raise Removed(name)
+    if not current.is_unchanged_since(record):
+        raise ChangedOutside(name)
     return current
 
 

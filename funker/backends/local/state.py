@@ -5,6 +5,7 @@
     functions/NAME.versions  the version history
     code/HASH                an immutable snapshot of a function's files, described by HASH.json
     rollouts/                the records of rollouts; see `funker.spec.rollout`
+    operations/              who is changing a function; see `funker.backends.operations`
     holds/                   the holds of `funker wake`; see `funker.backends.hold_store`
     secrets/, configs/       secrets and configs for functions
     volumes/NAME             a named volume, which no command deletes
@@ -49,6 +50,7 @@ from typing import IO, Any
 from funker import __version__
 from funker.backends.errors import BackendError
 from funker.backends.local import paths
+from funker.backends.operations.held import require_held
 from funker.protocol.errors import FunctionNotFound
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import Access, AccessState, with_own_access
@@ -69,6 +71,7 @@ _FIELDS = {
     "rotated",
     "retired",
     "given_up",
+    "stopped",
 }
 #: The field names of a function's spec.
 _SETTINGS = FunctionSpec.model_fields.keys()
@@ -113,6 +116,8 @@ class Record:
     retired: tuple[str, ...] = ()
     #: The revision that was rolled back. Its replicas must not accept another call.
     given_up: str = ""
+    #: The replica count and the pin to restore, while it is stopped for a release command.
+    stopped: tuple[int, bool] | None = None
     #: Set while the function has less access than `spec` allows.
     restricted: AccessState | None = None
     #: Fields of the file that only other releases support. Preserved on write.
@@ -146,6 +151,24 @@ class Record:
 
     def scaled(self, replicas: int) -> Record:
         return dataclasses.replace(self, spec=self.spec.changed(replicas=replicas))
+
+    @property
+    def is_stopped(self) -> bool:
+        """Up to release 0.3.0, a command that starts the function leaves `stopped` as it is."""
+        return self.stopped is not None and not self.spec.replicas
+
+    def pinned_at(self, replicas: int) -> Record:
+        """Return the record after `funker scale`, whose count outlasts any stop."""
+        pinned = self.spec.scale is not None
+        stopped = (0, pinned) if self.is_stopped and not replicas else None
+        return dataclasses.replace(self.scaled(replicas), pinned=pinned, stopped=stopped)
+
+    def resumed(self) -> Record:
+        """Return the record as it was before a stop."""
+        if self.stopped is None:
+            return self
+        replicas, pinned = self.stopped if self.is_stopped else (self.spec.replicas, self.pinned)
+        return dataclasses.replace(self.scaled(replicas), pinned=pinned, stopped=None)
 
     @property
     def snapshot(self) -> str:
@@ -315,6 +338,8 @@ class StateDirectory:
         return parsed
 
     def put(self, record: Record) -> None:
+        """Raises `Overtaken` if this command has lost the function's operation record."""
+        require_held(record.spec.name)
         fields = {
             **record.unknown,
             "format": FORMAT,
@@ -326,6 +351,7 @@ class StateDirectory:
             "rotated": record.rotated,
             "retired": record.retired,
             "given_up": record.given_up,
+            **({"stopped": record.stopped} if record.stopped else {}),
         }
         text = json.dumps(fields, indent=2, sort_keys=True) + "\n"
         self.write(self.functions / f"{record.spec.name}.json", text)
@@ -437,6 +463,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
             **{key: settings[key] for key in settings.keys() & _SETTINGS} | {"name": name}
         )
         access = AccessState.from_stored(spec)
+        stopped = fields.get("stopped")
         return Record(
             spec=with_own_access(spec),
             restricted=access if access.withheld else None,
@@ -446,6 +473,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
             rotated=float(fields.get("rotated", 0.0)),
             retired=tuple(map(str, fields.get("retired", ()))),
             given_up=str(fields.get("given_up") or ""),
+            stopped=(int(stopped[0]), bool(stopped[1])) if stopped else None,
             unknown={key: value for key, value in fields.items() if key not in _FIELDS},
             unknown_settings={
                 key: value
@@ -453,7 +481,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
                 if key not in _SETTINGS and key != "stop_grace"
             },
         )
-    except (ValueError, KeyError, TypeError, SpecError) as error:
+    except (ValueError, LookupError, TypeError, SpecError) as error:
         return NotUnderstood(name, release, str(error) or repr(error))
 
 

@@ -4,6 +4,7 @@ functions/NAME.versions  the versions of a function: a list of JSON objects, new
 keys/NAME.json           a user-created key
 pending/NAME             marks a function that a project deploy has yet to change
 rollouts/NAME@ITEM       a revision of the record of a function's rollout
+operations/NAME@ITEM     a revision of a function's operation record
 holds/NAME@ITEM          the time until which `funker wake` keeps a function awake
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,7 @@ from funker.backends.labelled_store import (
     DIGEST_LABEL,
     HOLD_LABEL,
     NUMBER_LABEL,
+    OPERATION_LABEL,
     PENDING_LABEL,
     ROLLOUT_LABEL,
     VERSION_LABEL,
@@ -40,7 +42,11 @@ from funker.spec.labels import KEY_LABEL
 #: The subdirectory that records unfinished project deploys, with one file per function.
 _PENDING_DIRECTORY = "pending"
 #: The subdirectories with files named FUNCTION@ITEM, by the label of their items.
-_FUNCTION_DIRECTORIES = {ROLLOUT_LABEL: "rollouts", HOLD_LABEL: "holds"}
+_FUNCTION_DIRECTORIES = {
+    ROLLOUT_LABEL: "rollouts",
+    HOLD_LABEL: "holds",
+    OPERATION_LABEL: "operations",
+}
 
 
 class FileStore:
@@ -67,13 +73,12 @@ class FileStore:
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
         """Return the matching items. Projects' secrets and configs come without their content."""
-        finders: dict[str, Callable[[Kind, str], Iterator[Item]]] = {
+        finders: dict[str, Callable[[Kind, str], Iterable[Item]]] = {
             VERSION_LABEL: self._versions,
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
-            ROLLOUT_LABEL: partial(self._function_items, ROLLOUT_LABEL),
-            HOLD_LABEL: partial(self._function_items, HOLD_LABEL),
+            **{each: partial(self._function_items, each) for each in _FUNCTION_DIRECTORIES},
             ALERTS_LABEL: partial(self._only_item, ALERTS_LABEL),
             BACKUP_STATE_LABEL: partial(self._only_item, BACKUP_STATE_LABEL),
         }
@@ -119,12 +124,16 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
-    def _function_items(self, label: str, kind: Kind, function: str) -> Iterator[Item]:
+    def _function_items(self, label: str, kind: Kind, function: str) -> list[Item]:
+        items = []
         for file in (self._state.root / _FUNCTION_DIRECTORIES[label]).glob(f"{function}@*"):
             owner, _, name = file.name.partition("@")
-            with contextlib.suppress(FileNotFoundError):  # just removed
+            try:
                 if not owner.startswith("."):  # still being written
-                    yield Item(kind, name, {label: owner}, file.read_bytes())
+                    items.append(Item(kind, name, {label: owner}, file.read_bytes()))
+            except FileNotFoundError:  # the listing may lack the item that has just replaced it
+                return self._function_items(label, kind, function)
+        return items
 
     def _only_item(self, label: str, kind: Kind, _: str) -> Iterator[Item]:
         labels = {label: "true"}

@@ -19,12 +19,10 @@ from funker.backends.adopted_names import adopted_named
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.hold_store import HoldStore
 from funker.backends.interfaces.connections import Controller, Transport
-from funker.backends.interfaces.function_writer import Permit
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.models import (
     DeployedFunction,
     Deployment,
-    ExpectedState,
     LogLine,
     NodeReport,
     OldReplicas,
@@ -32,6 +30,8 @@ from funker.backends.models import (
     PreparedImage,
     SecretChange,
 )
+from funker.backends.operations.held import enter_phase
+from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, image_distribution, key_rotation
@@ -43,7 +43,9 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, service_change, version_update, volume_affinity
+from funker.backends.swarm.rollout.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.release_command import remove_release_commands
+from funker.backends.swarm.rollout.stop_first import resumed_spec
 from funker.backends.swarm.services import components, function_keys, lint, logs
 from funker.backends.swarm.services.availability import (
     require_active,
@@ -86,6 +88,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def __init__(self, engine: Engine, *, subnet: str | None = None) -> None:
         """`subnet` is used for the `funker` network if a deploy has to create it."""
         super().__init__(SwarmStore(engine))
+        self.operations = Operations(self._store, SwarmLeftovers(engine))
         self._engine = engine
         self._services = Services(engine)
         self._subnet = subnet
@@ -180,24 +183,15 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         spec: FunctionSpec,
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
-        expected: ExpectedState | None = None,
-        permit: Permit = contextlib.nullcontext,
         with_release_command: bool = False,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         """Run a preflight of the new version next to the old one, then update the service."""
-        with self._engine.errors():
-            running = version_update.running_version(self._engine, self._services.named(spec.name))
-            spec = deployment.assign_version(spec, running, self._versions, about=about)
-            service = version_update.ServiceRollout(
-                self._engine,
-                spec,
-                subnet=self._subnet,
-                permit=permit,
-                with_release_command=with_release_command,
-                url_check=url_check,
+        self.require_ready()
+        with self.operations.hold("deploy", spec.name), self._engine.errors():
+            return self._roll_out(
+                spec, about, with_release_command=with_release_command, url_check=url_check
             )
-            return self._roll_out(spec, service, expected, url_check)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         with self._engine.errors():
@@ -226,9 +220,17 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             if not stack_of(service):
                 with contextlib.suppress(SpecError):  # manually edited into an invalid spec
                     specs[service["Spec"]["Name"]] = without_version_labels(
-                        spec_of(service, networks)
+                        spec_of({"Spec": resumed_spec(service["Spec"])}, networks)
                     )
         return specs
+
+    def deployed_spec(self, name: str) -> FunctionSpec | None:
+        service = self._services.named(name)
+        if service is None or not is_function(service):
+            return None
+        with self._engine.errors():
+            running = version_update.running_version(self._engine, service)
+        return without_version_labels(running.spec) if running else None
 
     def versions(self, name: str) -> Sequence[Version]:
         service = self._services.function(name)
@@ -240,37 +242,39 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Stop all current replicas at once. Busy replicas finish their call first."""
         assert version.spec is not None
-        with self._engine.errors():
-            running = version_update.running_version(
-                self._engine, self._services.named(version.spec.name)
-            )
-            spec = deployment.assign_version(
-                version.spec, running, self._versions, about=about, back_to=version.number
-            )
-            seen = ExpectedState(running.spec if running else version.spec, is_exact=False)
-            service = version_update.Rollback(self._engine, spec, subnet=self._subnet)
-            return self._roll_out(spec, service, seen)
+        self.require_ready()
+        with self.operations.hold("rollback", version.spec.name), self._engine.errors():
+            return self._roll_out(version.spec, about, back_to=version.number)
 
     def _roll_out(
         self,
         spec: FunctionSpec,
-        rollout: version_update.ServiceRollout,
-        expected: ExpectedState | None,
+        about: DeployInfo,
+        *,
+        back_to: int = 0,
+        with_release_command: bool = False,
         url_check: UrlCheck | None = None,
     ) -> Deployment:
+        running = version_update.running_version(self._engine, self._services.named(spec.name))
+        spec = deployment.assign_version(
+            spec, running, self._versions, about=about, back_to=back_to
+        )
+        steps = version_update.Rollback if back_to else version_update.ServiceRollout
+        rollout = steps(self._engine, spec, subnet=self._subnet)
+
         def run() -> Deployment:
             with self._engine.errors(), contextlib.closing(rollout):
                 return deployment.deploy(
                     spec,
                     rollout,
                     self._versions,
+                    self.operations,
                     network=self.network,
-                    expected=expected,
+                    with_release_command=with_release_command,
                     url_check=url_check,
                 )
 
-        self.require_ready()
-        result = deployment.as_observed(access_change.deploy(self, spec, run), rollout)
+        result = access_change.deploy(self, spec, run)
         if spec.mounts and (service := self._services.named(spec.name)):
             warnings = volume_affinity.warnings(self._engine, service)
             return replace(result, warnings=(*result.warnings, *warnings))
@@ -373,33 +377,43 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
                 f"{name} belongs to the stack {stack}",
                 hint=f"Remove it from the stack file, or run `docker stack rm {stack}`.",
             )
-        preflight.remove_preflights(self._engine, service["Spec"]["Name"])
-        remove_release_commands(self._engine, service["Spec"]["Name"])
-        # Delete the version history first. If the rest is interrupted, a new function with this
-        # name must not inherit it.
-        self._versions.remove_all(service["Spec"]["Name"])
-        self._services.remove(service, wait=wait)
-        with self._engine.errors():
-            volume_affinity.lift(self._engine, service["Spec"])
-        function_keys.remove(self._engine, service["Spec"]["Name"])
-        self.remove_rollouts(service["Spec"]["Name"])
-        self.hold_awake(service["Spec"]["Name"], 0)
+        name = service["Spec"]["Name"]
+        with self.operations.hold("removal", name):
+            enter_phase(name, "writing")
+            preflight.remove_preflights(self._engine, name)
+            remove_release_commands(self._engine, name)
+            # Delete the version history first. If the rest is interrupted, a new function with
+            # this name must not inherit it.
+            self._versions.remove_all(name)
+            self._services.remove(service, wait=wait)
+            with self._engine.errors():
+                volume_affinity.lift(self._engine, service["Spec"])
+            function_keys.remove(self._engine, name)
+            self.remove_rollouts(name)
+            self.hold_awake(name, 0)
 
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
-        service = self._services.function(name)
-        with self._engine.errors():
+        with self._holding("scaling" if replicas else "scaling to zero", name) as service:
             version_update.scale(self._engine, service, replicas, wait=wait)
 
     def restart(
         self, name: str, *, only_if: Callable[[], bool] | None = None, url_check: bool = True
     ) -> int:
-        service = self._services.function(name)
-        return service_change.restart(self._engine, service, only_if, self if url_check else None)
+        with self._holding("automatic restart" if only_if else "restart", name) as service:
+            return service_change.restart(
+                self._engine, service, only_if, self if url_check else None
+            )
 
     def unpin(self, name: str) -> None:
-        service = self._services.function(name)
-        with self._engine.errors():
+        with self._holding("scaling", name) as service:
             self._services.unpin(service)
+
+    @contextlib.contextmanager
+    def _holding(self, kind: str, name: str) -> Iterator[Service]:
+        """Take the function's operation record, and then read its service."""
+        name = self._services.function(name)["Spec"]["Name"]
+        with self.operations.hold(kind, name), self._engine.errors():
+            yield self._services.existing(name)
 
     def access(self, name: str) -> AccessState | None:
         service = self._services.named(name)
@@ -432,15 +446,19 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         deployer_owned: bool = False,
         url_check: bool = True,
     ) -> SecretChange:
-        return function_secrets.put(
-            self._engine,
-            name,
-            value,
-            replace=replace,
-            force=force,
-            deployer_owned=deployer_owned,
-            url_backend=self if url_check else None,
-        )
+        def users() -> set[str]:
+            return function_secrets.functions_using(self._engine, name) if replace else set()
+
+        with self.operations.hold_all("secret replacement", users):
+            return function_secrets.put(
+                self._engine,
+                name,
+                value,
+                replace=replace,
+                force=force,
+                deployer_owned=deployer_owned,
+                url_backend=self if url_check else None,
+            )
 
     def remove_secret(self, name: str) -> None:
         """Raises `BackendError` if a service uses the secret."""
@@ -535,9 +553,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         return stack.client_key(self._engine)
 
     def rotate_key(self, name: str) -> str:
-        service = self._services.function(name)
-        self.require_ready()
-        with self._engine.errors():
+        with self._holding("key rotation", name) as service:
+            self.require_ready()
             return key_rotation.rotate(self._engine, service)
 
     # -- backups -------------------------------------------------------------------------------

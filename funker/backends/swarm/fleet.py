@@ -88,7 +88,6 @@ class SwarmFleet:
         self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
         self._adopted = AdoptedFleet(engine, lambda: self._events.count, trusted_traefiks)
         self._storage = StorageMonitor(engine)
-        self._abandoned_stops = stop_first.AbandonedStops(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
         self._rejections = Rejections(engine)
@@ -120,7 +119,6 @@ class SwarmFleet:
         with self._errors.attempt("keep functions with their volumes"):
             self._volume_keeper.update(services)
         self._clean_up()
-        self._abandoned_stops.resume(services.values(), time.monotonic())
         self._read_networks(list(services.values()))
         if any(policies_of(service).active_scale for service in services.values()):
             self._read_nodes()
@@ -263,6 +261,7 @@ class SwarmFleet:
             placement_problem=placement.why_no_node(service["Spec"]["TaskTemplate"], self._nodes),
             routed=is_routed(service["Spec"], funker_networks),
             updating=is_updating(service) or stop_first.is_stopped(service),
+            is_stopped_for_update=stop_first.has_stop(service),
             problem=missing_reason or function.problem,
             failing=self._missing[name].crash_loop_reason if missing_reason else "",
         )

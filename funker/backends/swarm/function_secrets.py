@@ -21,13 +21,17 @@ from funker.backends.labelled_store import Item
 from funker.backends.models import SecretChange
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
-from funker.backends.swarm.rollout import stop_first
-from funker.backends.swarm.rollout.release_command import RELEASE_COMMAND_LABEL, has_release_command
+from funker.backends.swarm.rollout.release_command import RELEASE_COMMAND_LABEL
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK
-from funker.backends.swarm.services.service_reader import container_of, labels_of, stack_of
+from funker.backends.swarm.services.service_reader import (
+    container_of,
+    is_function,
+    labels_of,
+    stack_of,
+)
 from funker.backends.swarm.services.store import BACKUP_SERVICE_SUFFIX, SwarmStore
 from funker.backends.swarm.services.tasks import ACTIVE_STATES, state_of
 from funker.backends.swarm.temporary_service import (
@@ -70,6 +74,15 @@ def names(engine: Engine, *, deployer_owned: bool) -> list[str]:
     )
 
 
+def functions_using(engine: Engine, name: str) -> set[str]:
+    """Return the functions that have the secret, or whose deploy is trying a version with it."""
+    users = _users(engine, _ids(managed_secrets(engine).get(name, [])))
+    names = {service["Spec"]["Name"] for service in users if is_function(service)}
+    for labels in map(labels_of, users):
+        names |= {labels[each] for each in labels.keys() & {PREFLIGHT_LABEL, RELEASE_COMMAND_LABEL}}
+    return names
+
+
 def put(
     engine: Engine,
     name: str,
@@ -98,7 +111,7 @@ def put(
                 if not force:
                     with restarts.with_old_value_hint(name):
                         restarts.verify_all(changes)
-                    prepare_users(engine, name, _ids(old))  # a deploy may have begun meanwhile
+                    prepare_users(engine, name, _ids(old))  # it may have new users by now
                 with restarts.with_old_value_hint(name, is_forced=force):
                     restarts.apply_all(changes, wait=not force)
             except BaseException:
@@ -180,7 +193,6 @@ def prepare_users(engine: Engine, name: str, ids: Set[str]) -> None:
     users = _users(engine, ids)
     leftovers = [service for service in users if _is_leftover(engine, service)]
     for service in users:
-        _require_not_stopped(engine, service)
         if service not in leftovers:
             _require_replaceable(engine, name, service)
     for service in leftovers:
@@ -197,17 +209,6 @@ def _is_leftover(engine: Engine, service: Service) -> bool:
 
 def _is_backup(service: Service) -> bool:
     return stack_of(service) == STACK and service["Spec"]["Name"].endswith(BACKUP_SERVICE_SUFFIX)
-
-
-def _require_not_stopped(engine: Engine, service: Service) -> None:
-    """Raise `NameTaken` if the replacement would start an old version on migrated data."""
-    name = labels_of(service).get(RELEASE_COMMAND_LABEL, service["Spec"]["Name"])
-    function = Services(engine).named(name)
-    if function and stop_first.is_stopped(function) and has_release_command(engine, name):
-        raise NameTaken(
-            f"{name} is stopped for its release command",
-            hint="Wait for its deploy, or repeat it if it was interrupted. Nothing was changed.",
-        )
 
 
 def _require_replaceable(engine: Engine, name: str, service: Service) -> None:

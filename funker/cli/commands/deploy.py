@@ -171,7 +171,12 @@ def deploy(
     kept_settings: dict[str, Mapping[str, Any]] = {}
 
     def kept(function: str) -> Mapping[str, Any]:
-        kept_settings[function] = _last_settings(session.backend(subnet=subnet), function)
+        backend = session.backend(subnet=subnet)
+        backend.require_ready()
+        # A change in progress may replace the settings, so read them after it.
+        busy = () if dry_run else backend.operations.unfinished().keys() & {function}
+        with output.progress(), backend.operations.hold("deploy", *busy):
+            kept_settings[function] = _last_settings(backend, function)
         return kept_settings[function]
 
     selection = select_functions(
@@ -226,8 +231,7 @@ def deploy(
     source = build.fetch_source(desired, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
     metadata = deploy_metadata(message, Path(source_path) if source_path else None)
-    # Kept settings are those of one version, and would undo the changes of a newer one.
-    deployer = _deployer(backend, metadata, weight, is_guarded=keep)
+    deployer = _deployer(backend, metadata, weight, is_guarded=False)
     _check_kept_settings(deployer, kept_settings)
     _warn_of_lost_options(deployer, desired, None, keep=keep)
     if dry_run:
@@ -243,7 +247,7 @@ def deploy(
     output.data(render_one(deployment_fields(deployment), output_format, key="name"))
     if deployer.canaries and (code := watch_canaries(backend, deployer.canaries, weight)):
         raise typer.Exit(code)
-    is_autoscaled = desired.config.scale is not None and not deployment.is_pinned
+    is_autoscaled = desired.config.scale is not None
     if deployment.is_confirmed and (deployment.replicas or is_autoscaled):
         _print_summary(deployment, desired.config, source, _endpoints(backend, [desired]))
     else:  # a warning has said why calls, URLs and schedules may not work
@@ -355,7 +359,6 @@ def _last_settings(backend: RolloutBackend, name: str) -> dict[str, Any]:
     from funker.project import origins
     from funker.spec.canary import limited_by_canary
 
-    backend.require_ready()
     deployed = backend.deployed()
     spec, state = deployed.get(name), backend.access(name)
     if spec is None or state is None:
@@ -366,14 +369,16 @@ def _last_settings(backend: RolloutBackend, name: str) -> dict[str, Any]:
 
 
 def _check_kept_settings(deployer: Deployer, kept: Mapping[str, Mapping[str, Any]]) -> None:
-    """Raise `Overtaken` unless the settings, by function, are still those that `--keep` keeps."""
-    from funker.backends.deployment import changed_error
+    """Make the deploy fail if another command changes the settings that `--keep` keeps."""
+    from funker.deploy.stale_deploys import stale_error
 
-    for name, settings in kept.items():
-        if settings != _last_settings(deployer.backend, name):
-            raise changed_error(name)
-        if name not in deployer.before:
-            output.warn(f"{name} isn't deployed, so `--keep` has no options to keep")
+    def require_unchanged(name: str) -> None:
+        if name in kept and kept[name] != _last_settings(deployer.backend, name):
+            raise stale_error(name)
+
+    deployer.precondition = require_unchanged
+    for name in sorted(kept.keys() - deployer.before.keys()):
+        output.warn(f"{name} isn't deployed, so `--keep` has no options to keep")
 
 
 def _require_kept_variables(desired: DesiredFunction, flags: Mapping[str, Any]) -> None:

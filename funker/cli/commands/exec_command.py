@@ -55,6 +55,9 @@ def execute(
     variables = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
     variables |= parse_env(env or (), warn=output.warn)
     one_off = OneOffCommand(arguments=command, variables=variables, has_terminal=has_terminal)
+    backend = backend_of(ctx)
+    with progress_handler(output.note):
+        backend.operations.wait_while_stopped("exec", backend.find(name).name)
     with progress_handler(lambda _: None, warn=output.warn):
-        status = backend_of(ctx).execute(name, one_off)
+        status = backend.execute(name, one_off)
     raise typer.Exit(status)

@@ -345,7 +345,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
     live = state.status and state.status.to_json()
     signature = read_signature(state.function.labels).to_json()
     live_fields = {"signature": signature, "outdated": state.outdated, "live": live}
-    return {**item, **live_fields, "warnings": warnings}
+    return {**item, **live_fields, "operation": _operation(state), "warnings": warnings}
 
 
 def _deadlock_warning(state: LiveStatus) -> str:
@@ -476,8 +476,21 @@ def _fields(state: LiveStatus) -> dict[str, object]:
         "warnings": list(function.warnings),
         "troubles": [condition.to_json() for condition in state.conditions],
         "outdated": state.outdated,
+        "operation": _operation(state),
         **function.policies(),
         **{key: live_fields.get(key) for key in (*_COUNTER_FIELDS, *_STATUS_FIELDS)},
+    }
+
+
+def _operation(state: LiveStatus) -> dict[str, object] | None:
+    if (record := state.operation) is None:
+        return None
+    return {
+        "kind": record.kind,
+        "holder": record.holder,
+        "phase": record.phase,
+        "started": _iso(record.started),
+        "expires": _iso(record.expires) if record.expires else None,
     }
 
 

@@ -50,8 +50,8 @@ class Foreground:
         self._earlier_call_ids = self._recorded_call_ids()
         self._log_follower: _LogFollower | None = None
         self._shown_warnings: set[str] = set()
-        #: Held during a deploy, which may run in another thread than the removal.
-        self._deploying = threading.Lock()
+        #: Whether a deploy, which may run in another thread than the removal, may write.
+        self._is_deploying = False
         #: Whether a deploy has replaced the function, whose calls and log are then not shown.
         self._is_replaced = False
         #: Whether `remove` has finished, which ends `calls`.
@@ -98,7 +98,7 @@ class Foreground:
         for secret in desired.config.secrets:
             if ("secret", secret.source) not in desired.contents:
                 self._target.provide_secret(secret.source)
-        deployer = Deployer(self.backend, is_named=True, permit=self._permit)
+        deployer = Deployer(self.backend, is_named=True, precondition=self._require_running)
         if (deployed := deployer.before.get(self.name)) and not self._owns(deployed):
             raise NameTaken(
                 f"a function {self.name} already exists",
@@ -110,14 +110,14 @@ class Foreground:
         except DeployFailed as error:  # no retry hint: the function is removed on exit
             error.hint = error.hint.removesuffix(retry_hint(self.name)).rstrip()
             raise
+        finally:
+            self._is_deploying = False
 
-    @contextlib.contextmanager
-    def _permit(self) -> Iterator[None]:
+    def _require_running(self, name: str) -> None:
         """Keep a deploy in another thread from creating the function after its removal."""
-        with self._deploying:
-            if self.is_stopping:
-                raise FunctionNotFound(f"{self.name} was removed")
-            yield
+        self._is_deploying = True
+        if self.is_stopping:
+            raise FunctionNotFound(f"{name} was removed")
 
     def _owns(self, spec: FunctionSpec) -> bool:
         from funker.spec.labels import temporary_owner
@@ -195,15 +195,17 @@ class Foreground:
 
     def remove(self) -> None:
         """Remove the function after its in-flight calls, unless a deploy has replaced it."""
-        with self._deploying:
-            self.is_stopping = True
+        self.is_stopping = True
         action = "kill them" if self._target.kill else "stop waiting"
         notice = _DRAIN_NOTICE.format(name=self.name, action=action)
         notice_timer = threading.Timer(_DRAIN_NOTICE_DELAY_S, output.note, [notice])
         notice_timer.daemon = True
         notice_timer.start()
         try:
-            deployed = self.backend.deployed().get(self.name)
+            if self._is_deploying:
+                with self.backend.operations.hold("removal", self.name):  # cancels the deploy
+                    pass
+            deployed = self.backend.deployed_spec(self.name)
             self._is_replaced = deployed is not None and not self._owns(deployed)
             if deployed is not None and not self._is_replaced:
                 with contextlib.suppress(FunctionNotFound):

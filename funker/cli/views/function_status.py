@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from funker.backends.interfaces.images import ImageBuilder
     from funker.backends.interfaces.pending_deploys import PendingDeployStore
     from funker.backends.models import DeployedFunction
+    from funker.backends.operations.manager import Operations
+    from funker.backends.operations.record import OperationRecord
 
 #: Timeout for the query to the job service, in seconds.
 _JOB_SERVICE_TIMEOUT_S = 5.0
@@ -45,6 +47,10 @@ class LiveStatus(NamedTuple):
     outdated: bool = False
     #: Whether the function accepts calls only through a router, and none is reachable.
     is_unreachable: bool = False
+    #: The change in progress, or an interrupted one that nobody has cleaned up after.
+    operation: OperationRecord | None = None
+    #: Whether a `stop-first` change has scaled it to zero.
+    is_stopped: bool = False
 
     @property
     def recent(self) -> RecentCalls:
@@ -118,7 +124,9 @@ class LiveStatus(NamedTuple):
             notes.insert(
                 0, f"gets {weight:.0%} of the calls of {function_of_canary(function.name)}"
             )
-        if function.pinned:
+        if self.operation:
+            notes.insert(0, f"{'' if self.operation.expires else 'interrupted '}{self.operation}")
+        if function.pinned and not self.is_stopped:
             notes.append(f"pinned at {function.wanted}")
         if self.outdated:
             notes.append("outdated")
@@ -191,6 +199,7 @@ def query_status(backend: StatusBackend, functions: Sequence[DeployedFunction]) 
             _as_unknown(state, "the router isn't responding") if state.function.adopted else state
             for state in states
         ]
+    states = _with_operations(backend.operations, states)
     return StatusReport(status, controller_conditions, _with_incomplete_deploys(backend, states))
 
 
@@ -246,14 +255,38 @@ def _runtimes_without_replicas(
     return backend.runtime_versions(without_replicas) if without_replicas else {}
 
 
+def _with_operations(operations: Operations, states: list[LiveStatus]) -> list[LiveStatus]:
+    """Add the changes in progress, and warn of apps that an interrupted deploy has left stopped."""
+    records = operations.unfinished()
+    marked = []
+    for state in states:
+        function, record = state.function, records.get(state.function.name)
+        has_fixed_zero = not function.wanted and (function.pinned or function.spec.scale is None)
+        is_stopped = has_fixed_zero and operations.leftovers.is_stopped(function.name)
+        if is_stopped and not (record and record.expires):
+            count = "1" if function.spec.scale is None else "auto"
+            output.warn(
+                f"{function.name} was stopped by a change that didn't finish. If that had a "
+                "release command, check the app's data. Then deploy again, or start the old "
+                f"version: `funker scale {function.name}={count}`"
+            )
+        marked.append(state._replace(operation=record, is_stopped=is_stopped))
+    return marked
+
+
 def _with_incomplete_deploys(
     backend: PendingDeployStore, states: list[LiveStatus]
 ) -> list[LiveStatus]:
     """Add a condition to each function whose environment is only partly deployed, and warn."""
     from funker.deploy import pending_deploys
+    from funker.spec.rollout import version_id
 
     functions = [(state.function.name, state.function.labels) for state in states]
-    affected = pending_deploys.incomplete(pending_deploys.read(backend), functions)
+    marks = pending_deploys.read(backend)
+    for state in states:
+        if state.operation and state.operation.unverified == version_id(state.function.labels):
+            marks.pop(state.function.name, None)  # it has the new version
+    affected = pending_deploys.incomplete(marks, functions)
     for owner, pending in dict(affected.values()).items():
         output.warn(
             f"{owner} is incomplete: its last deploy has not finished for {', '.join(pending)}. "

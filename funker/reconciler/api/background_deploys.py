@@ -8,8 +8,8 @@ import logging
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -19,6 +19,7 @@ from funker.backends.deployment import with_replicas
 from funker.backends.errors import Overtaken
 from funker.backends.interfaces.combined import DeployBackend
 from funker.backends.models import DeployedFunction, Deployment
+from funker.backends.operations.manager import Requester, requester
 from funker.progress_log import progress_prefix
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import FLEET
@@ -119,21 +120,12 @@ class BackgroundDeploy:
     image: Future[None] = field(default_factory=Future)
     #: Resolved when the replicas are running.
     replicas: Future[Deployment] = field(default_factory=Future)
-    _write_lock: threading.Lock = field(default_factory=threading.Lock)
-    _cancelled: threading.Event = field(default_factory=threading.Event)
+    #: Set if the function was removed or redeployed before this deploy has got its turn.
+    cancelled: threading.Event = field(default_factory=threading.Event)
 
-    def cancel(self) -> None:
-        """Block further writes by this deploy, because the function was removed or redeployed."""
-        with self._write_lock:
-            self._cancelled.set()
-
-    @contextlib.contextmanager
-    def permit(self) -> Iterator[None]:
-        """A `Permit` that guards each write. Raises `Overtaken` after `cancel`."""
-        with self._write_lock:
-            if self._cancelled.is_set():
-                raise Overtaken(f"{self.config.name} was removed or redeployed in the meantime")
-            yield
+    def require_wanted(self, name: str) -> None:
+        if self.cancelled.is_set():
+            raise Overtaken(f"{name} was removed or redeployed in the meantime")
 
     @property
     def is_in_progress(self) -> bool:
@@ -189,14 +181,14 @@ class BackgroundDeploys:
         failed = [name for name, entry in [*self.latest.items()] if not entry.is_in_progress]
         for name in failed[:-MAX_FAILED_DEPLOYS]:
             self.latest.pop(name, None)
-        self._executor.submit(self._deploy, deploy)
+        self._executor.submit(copy_context().run, self._deploy, deploy)
         with contextlib.suppress(TimeoutError):
             deploy.image.result(IMAGE_WAIT_S)
         return deploy
 
     def cancel(self, name: str) -> None:
         if (deploy := self.latest.pop(name, None)) is not None:
-            deploy.cancel()
+            deploy.cancelled.set()
 
     def spec_for(
         self, request: DeployOptions, config: FunctionConfig, deployer: Deployer
@@ -212,6 +204,8 @@ class BackgroundDeploys:
         from funker.deploy.smoke_tests import check, encode_without_files
 
         name = deploy.config.name
+        if not deploy.request.wait and (client := requester.get()):
+            requester.set(Requester(client.name))  # the call's deadline doesn't apply
         try:
             with progress_prefix(name):
                 deployer = Deployer(
@@ -219,13 +213,12 @@ class BackgroundDeploys:
                     about=deploy.request.metadata(),
                     is_named=deploy.request.named,
                     is_guarded=False,
-                    permit=deploy.permit,
+                    precondition=deploy.require_wanted,
                     check=functools.partial(check, read=encode_without_files),
                 )
                 spec = self.spec_for(deploy.request, deploy.config, deployer)
                 deploy.image.set_result(None)
-                with deploy.permit():  # if cancelled, fail before the new version's preflight
-                    pass
+                deploy.require_wanted(name)
                 deployment = deployer.deploy_spec(spec, deploy.config)
         except Exception as error:
             expected = isinstance(error, FunkerError)

@@ -220,7 +220,8 @@ class RmPreview(FleetRequest):
         fleet.require_preview_permission(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
             if deploy.request.project == self.environment and name not in self.keep:
-                fleet.deploys.cancel(name)
+                with fleet.backend.operations.hold("removal", name):  # ends a running deploy
+                    fleet.deploys.cancel(name)
         functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
         functions = {name: spec for name, spec in functions.items() if is_preview(spec.labels)}
         warnings = deployed_environment.remove(fleet.backend, functions, keep=self.keep)

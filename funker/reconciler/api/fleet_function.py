@@ -18,10 +18,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 
 from funker.backends.base import Backend
+from funker.backends.operations.manager import Requester, requester
 from funker.protocol.errors import Unauthorized
 from funker.protocol.key_files import ROUTER_NAME, ROUTER_PORT
 from funker.protocol.key_permissions import DEPLOY, FLEET, PREVIEW
@@ -59,6 +62,8 @@ log = logging.getLogger(__name__)
 
 #: Maximum concurrent calls. Each has a thread.
 MAX_CONCURRENT_CALLS = 32
+#: How long a call without a deadline waits for another change of the function.
+DEFAULT_WAIT_S = 30.0
 
 
 class FleetFunction:
@@ -81,9 +86,17 @@ class FleetFunction:
         if "by" in request_type.model_fields:
             fields["by"] = call.caller
         request = request_type(**fields)
+        context = copy_context()
+        context.run(requester.set, _requester_of(call))
         return await asyncio.get_running_loop().run_in_executor(
-            self._threads, request.handle, self.context
+            self._threads, context.run, request.handle, self.context
         )
+
+
+def _requester_of(call: Call) -> Requester:
+    """A call may spend half of its time on waiting for another change of the function."""
+    wait_s = call.deadline_ms / 2000 if call.deadline_ms else DEFAULT_WAIT_S
+    return Requester(call.caller or FLEET, time.monotonic() + wait_s)
 
 
 def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFunction:

@@ -161,11 +161,15 @@ class Scale(_FunctionRequest):
             replicas = function.spec.scale.clamp(replicas)
         elif not fleet.remote_deploy:
             raise NoPolicy(function.name, stack=function.stack)
-        fleet.backend.scale(function.name, replicas, wait=False)
-        if function.spec.scale is not None and (not replicas or self.auto):
-            # A function pinned at zero would serve no calls. Unpinned, the next call triggers a
-            # cold start.
-            fleet.backend.unpin(function.name)
+        is_stop = not replicas and function.spec.scale is None
+        with fleet.backend.operations.hold(
+            "scaling to zero" if is_stop else "scaling", function.name
+        ):
+            fleet.backend.scale(function.name, replicas, wait=False)
+            if function.spec.scale is not None and (not replicas or self.auto):
+                # A function pinned at zero would serve no calls. Unpinned, the next call
+                # triggers a cold start.
+                fleet.backend.unpin(function.name)
         return {"replicas": replicas}
 
 
@@ -234,10 +238,11 @@ class Rm(_FunctionRequest):
         labels = {function.name: function.labels for function in fleet.backend.functions()}
         # Remove the canary too, or it would take the function's place.
         canaries = [canary_of(name)] if CANARY_LABEL in labels.get(canary_of(name), {}) else []
-        for function_name in (*canaries, name):
-            # The function may have existed only as a pending deploy.
-            with contextlib.suppress(FunctionNotFound):
-                fleet.backend.remove(function_name, wait=False)
+        with fleet.backend.operations.hold("removal", name):  # also ends a first deploy
+            for function_name in (*canaries, name):
+                # The function may have existed only as a pending deploy.
+                with contextlib.suppress(FunctionNotFound):
+                    fleet.backend.remove(function_name, wait=False)
         pending_deploys.forget(fleet.backend, {name: labels.get(name, {})})
         return {}
 

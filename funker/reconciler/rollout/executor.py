@@ -64,7 +64,8 @@ class RolloutExecutor:
                     _log(stored)
                 return stored
             case RunStep(record):
-                stored = rollout_steps.advance(self._backend, record, self._run_step)
+                with self._backend.operations.hold("rollout step", record.function):
+                    stored = rollout_steps.advance(self._backend, record, self._run_step)
                 if stored is not None and stored.phase != "removing":
                     _log(stored)
                 return stored

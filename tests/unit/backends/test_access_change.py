@@ -280,9 +280,9 @@ def test_a_removal_warns_unless_the_router_confirms_it_or_there_is_none(
 
 
 def test_a_version_is_not_written_if_another_command_has_widened_the_access_again():
-    with pytest.raises(Overtaken, match="the access of add was changed") as raised:
+    with pytest.raises(Overtaken, match="add was changed by another client") as raised:
         access_change.access_after_write("add", AccessState(PUBLIC, PUBLIC), PRIVATE)
-    assert raised.value.hint == "Deploy again."
+    assert raised.value.hint == "See `funker versions add`, and try again."
 
 
 @pytest.mark.parametrize(

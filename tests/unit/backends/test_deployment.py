@@ -6,28 +6,20 @@ from typing import Any
 
 import pytest
 
-from funker.backends.deployment import (
-    CurrentState,
-    WriteResult,
-    as_observed,
-    assign_version,
-    deploy,
-    with_replicas,
-)
+from funker.backends import deployment as sequence
+from funker.backends.deployment import RolloutPlan, assign_version, with_replicas
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
     EngineUnavailable,
     NoNodeFits,
     Overtaken,
-    Removed,
     Unverified,
 )
 from funker.backends.labelled_store import VersionStore
 from funker.spec import FunctionSpec, ScalePolicy
 from funker.spec.canary import LABEL as CANARY_LABEL
-from funker.spec.versions import NUMBER_LABEL
-from tests.unit.cli.fake_backend import MemoryStore
+from tests.unit.cli.fake_backend import MemoryStore, memory_operations
 
 
 def spec(**fields) -> FunctionSpec:
@@ -38,35 +30,42 @@ def store() -> VersionStore:
     return VersionStore(MemoryStore())
 
 
-class FakeRollout:
-    """A rollout with a given result of `write` and, if given, an error of `wait`."""
+def deploy(spec, rollout, versions, **options):
+    return sequence.deploy(spec, rollout, versions, memory_operations(), **options)
 
-    def __init__(self, error: BackendError | None = None, *, is_ours: bool = True, **written):
-        self.written = WriteResult(
-            **{"outcome": "updated", "replicas": 1, "restarted": True} | written
-        )
-        self.error = error
-        self.is_ours = is_ours
+
+class FakeRollout:
+    """A rollout with a given plan and, if given, an error of `wait`."""
+
+    def __init__(self, error=None, *, replicas=1, is_verified=False, **plan):
+        old = None if plan.get("outcome") == "created" else spec(timeout=1)
+        self.plan = RolloutPlan(**{"old": old, "outcome": "updated", "restarted": True} | plan)
+        self.error, self.replicas, self.is_verified = error, replicas, is_verified
         self.steps: list[str] = []
 
-    def old_spec(self) -> FunctionSpec | None:
-        return None if self.written.outcome == "created" else spec(timeout=1)
+    def prepare(self):
+        return self.plan
 
-    def new_spec(self) -> FunctionSpec:
-        return spec()
+    def stop(self):
+        self.steps.append("stop")
 
-    def write(self, _before_update) -> WriteResult:
+    def run_release_command(self):
+        self.steps.append("release")
+
+    def preflight(self, _url_check):
+        return self.is_verified
+
+    def write(self):
         self.steps.append("write")
-        return self.written
+        return self.replicas
 
     def wait(self) -> None:
         self.steps.append("wait")
         if self.error:
             raise self.error
 
-    def revert(self) -> bool:
+    def restore(self):
         self.steps.append("put back")
-        return self.is_ours
 
 
 def test_a_deploy_writes_waits_and_reports() -> None:
@@ -79,8 +78,8 @@ def test_a_deploy_writes_waits_and_reports() -> None:
 
 
 def test_a_change_of_funker_s_own_labels_makes_no_version() -> None:
-    rollout, versions = FakeRollout(restarted=False), store()
-    rollout.old_spec = lambda: spec(labels={"io.funker.said": "{}"})  # type: ignore[method-assign]
+    old = spec(labels={"io.funker.said": "{}"})
+    rollout, versions = FakeRollout(restarted=False, old=old), store()
     for _ in range(2):
         assert deploy(
             assign_version(spec(), None, versions), rollout, versions, network=""
@@ -106,60 +105,26 @@ def test_a_deploy_ends_the_pinning(scale, has_warning: bool) -> None:
     assert any("is autoscaled again" in warning for warning in deployment.warnings) is has_warning
 
 
-def observed(current):
-    """Return the result of a deploy of one replica, at whose end the function is `current`."""
-
-    def current_state():
-        if isinstance(current, BackendError):
-            raise current
-        return current
-
-    rollout = FakeRollout()
-    rollout.current_state = current_state
-    return as_observed(deploy(spec(), rollout, store(), network=""), rollout)
-
-
-SCALED = "another command has scaled add to 0 in the meantime"
-NEXT_VERSION = {NUMBER_LABEL: "2"}
+@pytest.mark.parametrize("old", ["start-first", "stop-first"])
+@pytest.mark.parametrize("new", ["start-first", "stop-first"])
+def test_the_app_is_stopped_for_its_release_command_if_either_version_asks_for_that(old, new):
+    rollout = FakeRollout(DeployFailed("x"), old=spec(update_order=old))
+    with pytest.raises(DeployFailed) as raised:
+        deploy(spec(update_order=new), rollout, store(), network="", with_release_command=True)
+    stop = ["stop"] if "stop-first" in (old, new) else []
+    assert rollout.steps == [*stop, "release", "write", "wait", "put back"]
+    assert raised.value.hint.endswith("The release command has run, and isn't undone.")
 
 
 @pytest.mark.parametrize(
-    ("fields", "is_pinned", "replicas", "warning"),
-    [
-        pytest.param({}, False, 1, "", id="undisturbed"),
-        pytest.param({"labels": NEXT_VERSION}, False, 1, "", id="the same deploy"),
-        pytest.param({"scale": ScalePolicy(), "replicas": 4}, False, 1, "", id="the autoscaler"),
-        pytest.param({"scale": ScalePolicy()}, True, 1, "", id="pinned at the same count"),
-        pytest.param({"replicas": 0}, False, 0, SCALED, id="scaled"),
-        pytest.param(
-            {"scale": ScalePolicy(), "replicas": 0},
-            True,
-            0,
-            f"{SCALED}, and pinned it there; `funker scale add=auto` unpins it",
-            id="scaled and pinned",
-        ),
-    ],
+    ("fields", "is_restored"),
+    [({}, True), ({"is_verified": True}, False), ({"outcome": "created"}, False)],
 )
-def test_a_deploy_reports_the_replicas_that_it_finds_at_its_end(
-    fields, is_pinned, replicas, warning
-):
-    deployment = observed(CurrentState(spec(**fields), is_pinned))
-    assert (deployment.replicas, deployment.is_pinned) == (replicas, is_pinned)
-    assert "".join(deployment.warnings) == warning
-
-
-@pytest.mark.parametrize(
-    "current", [CurrentState(spec(labels=NEXT_VERSION, timeout=1), False), Removed("add")]
-)
-def test_a_deploy_fails_if_its_version_is_gone_at_its_end(current):
-    with pytest.raises(Overtaken, match="in the meantime"):
-        observed(current)
-
-
-def test_a_deploy_warns_if_it_cannot_read_the_function_at_its_end():
-    assert observed(EngineUnavailable("no engine")).warnings == (
-        "can't check that add still has this version: no engine",
-    )
+def test_an_interrupt_restores_the_old_version_unless_the_new_one_is_verified(fields, is_restored):
+    rollout = FakeRollout(KeyboardInterrupt(), **fields)
+    with pytest.raises(KeyboardInterrupt):
+        deploy(spec(), rollout, store(), network="")
+    assert ("put back" in rollout.steps) == is_restored
 
 
 def test_the_json_of_a_result_has_only_the_fields_that_released_clients_accept():
@@ -239,11 +204,11 @@ def test_a_version_without_replicas_is_stored_only_after_a_preflight(
 
 
 def test_the_hint_reports_if_the_old_version_could_not_be_restored() -> None:
-    def revert() -> bool:
+    def restore() -> None:
         raise EngineUnavailable("no engine")
 
     rollout = FakeRollout(DeployFailed("it crashes"))
-    rollout.revert = revert
+    rollout.restore = restore
     with pytest.raises(DeployFailed, match="it crashes") as caught:
         deploy(spec(), rollout, store(), network="")
     assert caught.value.hint.startswith("add couldn't be restored (no engine)")
@@ -260,14 +225,6 @@ def test_another_user_s_change_stays_after_a_failed_deploy() -> None:
     with pytest.raises(Overtaken) as caught:
         deploy(spec(), overtaken, store(), network="")
     assert (overtaken.steps, caught.value.hint) == (["write", "wait"], "Look.")
-    with pytest.raises(DeployFailed) as failed:
-        deploy(
-            spec(),
-            FakeRollout(DeployFailed("x"), is_ours=False),
-            store(),
-            network="",
-        )
-    assert failed.value.hint == ""
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ class FakeRestart:
         if self._error:
             raise self._error
 
-    def revert(self):
+    def restore(self):
         self._events.append(f"put back {self.name}")
         return True
 

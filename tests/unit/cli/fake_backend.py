@@ -12,21 +12,20 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from funker.backends import deployment
-from funker.backends.deployment import WriteResult, with_replicas
+from funker.backends.deployment import RolloutPlan, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.hold_store import HoldStore
 from funker.backends.interfaces.connections import Controller, Transport
-from funker.backends.interfaces.function_writer import Permit
 from funker.backends.labelled_store import Item, StoreBackend
 from funker.backends.models import (
     DeployedFunction,
     Deployment,
-    ExpectedState,
     LogLine,
     NodeReport,
     PreparedImage,
     SecretChange,
 )
+from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport.base import invoke
@@ -78,6 +77,7 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         #: The runtime's version in each function's image. None: the image is elsewhere.
         self.runtimes: dict[str, str | None] = {}
         super().__init__(MemoryStore())
+        self.operations = Operations(self._store, NoLeftovers())
         self.handlers = dict(handlers or {})
         self.specs = {name: FunctionSpec(name=name, image=IMAGE) for name in self.handlers}
         self.pinned: set[str] = set()
@@ -133,21 +133,15 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         spec: FunctionSpec,
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
-        expected: ExpectedState | None = None,
-        permit: Permit = contextlib.nullcontext,
         with_release_command: bool = False,
         url_check=None,
     ) -> Deployment:
-        return self._deploy(spec, expected, about=about)
+        return self._deploy(spec, about=about)
 
-    def _deploy(
-        self, spec: FunctionSpec, expected: ExpectedState | None = None, **options
-    ) -> Deployment:
+    def _deploy(self, spec: FunctionSpec, **options) -> Deployment:
         spec = deployment.assign_version(spec, None, self._versions, **options)
         rollout = _Rollout(self, spec)
-        return deployment.deploy(
-            spec, rollout, self._versions, network=self.name, expected=expected
-        )
+        return deployment.deploy(spec, rollout, self._versions, self.operations, network=self.name)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         before = self.specs.get(spec.name)
@@ -155,6 +149,10 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
 
     def deployed(self) -> dict[str, FunctionSpec]:
         return {name: without_version_labels(spec) for name, spec in self.specs.items()}
+
+    def deployed_spec(self, name: str) -> FunctionSpec | None:
+        spec = self.specs.get(name)
+        return spec and without_version_labels(spec)
 
     def versions(self, name: str) -> list[Version]:
         return self._versions.history(self._choose(name))
@@ -333,38 +331,48 @@ class MemoryStore:
         return ""
 
 
+class NoLeftovers:
+    """The `Leftovers` of a backend without release commands, stops and preflights."""
+
+    def release_state(self, name):
+        return "none"
+
+    def is_stopped(self, name):
+        return False
+
+    def recover(self, name): ...
+
+
+def memory_operations() -> Operations:
+    return Operations(MemoryStore(), NoLeftovers())
+
+
 class _Rollout:
     """A `deployment.Rollout` that always succeeds."""
 
     def __init__(self, backend: FakeBackend, spec: FunctionSpec) -> None:
         self._backend = backend
-        self._spec = spec
-        self._before = backend.specs.get(spec.name)
+        before = self._before = backend.specs.get(spec.name)
+        self._spec = with_replicas(spec, before.replicas if before else None)
 
-    def old_spec(self) -> FunctionSpec | None:
-        return self._before
+    def prepare(self) -> RolloutPlan:
+        was_pinned = self._spec.name in self._backend.pinned
+        same = self._before == self._spec and not was_pinned
+        outcome = "unchanged" if same else "updated" if self._before else "created"
+        return RolloutPlan(old=self._before, outcome=outcome, restarted=True, was_pinned=was_pinned)
 
-    def new_spec(self) -> FunctionSpec:
-        return self._spec
+    def preflight(self, url_check) -> bool:
+        return False
 
-    def write(self, _before_update) -> WriteResult:
-        specs, name = self._backend.specs, self._spec.name
-        before = self._before
-        was_pinned = name in self._backend.pinned
-        after = specs[name] = with_replicas(self._spec, before.replicas if before else None)
-        self._backend.pinned.discard(name)
-        same = before == after and not was_pinned
-        return WriteResult(
-            outcome="unchanged" if same else "updated" if before else "created",
-            replicas=after.replicas,
-            restarted=True,
-            was_pinned=was_pinned,
-        )
+    def write(self) -> int:
+        self._backend.specs[self._spec.name] = self._spec
+        self._backend.pinned.discard(self._spec.name)
+        return self._spec.replicas
 
     def wait(self) -> None:
         pass
 
-    def revert(self) -> bool:
+    def restore(self) -> None:
         raise AssertionError("nothing fails here")
 
 

@@ -90,7 +90,7 @@ def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhil
 
 
 @pytest.mark.parametrize("is_finished", [False, True])
-def test_deploying_the_current_version_fails_if_its_canary_is_promoted_meanwhile(is_finished):
+def test_deploying_the_current_version_is_no_false_success_if_its_canary_is_promoted(is_finished):
     backend = FakeBackend()
     backend.deploy(LOCAL)
     backend.deploy(canary := as_canary(NEW, 0.1))
@@ -102,5 +102,8 @@ def test_deploying_the_current_version_fails_if_its_canary_is_promoted_meanwhile
     if is_finished:
         backend.deploy(NEW)
         backend.remove(canary.name)
-    with pytest.raises(Overtaken):
-        deployer.deploy_spec(LOCAL)
+        assert "replaces that version" in deployer.deploy_spec(LOCAL).warnings[0]
+        assert backend.deployed() == {"add": LOCAL}
+    else:
+        with pytest.raises(Overtaken):
+            deployer.deploy_spec(LOCAL)

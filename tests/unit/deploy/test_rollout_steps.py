@@ -2,15 +2,25 @@
 
 import random
 import time
+from contextvars import Context
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from funker.backends import access_change
-from funker.backends.errors import DeployFailed, EngineUnavailable, Overtaken, Unverified
+from funker.backends.errors import (
+    Busy,
+    DeployFailed,
+    EngineUnavailable,
+    Overtaken,
+    Preempted,
+    Unverified,
+)
 from funker.deploy.rollout_steps import advance, restore_stack, run_step
 from funker.names.canaries import canary_of
+from funker.reconciler.commands import RunStep
+from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id, version_id
@@ -110,10 +120,8 @@ def test_a_rollback_is_retried_until_its_deadline(backend, monkeypatch):
     assert ended.reason == "crash loop; it can't be rolled back: no engine"
 
 
-@pytest.mark.parametrize("error", [DeployFailed("no database"), Overtaken("a deploy has started")])
-def test_a_rollback_that_does_not_start_or_meets_a_deploy_is_not_retried(
-    backend, monkeypatch, error
-):
+def test_a_rollback_that_does_not_start_is_not_retried(backend, monkeypatch):
+    error = DeployFailed("no database")
     record = decide_rollback(backend)
     monkeypatch.setattr(backend, "roll_back", raising(error))
     ended = run_step(backend, record, NOW)
@@ -193,16 +201,21 @@ def test_a_promotion_replaces_no_version_that_was_deployed_after_the_decision(
     assert (finish(backend, record).outcome, images(backend)) == (outcome, {"add": image})
 
 
-def test_a_promotion_replaces_no_version_that_is_deployed_during_its_step(backend, monkeypatch):
-    def functions():
-        backend.deploy(version("fix"))
-        return []
-
+def test_a_promotion_that_a_user_has_cancelled_is_not_retried(backend, monkeypatch):
     record = decide_promotion(backend)
-    monkeypatch.setattr(backend, "functions", functions)
-    with pytest.raises(Overtaken):
-        run_step(backend, record, NOW)
-    assert images(backend)["add"] == "fix"
+    monkeypatch.setattr(backend, "deploy", raising(Preempted("a rollback has cancelled it")))
+    assert (finish(backend, record).outcome, images(backend)) == ("withdrawn", {"add": "old"})
+
+
+@pytest.mark.parametrize("decide", [decide_promotion, decide_rollback])
+def test_no_step_runs_while_a_command_changes_the_function(backend, decide):
+    step, executor = RunStep(backend.save_rollout(decide(backend))), RolloutExecutor(backend, None)
+    before = images(backend)
+    with backend.operations.hold("deploy", "add"), pytest.raises(Busy, match="the deploy by"):
+        Context().run(executor.execute, step)
+    assert images(backend) == before
+    executor.execute(step)
+    assert images(backend) != before
 
 
 def test_a_canary_whose_address_was_taken_meanwhile_is_aborted(backend):
@@ -254,8 +267,8 @@ def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
 
 
-@pytest.mark.parametrize("error", [DeployFailed("no database"), Overtaken("a deploy has started")])
-def test_a_repeated_rollback_verifies_the_version_that_it_has_written(backend, monkeypatch, error):
+def test_a_repeated_rollback_verifies_the_version_that_it_has_written(backend, monkeypatch):
+    error = DeployFailed("no database")
     record = decide_rollback(backend)
     ended = finish(backend, record)
     assert (finish(backend, record), len(backend.versions("add"))) == (ended, 3)

@@ -10,12 +10,14 @@ from funker.backends.errors import BackendError
 from funker.reconciler import expiry
 from funker.spec import FunctionSpec
 from funker.spec.environments import EnvironmentLabel
+from tests.unit.cli.fake_backend import memory_operations
 
 
 class BackendWithStuckFunctions:
     """Has one expired environment for each name, and can't remove those that begin with `stuck`."""
 
     def __init__(self, *names: str) -> None:
+        self.operations = memory_operations()
         self.attempts: list[str] = []
         self.specs = {
             name: FunctionSpec(

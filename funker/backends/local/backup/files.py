@@ -21,6 +21,7 @@ _TRANSIENT = frozenset(
         "handouts",
         "lock",
         "logs",
+        "operations",
         "releases",
         "rollouts",
         "holds",

@@ -1,18 +1,17 @@
 """Runs a release command once, in a writable copy of the new version's files.
 
-A lock file keeps two release commands of a function from running at once. The command inherits the
-lock, so if a deploy is interrupted, the command can finish, and the next deploy waits for it.
+The command inherits a lock on a file. So if its deploy is interrupted, the command can finish, and
+other commands can tell whether it still runs.
 """
 
 from __future__ import annotations
 
-import contextlib
 import fcntl
 import shlex
 import subprocess
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -21,14 +20,13 @@ from funker.backends.local import function_secrets, logs
 from funker.backends.local.builder import runtime_files, snapshot, volumes
 from funker.backends.local.process import describe_exit, kill_tree, remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.names.canaries import function_of_canary
+from funker.backends.operations.held import require_held
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
-from funker.spec.canary import is_canary
-from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S, interruption_warning
+from funker.spec.canary import main_function
+from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S
 from funker.spec.replica_env import environment
 from funker.util.data_loss import COMMAND_ENDS, loss_warning
-from funker.util.interrupt_guard import interrupt_notice
 from funker.util.sqlite_files import written_since
 from funker_runtime.hidden_values import HiddenValues
 from funker_runtime.scratch_copy import copy_files
@@ -40,9 +38,14 @@ _POLL_INTERVAL_S = 0.1
 
 def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
     """Run the spec's release command, and report its output. Raises `ReleaseCommandFailed`."""
-    function = (is_canary(spec.labels) and function_of_canary(spec.name)) or spec.name
+    function = main_function(spec.name, spec.labels)
     scratch = state.releases / function
-    with _locked(state, function) as lock:
+    with state.translate_errors():
+        state.releases.mkdir(mode=0o700, exist_ok=True)
+        lock = (state.releases / f"{function}.lock").open("w")
+    with lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        require_held(spec.name)  # from here on, a command that preempts this one sees the lock
         command = shlex.join(spec.release_command_arguments)
         report_progress(f"{function}: running the release command: {command}")
         remove_tree(scratch)
@@ -54,35 +57,13 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
         except OSError as error:
             remove_tree(scratch)
             raise ReleaseCommandFailed(function, f"can't be started: {error}") from None
-        with interrupt_notice(interruption_warning(function)):
-            failure, tail = _wait(process, scratch / "output", hidden)
+        failure, tail = _wait(spec.name, process, scratch / "output", hidden)
         if warning := database_warning(scratch, started_at):
             report_warning(warning)
         remove_tree(scratch)
         fcntl.flock(lock, fcntl.LOCK_UN)  # a daemon that the command has started may still have it
     if failure:
         raise ReleaseCommandFailed(function, failure, output_tail=tail)
-
-
-def wait_for_release_command(state: StateDirectory, function: str) -> None:
-    """Wait until the release command of another deploy of the function has ended, if one runs."""
-    if (state.releases / function).exists():  # its scratch directory
-        with _locked(state, function):
-            pass
-
-
-@contextlib.contextmanager
-def _locked(state: StateDirectory, function: str) -> Iterator[IO[str]]:
-    with state.translate_errors():
-        state.releases.mkdir(mode=0o700, exist_ok=True)
-        lock = (state.releases / f"{function}.lock").open("w")
-    with lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            report_progress(f"{function}: waiting for the release command of an earlier deploy")
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        yield lock
 
 
 def _start(
@@ -135,7 +116,7 @@ def database_warning(scratch: Path, started_at: float) -> str:
 
 
 def _wait(
-    process: subprocess.Popen[bytes], output_path: Path, hidden: HiddenValues
+    name: str, process: subprocess.Popen[bytes], output_path: Path, hidden: HiddenValues
 ) -> tuple[str, str]:
     """Return how the command failed ("" if it didn't), and the last lines of its output."""
     deadline = time.monotonic() + RELEASE_COMMAND_TIMEOUT_S
@@ -150,6 +131,7 @@ def _wait(
     with output_path.open("rb") as output:
         while True:
             status = process.poll()
+            require_held(name)
             if data := output.read():
                 report(data)
             if status is not None or time.monotonic() > deadline:

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
-from funker.backends.labelled_store import HOLD_LABEL, ROLLOUT_LABEL, KeyStore
+from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
 from funker.backends.swarm.adopted.records import RECORD_LABEL
 from funker.backends.swarm.backup import helper, image_files, records, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
@@ -54,6 +54,7 @@ _TRANSIENT_LABELS = {
     records.MARKER_LABEL,
     ROLLOUT_LABEL,
     HOLD_LABEL,
+    OPERATION_LABEL,
     RECORD_LABEL,
 }
 

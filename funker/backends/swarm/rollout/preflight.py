@@ -5,7 +5,7 @@ version would soon leave no working replica. A preflight is a separate service w
 the new version. It isn't a function: it doesn't join the router, has no alias and gets no calls.
 
 `run_preflight` always removes its service. If a deploy is killed, the service is removed by the
-next deploy or removal of the function, or else by the reconciler.
+next change of the function, or else by the reconciler.
 """
 
 from __future__ import annotations
@@ -16,11 +16,19 @@ import secrets
 import time
 from collections.abc import Callable
 
-from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified, UrlCheckFailed
+from funker.backends.errors import (
+    BackendError,
+    DeployFailed,
+    Overtaken,
+    Removed,
+    Unverified,
+    UrlCheckFailed,
+)
+from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.pull_watch import PullWatch
-from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
+from funker.backends.swarm.rollout.replica_readiness import wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.references import ensure_function_network
@@ -66,12 +74,13 @@ def run_preflight(
         pulls = PullWatch(engine, name)
 
         def fetch() -> list[Task]:
-            with contextlib.suppress(Overtaken):
+            require_held(name)
+            with contextlib.suppress(Removed):
                 tasks = Services(engine).tasks(service)
                 pulls.observe(tasks)
                 if tasks or not watch.tasks:
                     return tasks
-            raise Overtaken(f"another deploy of {name} has started")
+            raise Unverified(name, "another command has removed its preflight")
 
         try:
             return wait_for_preflight(
@@ -81,8 +90,8 @@ def run_preflight(
             raise
         except DeployFailed as error:
             error.hint = ""  # the hint refers to the preflight's logs, which are about to go
-            with contextlib.suppress(BackendError):  # another deploy has removed the preflight
-                error.output_tail = logs.tail(engine, service, LOG_TAIL_LINES)
+            with contextlib.suppress(BackendError):  # `funker rm` may have removed it
+                error.output_tail = logs.tail(engine, service, logs.ERROR_TAIL_LINES)
             raise
 
 
@@ -115,11 +124,6 @@ def preflight_spec(desired_spec: ServiceSpec, nonce: str) -> ServiceSpec:
         "Mode": {"Replicated": {"Replicas": 1}},
         "EndpointSpec": {"Mode": "dnsrr"},
     }
-
-
-def has_preflight(engine: Engine, function: str) -> bool:
-    with engine.errors():
-        return bool(engine.api.services(filters={"label": f"{PREFLIGHT_LABEL}={function}"}))
 
 
 def remove_preflights(engine: Engine, function: str) -> None:

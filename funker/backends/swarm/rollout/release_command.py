@@ -1,7 +1,7 @@
 """Runs a release command once, in a service with the new version's image and settings.
 
-The service also acts as a lock. If a deploy is interrupted, its command keeps running, because a
-half-finished migration may be worse than a finished one, and the next deploy waits for it.
+If a deploy is interrupted or preempted, its command keeps running, because a half-finished
+migration may be worse than a finished one.
 
 The service isn't a swarm job, because the swarm runs a job again whenever its spec is written.
 """
@@ -18,11 +18,20 @@ import time
 from collections import deque
 from datetime import datetime
 
-from funker.backends.errors import BackendError, ReleaseCommandFailed, Removed
+from funker.backends.errors import (
+    BackendError,
+    DeployFailed,
+    ImageMissing,
+    NoNodeFits,
+    Overtaken,
+    ReleaseCommandFailed,
+    Removed,
+)
+from funker.backends.operations.held import require_held
+from funker.backends.operations.manager import ReleaseState
 from funker.backends.swarm.adopted.container_data import DELETED
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
-from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
@@ -33,15 +42,13 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, error_of, state_of
-from funker.backends.swarm.temporary_service import RESULT_TIMEOUT_S, available_name, is_abandoned
-from funker.names.canaries import function_of_canary
+from funker.backends.swarm.temporary_service import available_name
 from funker.progress_log import report_progress, report_warning
-from funker.spec.canary import is_canary
+from funker.spec.canary import main_function
 from funker.spec.parse.templates import ESCAPED_BRACES
 from funker.spec.parse.values import MAX_NAME_CHARS
-from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S, interruption_warning
+from funker.spec.release_command import RELEASE_COMMAND_TIMEOUT_S
 from funker.util.data_loss import COMMAND_ENDS, loss_warning
-from funker.util.interrupt_guard import interrupt_notice
 
 #: Marks the service of a release command. The value is the function's name.
 RELEASE_COMMAND_LABEL = "funker.release"
@@ -57,20 +64,20 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
     services = Services(engine)
     spec = _release_spec(engine, desired_spec, arguments)
     function = spec["Labels"][RELEASE_COMMAND_LABEL]
-    for earlier in wait_for_release_commands(engine, function):
+    for earlier in _services_of(engine, function):
         services.remove(earlier, quietly=True)
     report_progress(f"{function}: running the release command: {shlex.join(arguments)}")
     spec["Name"] = available_name(engine, spec)
-    services.create(spec)
-    service = services.existing(spec["Name"])
+    service = services.create_for(desired_spec["Name"], spec)
     output = _Output(engine, service)
     try:
-        with interrupt_notice(interruption_warning(function)):
-            task = _wait(engine, service, output)
+        task = _wait(engine, service, output)
     except Removed:
         how = "was removed by another command, so its result is unknown"
         raise ReleaseCommandFailed(function, how, output_tail=output.quote()) from None
-    except BackendError:
+    except Overtaken:
+        raise
+    except (DeployFailed, ImageMissing, NoNodeFits):  # it can't start
         services.remove(service, quietly=True)
         raise
     if task and (container := (task["Status"].get("ContainerStatus") or {}).get("ContainerID")):
@@ -108,9 +115,7 @@ def one_off_spec(
 
     With `is_masked`, the runtime masks the secrets in the command's output.
     """
-    function = str(desired_spec["Name"])
-    if is_canary(desired_spec["Labels"]):
-        function = function_of_canary(function) or function
+    function = main_function(desired_spec["Name"], desired_spec["Labels"])
     template = copy.deepcopy(desired_spec["TaskTemplate"])
     variables = {**variables_of(desired_spec), "FUNKER_FUNCTION": function}
     container = template["ContainerSpec"]
@@ -137,19 +142,18 @@ def one_off_spec(
     }
 
 
-def has_release_command(engine: Engine, function: str) -> bool:
-    """Whether a release command of the function runs, or an interrupted deploy has left one."""
-    return bool(_services_of(engine, function))
-
-
-def wait_for_release_commands(engine: Engine, function: str) -> list[Service]:
-    """Wait for the release commands of other deploys of the function, and return their services."""
-    services = _services_of(engine, function)
-    for earlier in services:
-        if not is_abandoned(engine, earlier):
-            report_progress(f"{function}: waiting for the release command of an earlier deploy")
-            _wait_for_earlier(engine, earlier)
-    return services
+def release_state(engine: Engine, function: str) -> ReleaseState:
+    """A command that has exceeded its timeout is stopped, as its deploy would have done."""
+    services = Services(engine)
+    for service in _services_of(engine, function):
+        with contextlib.suppress(Removed), engine.errors():
+            states = {state_of(task) for task in services.tasks(service)}
+            is_late = time.time() > unix_time(service["CreatedAt"]) + RELEASE_COMMAND_TIMEOUT_S
+            if is_late and states - {*TERMINAL_STATES}:
+                services.scale(service, 0)
+            has_ended = states <= {*TERMINAL_STATES} and (states or is_late)
+            return "ended" if has_ended else "running"
+    return "none"
 
 
 def remove_release_commands(engine: Engine, function: str) -> None:
@@ -163,28 +167,15 @@ def _services_of(engine: Engine, function: str) -> list[Service]:
         return [*engine.api.services(filters={"label": f"{RELEASE_COMMAND_LABEL}={function}"})]
 
 
-def _wait_for_earlier(engine: Engine, service: Service) -> None:
-    """Wait until another deploy's command has ended, and that deploy has read the result.
-
-    Its output isn't shown, because only that deploy knows which values to hide.
-    """
-    with contextlib.suppress(BackendError):
-        _wait(engine, service, None)
-        deadline = time.monotonic() + RESULT_TIMEOUT_S
-        while time.monotonic() < deadline:
-            Services(engine).tasks(service)  # raises once that deploy has removed the service
-            time.sleep(_POLL_INTERVAL_S)
-
-
-def _wait(engine: Engine, service: Service, output: _Output | None) -> Task | None:
+def _wait(engine: Engine, service: Service, output: _Output) -> Task | None:
     """Return the service's task once it has ended, or None after `RELEASE_COMMAND_TIMEOUT_S`."""
     function = service["Spec"]["Labels"][RELEASE_COMMAND_LABEL]
     watch = TaskWatch(function, service["Spec"]["TaskTemplate"], desired=1)
     deadline = unix_time(service["CreatedAt"]) + RELEASE_COMMAND_TIMEOUT_S
     while True:
+        require_held(function)
         tasks = Services(engine).tasks(service)
-        if output:
-            output.report_new_lines()
+        output.report_new_lines()
         if ended := [task for task in tasks if state_of(task) in TERMINAL_STATES]:
             return ended[0]
         if time.time() > deadline:
@@ -220,7 +211,7 @@ class _Output:
         self._service = service
         #: The timestamp of the last line that was read.
         self._read_until = ""
-        self._tail: deque[str] = deque(maxlen=LOG_TAIL_LINES)
+        self._tail: deque[str] = deque(maxlen=logs.ERROR_TAIL_LINES)
         spec = service["Spec"]
         self._is_shown = not _has_secrets(spec) or "FUNKER_MASK_OUTPUT" in variables_of(spec)
         if not self._is_shown:

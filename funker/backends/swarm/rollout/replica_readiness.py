@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from funker.backends.deployment import version_replaced_error
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
@@ -21,16 +20,16 @@ from funker.backends.errors import (
     Overtaken,
     Unverified,
 )
+from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_relay
+from funker.backends.swarm.rollout.outside_changes import reread
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
-    container_of,
     desired_replicas,
     isolation_of,
-    labels_of,
 )
 from funker.backends.swarm.services.tasks import (
     ACTIVE_STATES,
@@ -43,11 +42,8 @@ from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
-from funker.spec.rollout import version_id
 from funker.util.url_statuses import NO_RESPONSE
 
-#: Log lines of the replicas that are included in the error of a failed deploy.
-LOG_TAIL_LINES = 20
 #: Time after which loading counts as slow, and the progress shows the replica's last log line.
 _SLOW_LOAD_S = 10.0
 #: Timeout for a running replica to reply to its first ping.
@@ -78,11 +74,8 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas)
 
     def fetch() -> list[Task]:
-        latest = services.existing(name)
-        is_replaced = version_id(labels_of(latest)) != version_id(labels_of(service))
-        if container_of(latest) != container_of(service) and (is_replaced or not watch.up_slots):
-            raise version_replaced_error(name)
-        # The autoscaler or `funker scale` may remove some of the new replicas.
+        latest = reread(services, service)
+        # The autoscaler may remove some of the new replicas.
         if (wanted := desired_replicas(latest["Spec"])) is not None:
             watch.desired = min(watch.desired, wanted)
         return services.tasks(service)
@@ -104,7 +97,7 @@ def wait_for_update(engine: Engine, service: Service) -> None:
         raise
     except DeployFailed as error:
         error.output_tail = error.output_tail or logs.tail(
-            engine, service, LOG_TAIL_LINES, watch.tasks
+            engine, service, logs.ERROR_TAIL_LINES, watch.tasks
         )
         raise
     _wait_for_old_versions(watch, fetch)
@@ -132,7 +125,8 @@ def wait_for_preflight(
         _require_stable(watch, ping, fetch, pong, stable_s)
         if url_check and pong.url_statuses is not None:
             url_check.judge_preflight(
-                lambda: _url_statuses(ping()), lambda: logs.tail(engine, service, LOG_TAIL_LINES)
+                lambda: _url_statuses(ping()),
+                lambda: logs.tail(engine, service, logs.ERROR_TAIL_LINES),
             )
         return pong
 
@@ -236,6 +230,7 @@ def _wait_for_handler(
     has_replied = False
     is_slow = False
     while watch.desired:
+        require_held(watch.name)
         pong = ping()
         # The first ping also waits for the relay to start, which takes seconds on a busy node.
         started = min(started, time.monotonic())

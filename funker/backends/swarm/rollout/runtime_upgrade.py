@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable
 from dataclasses import replace
 
 from funker.backends import deployment
-from funker.backends.deployment import WriteResult
+from funker.backends.deployment import RolloutPlan
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment
+from funker.backends.operations.manager import Operations
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.images import buildx_for
+from funker.backends.swarm.rollout.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services import log_rotation
@@ -64,51 +65,50 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
             f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
-    service = Services(engine).existing(name)  # the build may have taken minutes
-    if container_of(service)["Image"] != old_image:
-        raise deployment.changed_error(name)
-    spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
+    operations = Operations(SwarmStore(engine), SwarmLeftovers(engine))
+    with operations.hold("rebuild", name), engine.errors():
+        service = Services(engine).existing(name)
+        if container_of(service)["Image"] == old_image:
+            spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
+            return _deploy(engine, operations, service, spec)
+    return upgrade_runtime(engine, name, registry=registry)  # a deploy has replaced the image
+
+
+def _deploy(
+    engine: Engine, operations: Operations, service: Service, spec: FunctionSpec
+) -> Deployment:
+    """Give the service the image of `spec`, and keep all other settings."""
     versions = VersionStore(SwarmStore(engine))
     running = version_from_labels(service["Spec"].get("Labels") or {})
     # The source stays the same, and so does its commit.
     about = replace(
         running.about if running else DeployInfo(), by="", message="the current runtime"
     )
-    with engine.errors():
-        spec = deployment.assign_version(
-            spec, running_version(engine, service), versions, about=about
-        )
-        with contextlib.closing(_RuntimeUpgrade(engine, spec)) as rollout:
-            result = deployment.deploy(spec, rollout, versions, network=NETWORK)
-    return deployment.as_observed(result, rollout)
+    spec = deployment.assign_version(spec, running_version(engine, service), versions, about=about)
+    change = ServiceEdit(engine, service)
+    desired_spec = change.desired_spec
+    desired_spec["Labels"] |= {**spec.labels, IMAGE_LABEL: spec.image_name}
+    container = desired_spec["TaskTemplate"]["ContainerSpec"]
+    container["Image"] = spec.image
+    variables = variables_of(desired_spec) | {IMAGE_VARIABLE: spec.image}
+    container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
+    # The current runtime may drain for longer than the one that the service was made for.
+    grace = max(grace_period_of(desired_spec), stop_settings(desired_spec).stop_grace)
+    container["StopGracePeriod"] = round(grace * NANOSECONDS)
+    log_rotation.apply(engine, desired_spec)
+    spec = spec_of({"Spec": desired_spec}, network_names(engine))
+    with change.kept_with_volumes():
+        rollout = _EditRollout(engine, spec, change)
+        return deployment.deploy(spec, rollout, versions, operations, network=NETWORK)
 
 
-class _RuntimeUpgrade(ServiceRollout):
-    """A rollout that changes the image and keeps all other settings."""
+class _EditRollout(ServiceRollout):
+    """Rolls out a service spec that the caller has edited."""
 
-    def new_spec(self) -> FunctionSpec:
-        assert self._change is not None
-        return spec_of(self._change.after, network_names(self._engine))
+    def __init__(self, engine: Engine, spec: FunctionSpec, change: ServiceEdit) -> None:
+        super().__init__(engine, spec)
+        self._change = change
 
-    def write(self, before_update: Callable[[], None]) -> WriteResult:
-        name = self._spec.name
-        image = self._spec.image
-        self._before = self._services.existing(name)
-        change = self._change = ServiceEdit(self._engine, self._before)
-        desired_spec = change.desired_spec
-        desired_spec["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
-        container = desired_spec["TaskTemplate"]["ContainerSpec"]
-        container["Image"] = image
-        variables = variables_of(desired_spec) | {IMAGE_VARIABLE: image}
-        container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
-        # The current runtime may drain for longer than the one that the service was made for.
-        grace = max(grace_period_of(desired_spec), stop_settings(desired_spec).stop_grace)
-        container["StopGracePeriod"] = round(grace * NANOSECONDS)
-        log_rotation.apply(self._engine, desired_spec)
-        warnings = self._distribute_image(desired_spec)
-        self._affinity.enter_context(change.kept_with_volumes())
-        self._verify(change)
-        before_update()
-        change.write()
-        written = self._written("updated", restarted=True, warnings=warnings)
-        return replace(written, was_pinned=False)
+    def prepare(self) -> RolloutPlan:
+        warnings = self._distribute_image(self._change.desired_spec)
+        return RolloutPlan(old=None, outcome="updated", restarted=True, warnings=warnings)

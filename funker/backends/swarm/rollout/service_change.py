@@ -1,6 +1,4 @@
-"""The single code path through which commands change what a service's replicas run.
-
-    verify (a preflight next to the old replicas) -> write -> wait -> on failure, roll back
+"""The steps through which commands change what a service's replicas run.
 
 Deploys, rollbacks, rebuilds, restarts, secret updates and key rotations differ only in the desired
 spec. With `--update-order stop-first`, the write and the rollback each wait until no replica runs.
@@ -10,34 +8,31 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Callable, Iterator
+import functools
+from collections.abc import Callable
 from typing import TypeVar
 
 from funker.backends import restarts
-from funker.backends.deployment import stopped_for_release_command
-from funker.backends.errors import BackendError, NoNodeFits, Overtaken
-from funker.backends.interfaces.function_writer import Permit
+from funker.backends.errors import BackendError, ChangedOutside, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, ServiceSpec
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout import stop_first, volume_affinity
-from funker.backends.swarm.rollout.preflight import has_preflight, run_preflight
+from funker.backends.swarm.rollout.outside_changes import require_unchanged, reread
+from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.health_check import has_health_check, set_health_check
 from funker.backends.swarm.services.service_reader import (
-    container_of,
     desired_replicas,
     is_function,
-    policies_of,
     reserves_generic_resources,
     stack_of,
 )
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
-from funker.backends.swarm.stack_versions import template_of
 from funker.backends.url_check import CheckedBackend, UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.util.interrupt_guard import interrupt_guard
@@ -56,14 +51,10 @@ class ServiceChange:
         self.desired_spec = desired_spec
         #: The service after `write`.
         self.after: Service = {}
-        #: The spec that `write` has replaced. Other commands may have changed it since `before`.
-        self._replaced: ServiceSpec = {}
         #: Whether a replica of the desired spec has passed a preflight.
         self.is_verified = False
         #: Whether to replace the replicas even if the spec is unchanged.
         self.is_forced = False
-        self._is_stopped = False
-        self._is_restored = False
 
     @property
     def name(self) -> str:
@@ -75,11 +66,6 @@ class ServiceChange:
         return self.before is not None and stop_first.applies_to(
             self.before["Spec"], self.desired_spec
         )
-
-    @property
-    def was_pinned(self) -> bool:
-        """Whether `write` has replaced a spec whose replica count a user had pinned."""
-        return bool(self._replaced) and policies_of({"Spec": self._replaced}).pinned
 
     def kept_with_volumes(self) -> contextlib.AbstractContextManager[None]:
         """Keep replicas with their local volumes. Enclose all steps of a change in this."""
@@ -131,52 +117,41 @@ class ServiceChange:
         ):
             desired_spec["UpdateConfig"] = UPDATE  # the other two apply to a single update only
 
-    def write(self, permit: Permit = contextlib.nullcontext) -> None:
-        """Create or update the service. `permit` is held for each write, but not for a wait."""
+    def stop(self) -> None:
+        """Scale the service to zero, and wait until its replicas have exited."""
+        assert self.before is not None
+        before, services = self.before, self._services
+        services.change_spec(reread(services, before), stop_first.stopped_spec)
+
+        def fetch() -> list[Task]:
+            if not stop_first.is_stopped(reread(services, before)):
+                raise ChangedOutside(self.name)
+            return services.tasks(before)
+
+        services.wait_for_surplus(services.existing(self.name), fetch)
+
+    def write(self) -> None:
+        """Create or update the service. Raises `Overtaken` if it has changed since `before`."""
         if self.before is None:
-            with permit():
-                report_progress(f"creating the service {self.name}")
-                self._services.create(self.desired_spec)
+            report_progress(f"creating the service {self.name}")
+            self.after = self._services.create_for(self.name, self.desired_spec)
         else:
-            with self.old_replicas_stopped(permit), permit():
-                report_progress(f"updating the service {self.name}")
-                if self._is_stopped:
-                    self.desired_spec = stop_first.awake_spec(self.desired_spec)
-                replaced = self._services.update(
-                    self.before["ID"], self.desired_spec, restart=self.is_forced
-                )
-                self._replaced = stop_first.resumed_spec(replaced)
+            if self._must_stop(self.desired_spec):
+                report_progress(f"{self.name}: its replicas stop first, and requests wait")
+                with self._guard():
+                    self.stop()
+                self.desired_spec = stop_first.awake_spec(self.desired_spec)
+            report_progress(f"updating the service {self.name}")
+            check = functools.partial(require_unchanged, self.before)
+            self._services.update(
+                self.before["ID"], self.desired_spec, restart=self.is_forced, check=check
+            )
+            self.after = self._services.existing(self.name)
         old_replicas = desired_replicas(self.before["Spec"]) if self.before else 0
         if (desired_replicas(self.desired_spec) or 0) > (old_replicas or 1):
             volume_affinity.wait_for_assignment(self._engine, self.name)
-        self.after = self._services.existing(self.name)
 
-    @contextlib.contextmanager
-    def old_replicas_stopped(
-        self, permit: Permit, *, for_release_command: bool = False
-    ) -> Iterator[None]:
-        """With `stop-first`, run the block, which includes `write`, while no replica runs.
-
-        The old replicas start again if it fails. Only `for_release_command` are they stopped for a
-        change that would start no replica in their place.
-        """
-        is_forced = self.is_forced or for_release_command
-        if self._is_stopped or not self._must_stop(self.desired_spec, is_forced=is_forced):
-            yield
-            return
-        assert self.before is not None
-        report_progress(f"{self.name}: its replicas stop first, and requests wait")
-        with (
-            stopped_for_release_command(self.name) if for_release_command else self._guard(),
-            stop_first.stopped(self._engine, self.before, permit=permit),
-        ):
-            self._is_stopped = True
-            try:
-                yield
-            finally:
-                self._is_stopped = False
-
-    def _must_stop(self, spec: ServiceSpec, *, is_forced: bool) -> bool:
+    def _must_stop(self, spec: ServiceSpec) -> bool:
         """Whether writing the spec could start a replica while another one has to exit first."""
         if not self.excludes_old_version:
             return False
@@ -186,7 +161,7 @@ class ServiceChange:
             return False
         is_same = specs_equal(current["TaskTemplate"], spec["TaskTemplate"])
         # A write wakes a sleeping function, whose last replica may still be exiting.
-        return is_forced or not is_same or replicas == 0
+        return self.is_forced or not is_same or replicas == 0
 
     def _guard(self) -> contextlib.AbstractContextManager[None]:
         return interrupt_guard(
@@ -195,38 +170,19 @@ class ServiceChange:
 
     def wait(self) -> None:
         """Wait until the new replicas serve. Raises the same errors as `wait_for_update`."""
-        try:
-            with self._engine.errors():
-                self._despite_lost_nodes(lambda: wait_for_update(self._engine, self.after))
-        except KeyboardInterrupt:
-            if self.before is not None and not self.is_verified and self._stops_first:
-                self._restore(self.before)
-            raise
-
-    def revert(self) -> bool:
-        """Roll back: restore the previous spec, or remove the service if it is new.
-
-        Does nothing and returns False if the service has changed since `write`.
-        """
         with self._engine.errors():
-            current = self._services.named(self.name)
-            if current is None or current["ID"] != self.after["ID"]:
-                return False
-            if container_of(current) != container_of(self.after):
-                return False
-            if self.before is None:
-                self._engine.api.remove_service(self.after["ID"])
+            self._despite_lost_nodes(lambda: wait_for_update(self._engine, self.after))
+
+    def restore(self) -> None:
+        """Undo `stop` and `write`. Raises `Overtaken` if the service has changed since."""
+        with self._engine.errors():
+            if not self.after:
+                stop_first.resume(self._engine, self.name)
+            elif self.before is None:
+                self._engine.api.remove_service(reread(self._services, self.after)["ID"])
                 function_keys.remove(self._engine, self.name)
-                return True
-            self._restore(self.before)
-            restored = self._services.existing(self.name)
-            # Unless they have stopped first, the old replicas are still running.
-            if self._stops_first and desired_replicas(restored["Spec"]) != 0:
-                try:
-                    self._despite_lost_nodes(lambda: wait_for_update(self._engine, restored))
-                except BackendError as error:
-                    report_warning(f"the restored version doesn't start either: {error.message}")
-        return True
+            else:
+                self._restore_spec(self.before)
 
     def _despite_lost_nodes(self, step: Callable[[], T]) -> T:
         """Run a step, and repeat it if the nodes with the function's data were lost meanwhile."""
@@ -237,26 +193,27 @@ class ServiceChange:
                 raise
         return step()
 
-    @property
-    def _stops_first(self) -> bool:
+    def _restore_spec(self, before: Service) -> None:
         order = (self.after["Spec"].get("UpdateConfig") or {}).get("Order")
-        return order == "stop-first" or self.excludes_old_version
-
-    def _restore(self, before: Service) -> None:
-        if self._is_restored:  # by an interrupted `wait`
-            return
-        spec = self._replaced or before["Spec"]
-        if self._stops_first and not stack_of(before):
-            spec = spec | {"UpdateConfig": UPDATE_IN_PLACE}
-        if not self._must_stop(spec, is_forced=self.is_forced):
-            self._services.update(before["ID"], spec, is_undo=True)
-            self._is_restored = True
-            return
+        stops_first = order == "stop-first" or self.excludes_old_version
+        spec = stop_first.resumed_spec(before["Spec"])
+        if stops_first and not stack_of(before):
+            spec["UpdateConfig"] = UPDATE_IN_PLACE
         # One write stops the new version and restores the old one, so only that can be resumed.
-        with self._guard():
-            self._services.update(before["ID"], stop_first.stopped_spec(spec), is_undo=True)
-            self._is_restored = True
-            stop_first.resume(self._engine, stop_first.wait_until_stopped(self._engine, self.name))
+        if must_stop := self._must_stop(spec):
+            spec = stop_first.stopped_spec(spec)
+        check = functools.partial(require_unchanged, self.after)
+        self._services.update(before["ID"], spec, is_undo=True, check=check)
+        if must_stop:
+            with self._guard():
+                stop_first.resume(self._engine, self.name)
+        restored = self._services.existing(self.name)
+        # Unless they have stopped first, the old replicas are still running.
+        if stops_first and desired_replicas(restored["Spec"]) != 0:
+            try:
+                self._despite_lost_nodes(lambda: wait_for_update(self._engine, restored))
+            except BackendError as error:
+                report_warning(f"the restored version doesn't start either: {error.message}")
 
 
 class ServiceEdit(ServiceChange):
@@ -277,18 +234,12 @@ class ServiceEdit(ServiceChange):
             with self._engine.errors():
                 super().verify(stable_s=stable_s, url_check=url_check)
 
-    def write(self, permit: Permit = contextlib.nullcontext) -> None:
-        """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
+    def write(self) -> None:
         if is_function(self.before):
             require_undrained(self._engine)  # `wait` couldn't reach the new replicas
-        current = self._services.existing(self.name)
-        if _without_scaling(current["Spec"]) != _without_scaling(self.before["Spec"]):
-            raise Overtaken(
-                f"{self.name} was changed by another client in the meantime", hint="Try again."
-            )
-        self.desired_spec["Mode"] = current["Spec"]["Mode"]
+        self.desired_spec["Mode"] = self._services.existing(self.name)["Spec"]["Mode"]
         with self._engine.errors():
-            super().write(permit)
+            super().write()
 
     def wait(self) -> None:
         if not is_function(self.before) or desired_replicas(self.after["Spec"]) == 0:
@@ -308,8 +259,6 @@ def restart(
         return 0
     edit = ServiceEdit(engine, service)
     edit.is_forced = True
-    if only_if is not None and has_preflight(engine, edit.name):  # a second one would end it
-        raise Overtaken(f"a deploy of {edit.name} is running")
     with edit.kept_with_volumes():
         if not restarts.restart_one(edit, only_if, url_backend):
             return 0
@@ -318,8 +267,3 @@ def restart(
         with engine.errors():
             return len(live_slots(Services(engine).tasks(service)))
     return replicas
-
-
-def _without_scaling(spec: ServiceSpec) -> tuple[object, ...]:
-    """Return the parts of a service spec that the reconciler never changes by itself."""
-    return spec["Labels"], template_of(spec)

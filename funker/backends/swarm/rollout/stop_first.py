@@ -11,19 +11,16 @@ the service is scaled to zero, and gets replicas again only when all of its task
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import functools
 import json
-import logging
-from collections.abc import Iterable, Iterator
+import time
 from typing import NamedTuple
 
-from funker.backends.errors import BackendError, Overtaken
-from funker.backends.interfaces.function_writer import Permit
+from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.rollout.release_command import has_release_command
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
+from funker.backends.swarm.rollout.release_command import release_state
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
     container_of,
@@ -31,16 +28,13 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     policies_of,
 )
-from funker.backends.swarm.services.tasks import live_slots, stopping_tasks
 from funker.spec.labels import PINNED_LABEL, STOPPED_LABEL, stops_first
-
-log = logging.getLogger(__name__)
 
 #: The version of the format of `STOPPED_LABEL`.
 _FORMAT = 1
-#: A command writes the next spec within a second of the last task's exit. After this long, it has
-#: been killed.
-ABANDONED_AFTER_S = 20.0
+#: Up to release 0.3.0, a command has no operation record that shows whether it is alive. It goes on
+#: within a second of the last task's exit, so after this long it has been killed.
+UNRECORDED_COMMAND_TIMEOUT_S = 20.0
 
 
 class _Stop(NamedTuple):
@@ -51,6 +45,8 @@ class _Stop(NamedTuple):
     was_pinned: bool
     #: Whether a command waits for the tasks to exit. Otherwise the reconciler resumes at once.
     has_command: bool
+    #: Whether that command has an operation record.
+    has_record: bool = True
 
 
 def applies_to(*specs: ServiceSpec) -> bool:
@@ -58,8 +54,13 @@ def applies_to(*specs: ServiceSpec) -> bool:
     return any(stops_first(spec.get("Labels") or {}) for spec in specs)
 
 
+def has_stop(service: Service) -> bool:
+    """Whether the service has the label. It keeps that if it is started with Docker."""
+    return _stop_of(service["Spec"]) is not None
+
+
 def is_stopped(service: Service) -> bool:
-    return _stop_of(service["Spec"]) is not None and desired_replicas(service["Spec"]) == 0
+    return has_stop(service) and desired_replicas(service["Spec"]) == 0
 
 
 def stopped_spec(spec: ServiceSpec, *, has_command: bool = True) -> ServiceSpec:
@@ -83,54 +84,42 @@ def awake_spec(spec: ServiceSpec) -> ServiceSpec:
     return spec
 
 
-@contextlib.contextmanager
-def stopped(
-    engine: Engine, service: Service, *, permit: Permit = contextlib.nullcontext
-) -> Iterator[None]:
-    """Stop the service, and run the block, which writes its next spec, once no task runs.
+def scaled_spec(spec: ServiceSpec, replicas: int) -> ServiceSpec:
+    """Return the spec after `funker scale`, whose count outlasts any stop."""
+    spec = resumed_spec(spec)
+    spec["Mode"] = {"Replicated": {"Replicas": replicas}}
+    if policies_of({"Spec": spec}).scale is not None:
+        spec["Labels"][PINNED_LABEL] = "true"
+    return spec if replicas else stopped_spec(spec)
 
-    If the block fails, the service is resumed. `permit` is held while the service is scaled down.
-    """
+
+def resume(engine: Engine, name: str) -> None:
+    """Start a stopped service once its tasks have exited, unless a release command is left."""
     services = Services(engine)
-    with permit():
-        services.change_spec(service, stopped_spec)
-    service = wait_until_stopped(engine, service["Spec"]["Name"])
-    try:
-        yield
-    except BaseException:
-        with contextlib.suppress(BackendError), engine.errors():  # or the reconciler resumes it
-            if not has_release_command(engine, service["Spec"]["Name"]):
-                resume(engine, service)
-        raise
-
-
-def wait_until_stopped(engine: Engine, name: str) -> Service:
-    """Wait until the tasks of a stopped service have exited, and return the service.
-
-    Raises `Overtaken` if another command has started it, and `BackendError` after its grace period.
-    """
-    services = Services(engine)
-    service = services.existing(name)
+    service = services.named(name)
+    if service is None or (stop := _stop_of(service["Spec"])) is None:
+        return
     if is_stopped(service):
-        services.wait_for_surplus(service)
-    latest = services.existing(name)
-    if not is_stopped(latest) or container_of(latest) != container_of(service):
-        raise Overtaken(f"{name} was changed by another client in the meantime", hint="Try again.")
-    return latest
-
-
-def resume(engine: Engine, service: Service) -> None:
-    """Start a stopped service whose tasks have exited, unless it has another version by now."""
+        services.wait_for_surplus(service, lambda: _tasks_while_stopped(services, name))
+        if stop.has_command and not stop.has_record:
+            time.sleep(UNRECORDED_COMMAND_TIMEOUT_S)
+        if release_state(engine, name) != "none":
+            return
 
     def start(spec: ServiceSpec) -> ServiceSpec:
         is_same = container_of({"Spec": spec}) == container_of(service)
         return awake_spec(spec) if is_same and _stop_of(spec) else spec
 
-    Services(engine).change_spec(service, start)
+    services.change_spec(service, start)
+
+
+def _tasks_while_stopped(services: Services, name: str) -> list[Task]:
+    service = services.existing(name)
+    return services.tasks(service) if is_stopped(service) else []
 
 
 def restore_spec(engine: Engine, service: Service, spec: ServiceSpec) -> bool:
-    """Like `Services.restore_spec`, which never waits. `AbandonedStops` starts the replicas."""
+    """Like `Services.restore_spec`, which never waits. `resume` starts the replicas."""
     services = Services(engine)
     if desired_replicas(spec) is None or not applies_to(service["Spec"], spec):
         return services.restore_spec(service, spec)
@@ -138,41 +127,6 @@ def restore_spec(engine: Engine, service: Service, spec: ServiceSpec) -> bool:
         raise BackendError("another update is stopping its replicas")
     stop = functools.partial(stopped_spec, has_command=False)
     return services.restore_spec(service, awake_spec(spec), stop)
-
-
-class AbandonedStops:
-    """Resumes the stopped services for which no command waits. For the reconciler."""
-
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-        #: When each version of a service was first seen without tasks, by ID and version index.
-        self._exited_at: dict[tuple[str, int], float] = {}
-
-    def resume(self, services: Iterable[Service], now: float) -> None:
-        """Resume those of the observed services that are due. `now` is monotonic time."""
-        earlier = self._exited_at
-        self._exited_at = {}
-        for service in services:
-            if (stop := _stop_of(service["Spec"])) is None:
-                continue
-            key = (service["ID"], service["Version"]["Index"])
-            try:
-                with self._engine.errors():
-                    if not is_stopped(service):  # a user has scaled it up
-                        Services(self._engine).change_spec(service, _without_outdated_stop)
-                    elif self._has_exited(service):
-                        exited_at = self._exited_at[key] = earlier.get(key, now)
-                        if not stop.has_command or now - exited_at >= ABANDONED_AFTER_S:
-                            resume(self._engine, service)
-            except BackendError as error:
-                log.warning("can't start %s again: %s", service["Spec"]["Name"], error.message)
-
-    def _has_exited(self, service: Service) -> bool:
-        """Whether no task is left, and no release command."""
-        tasks = Services(self._engine).tasks(service)
-        if live_slots(tasks) or stopping_tasks(tasks):
-            return False
-        return not has_release_command(self._engine, service["Spec"]["Name"])
 
 
 def _stop_of(spec: ServiceSpec) -> _Stop | None:
@@ -183,7 +137,10 @@ def _stop_of(spec: ServiceSpec) -> _Stop | None:
         if fields["format"] != _FORMAT:
             return None
         return _Stop(
-            int(fields["replicas"]), bool(fields["was_pinned"]), bool(fields["has_command"])
+            int(fields["replicas"]),
+            bool(fields["was_pinned"]),
+            bool(fields["has_command"]),
+            bool(fields.get("has_record")),
         )
     except (ValueError, KeyError, TypeError):  # manually edited
         return None

@@ -5,30 +5,26 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import docker.errors
 
-from funker.backends.deployment import (
-    CurrentState,
-    RunningVersion,
-    WriteResult,
-    changed_error,
-    with_old_version_hint,
-    with_replicas,
+from funker.backends.deployment import RolloutPlan, RunningVersion, with_replicas
+from funker.backends.errors import (
+    BackendError,
+    ChangedOutside,
+    NameOfAdoptedService,
+    NameTaken,
 )
-from funker.backends.errors import BackendError, NameOfAdoptedService, NameTaken, Removed
-from funker.backends.interfaces.function_writer import Permit
-from funker.backends.labelled_store import VersionStore
-from funker.backends.models import Outcome
+from funker.backends.operations.held import enter_phase
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec, Task
 from funker.backends.swarm.rollout import one_off, stop_first, volume_affinity
+from funker.backends.swarm.rollout.outside_changes import reread
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.release_command import (
     run_release_command,
-    wait_for_release_commands,
 )
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
@@ -38,7 +34,6 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
 from funker.backends.swarm.services.service_reader import (
-    container_of,
     desired_replicas,
     is_function,
     labels_of,
@@ -48,7 +43,6 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
 )
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
-from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
 from funker.backends.url_check import UrlCheck
@@ -58,49 +52,25 @@ from funker.spec.labels import CREATED_LABEL
 
 
 class ServiceRollout:
-    """Implements `deployment.Rollout`. After a `write`, the caller must `close` it."""
+    """Implements `deployment.Rollout`. After `prepare`, the caller must `close` it."""
 
     _pull_timeout_s = image_distribution.COMMAND_TIMEOUT_S
+    #: Set by `prepare`.
+    _change: ServiceChange
 
-    def __init__(
-        self,
-        engine: Engine,
-        spec: FunctionSpec,
-        *,
-        subnet: str | None = None,
-        permit: Permit = contextlib.nullcontext,
-        with_release_command: bool = False,
-        url_check: UrlCheck | None = None,
-    ) -> None:
-        """`subnet` is used for the `funker` network if this deploy has to create it.
-
-        With `with_release_command`, `write` first runs the spec's release command. A preflight, if
-        there is one, makes the `url_check`.
-        """
-        self._needs_release_command = with_release_command
-        self._url_check = url_check
+    def __init__(self, engine: Engine, spec: FunctionSpec, *, subnet: str | None = None) -> None:
+        """`subnet` is used for the `funker` network if this deploy has to create it."""
         self._engine = engine
         self._services = Services(engine)
         self._spec = spec
         self._subnet = subnet
-        self._permit = permit
-        self._is_update = False
         self._before: Service | None = None
-        self._change: ServiceChange | None = None
+        self._is_unchanged = False
         self._affinity = contextlib.ExitStack()
 
     def close(self) -> None:
         """Leave it to the reconciler to keep the function with its data."""
         self._affinity.close()
-
-    def old_spec(self) -> FunctionSpec | None:
-        """Raises `SpecError` if the service was manually edited into an invalid spec."""
-        before = self._before or (None if self._change else self._services.named(self._spec.name))
-        self._is_update = before is not None
-        return None if before is None else spec_of(before, network_names(self._engine))
-
-    def new_spec(self) -> FunctionSpec:
-        return self._spec
 
     def preview(self) -> tuple[FunctionSpec | None, FunctionSpec]:
         """Return the function's current spec, and the spec that `write` would give it."""
@@ -123,121 +93,88 @@ class ServiceRollout:
         with volume_affinity.applied(self._engine, self._before, desired_spec):
             return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
 
-    def write(self, before_update: Callable[[], None]) -> WriteResult:
-        """Create the service, or update it after a preflight of the new version."""
-        name = self._spec.name
+    def prepare(self) -> RolloutPlan:
         info = self._engine.require_manager()
-        before = self._before = self._services.named(name)
+        before = self._before = self._services.named(self._spec.name)
         if before is not None:
-            _require_deployable(name, before)
-        elif self._is_update:
-            raise Removed(name)
-        current_replicas = None if before is None else desired_replicas(before["Spec"])
-        spec = with_replicas(self._spec, current_replicas)
-        try:
-            outcome, restarted, warnings = retry_without_removed_networks(
-                lambda removed_networks: self._apply(spec, info, removed_networks, before_update)
-            )
-        except docker.errors.APIError as error:
-            if before is None or self._services.named(name) is not None:
-                raise
-            raise Removed(name) from error  # the new spec refers to the function's removed key
-        return self._written(outcome, restarted=restarted, warnings=warnings)
-
-    def wait(self) -> None:
-        assert self._change is not None
-        self._change.wait()
-
-    def current_state(self) -> CurrentState:
-        with self._engine.errors():
-            service = self._services.existing(self._spec.name)
-            spec = spec_of(service, network_names(self._engine))
-        return CurrentState(
-            spec.changed(replicas=_replicas_of(service)), policies_of(service).pinned
+            _require_deployable(self._spec.name, before)
+        resumed = stop_first.resumed_spec(before["Spec"]) if before else None
+        spec = with_replicas(self._spec, desired_replicas(resumed) if resumed else None)
+        desired_spec, warnings = retry_without_removed_networks(
+            functools.partial(self._desired_spec, spec, info)
         )
-
-    def revert(self) -> bool:
-        assert self._change is not None
-        return self._change.revert()
-
-    def _verify(self, change: ServiceChange) -> None:
-        with with_old_version_hint(change.name, VersionStore(SwarmStore(self._engine))):
-            change.verify(url_check=self._url_check)
-
-    def _written(
-        self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()
-    ) -> WriteResult:
-        assert self._change is not None
-        return WriteResult(
-            outcome=outcome,
-            replicas=_replicas_of(self._change.after),
-            restarted=restarted,
-            is_verified=self._change.is_verified,
-            was_pinned=self._change.was_pinned,
-            warnings=warnings,
-        )
-
-    def _apply(
-        self,
-        spec: FunctionSpec,
-        info: EngineInfo,
-        removed_networks: Collection[str],
-        before_update: Callable[[], None],
-    ) -> tuple[Outcome, bool, tuple[str, ...]]:
-        """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
-        desired_spec, warnings = self._desired_spec(spec, info, removed_networks)
         # A missing log limit alone is no reason to restart replicas.
-        if self._before is None or not specs_equal(
-            desired_spec["TaskTemplate"], self._before["Spec"]["TaskTemplate"]
+        if before is None or not specs_equal(
+            desired_spec["TaskTemplate"], before["Spec"]["TaskTemplate"]
         ):
             log_rotation.apply(self._engine, desired_spec)
-        change = self._change = ServiceChange(self._engine, self._before, desired_spec)
-        self._affinity.enter_context(change.kept_with_volumes())
-        if self._before is None:
+        self._change = ServiceChange(self._engine, before, desired_spec)
+        self._affinity.enter_context(self._change.kept_with_volumes())
+        if before is None or resumed is None:
             warnings += self._distribute_image(desired_spec)
-            with self._after_release_command(change):
-                change.write(self._permit)
-            return "created", True, warnings
-        current = self._before["Spec"]
-        if specs_equal(
-            desired_spec["TaskTemplate"], current["TaskTemplate"]
-        ):  # so no task restarts
+            return RolloutPlan(old=None, outcome="created", restarted=True, warnings=warnings)
+        current = before["Spec"]
+        restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
+        if not restarted:
             desired_spec["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
             if not spec.stops_first:
                 del desired_spec["UpdateConfig"]
                 if update_config := current.get("UpdateConfig"):
                     desired_spec["UpdateConfig"] = update_config
-        if specs_equal(desired_spec, current):
-            self._services.renew_login(self._before["ID"], spec.image)
-            change.after = self._services.existing(spec.name)
-            warnings += self._distribute_image(desired_spec, only_missing=True)
-            return "unchanged", False, warnings
-        restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
-        warnings += self._distribute_image(desired_spec, only_missing=not restarted)
-        with self._after_release_command(change):
-            if restarted:
-                self._verify(change)
-            before_update()
-            change.write(self._permit)
-        return "updated", restarted, warnings
+        self._is_unchanged = specs_equal(desired_spec, current)
+        running = running_version(self._engine, before)
+        return RolloutPlan(
+            old=running.spec if running else None,
+            outcome="unchanged" if self._is_unchanged else "updated",
+            restarted=restarted or stop_first.is_stopped(before),
+            was_pinned=policies_of({"Spec": resumed}).pinned,
+            warnings=warnings + self._distribute_image(desired_spec, only_missing=not restarted),
+        )
 
-    @contextlib.contextmanager
-    def _after_release_command(self, change: ServiceChange) -> Iterator[None]:
-        """Run the release command if it is due, and then the block that writes the service.
+    def stop(self) -> None:
+        self._run(self._change.stop)
 
-        With `stop-first`, the old version is stopped for both, and restarted if either fails.
-        """
-        if not self._needs_release_command:
-            if change.before and stop_first.is_stopped(self._services.existing(change.name)):
-                wait_for_release_commands(self._engine, change.name)  # no version may start yet
-            yield
-            return
-        with change.old_replicas_stopped(self._permit, for_release_command=True):
-            run_release_command(
-                self._engine, change.desired_spec, self._spec.release_command_arguments
-            )
-            self._needs_release_command = False
-            yield
+    def run_release_command(self) -> None:
+        arguments = self._spec.release_command_arguments
+        self._run(lambda: run_release_command(self._engine, self._change.desired_spec, arguments))
+
+    def preflight(self, url_check: UrlCheck | None) -> bool:
+        self._run(lambda: self._change.verify(url_check=url_check))
+        return self._change.is_verified
+
+    def write(self) -> int:
+        if self._before and self._is_unchanged:
+            self._services.renew_login(self._before["ID"], self._spec.image)
+            self._change.after = reread(self._services, self._before)
+        else:
+            self._run(self._change.write)
+        replicas = desired_replicas(self._change.after["Spec"])
+        # A global service runs on every node: waiting for one replica is enough.
+        return 1 if replicas is None else replicas
+
+    def wait(self) -> None:
+        self._change.wait()
+
+    def restore(self) -> None:
+        self._change.restore()
+
+    def _run(self, step: Callable[[], None]) -> None:
+        """Run a step, and repeat it with the current networks if one of them was removed."""
+
+        def attempt(removed_networks: Collection[str]) -> None:
+            if removed_networks:
+                info = self._engine.require_manager()
+                template = self._desired_spec(self._spec, info, removed_networks)[0]["TaskTemplate"]
+                self._change.desired_spec["TaskTemplate"]["Networks"] = template["Networks"]
+            step()
+
+        with self._engine.errors():
+            try:
+                retry_without_removed_networks(attempt)
+            except docker.errors.APIError:
+                if self._before:  # the spec may refer to the key of a removed function
+                    reread(self._services, self._before)
+                raise
 
     def _distribute_image(
         self, desired_spec: ServiceSpec, *, only_missing: bool = False
@@ -280,15 +217,15 @@ class Rollback(ServiceRollout):
     #: A rollback is urgent, so it leaves slow nodes to the reconciler.
     _pull_timeout_s = 10.0
 
-    def _verify(self, change: ServiceChange) -> None:
+    def preflight(self, url_check: UrlCheck | None) -> bool:
         """Skip the preflight if `wait` can verify the version, because a rollback is urgent."""
-        if not desired_replicas(change.desired_spec):
-            change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
-            super()._verify(change)
-            return
-        if self._spec.has_own_readiness:  # no new replica is ready while its database is down
-            super()._verify(change)
-        change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
+        desired_spec = self._change.desired_spec
+        if not desired_replicas(desired_spec):
+            return super().preflight(url_check)
+        # No new replica is ready while its database is down.
+        is_verified = self._spec.has_own_readiness and super().preflight(url_check)
+        desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
+        return is_verified
 
 
 def running_version(engine: Engine, service: Service | None) -> RunningVersion | None:
@@ -296,7 +233,7 @@ def running_version(engine: Engine, service: Service | None) -> RunningVersion |
     if service is None or stack_of(service):
         return None
     try:
-        spec = spec_of(service, network_names(engine))
+        spec = spec_of({"Spec": stop_first.resumed_spec(service["Spec"])}, network_names(engine))
     except SpecError:  # manually edited
         return None
     is_verified = functools.partial(_is_verified, engine, service)
@@ -304,13 +241,13 @@ def running_version(engine: Engine, service: Service | None) -> RunningVersion |
 
 
 def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
-    """Set the number of replicas. With `wait`, block until exactly that many are running.
-
-    Raises `Overtaken` if another command changes the count, the pin or the version meanwhile.
-    """
+    """Set the number of replicas. With `wait`, block until exactly that many are running."""
     services = Services(engine)
     name = service["Spec"]["Name"]
+    enter_phase(name, "writing")
     with volume_affinity.applied(engine, service, service["Spec"]):
+        if stop_first.has_stop(service):
+            services.change_spec(service, lambda spec: stop_first.scaled_spec(spec, replicas))
         if services.scale(service, replicas):
             report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
         service = services.existing(name)
@@ -322,24 +259,13 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
 
     def fetch() -> list[Task]:
         tasks = services.tasks(service)
-        latest = services.existing(name)
-        if (
-            desired_replicas(latest["Spec"]) != replicas
-            or policies_of(latest).active_scale is not None
-            or container_of(latest) != container_of(service)
-        ):
-            raise changed_error(name)
+        if desired_replicas(reread(services, service)["Spec"]) != replicas:
+            raise ChangedOutside(name)
         return tasks
 
     if replicas:
         wait_for_tasks(TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas), fetch)
     services.wait_for_surplus(service, fetch)
-
-
-def _replicas_of(service: Service) -> int:
-    replicas = desired_replicas(service["Spec"])
-    # A global service runs on every node: waiting for one replica is enough.
-    return 1 if replicas is None else replicas
 
 
 def _is_verified(engine: Engine, service: Service) -> bool:

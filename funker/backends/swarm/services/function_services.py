@@ -11,7 +11,15 @@ import docker.auth
 import docker.errors
 
 from funker.backends.access_change import access_after_write
-from funker.backends.errors import BackendError, NameTaken, NoPolicy, NotAFunction, Removed
+from funker.backends.errors import (
+    BackendError,
+    NameTaken,
+    NoPolicy,
+    NotAFunction,
+    Overtaken,
+    Removed,
+)
+from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.engine.version_conflicts import is_version_conflict, retry_on_conflict
@@ -41,7 +49,7 @@ from funker.backends.swarm.services.tasks import (
 from funker.names import lookup
 from funker.progress_log import report_progress
 from funker.spec.access import AccessState
-from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
+from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, STOPPED_LABEL, read_policies
 
 #: Extra time after the stop grace period for the swarm to report that a replica has stopped.
 _STOP_TIMEOUT_MARGIN_S = 30.0
@@ -153,6 +161,18 @@ class Services:
                 ) from exc
             raise removed_network_error(exc) or exc from exc.__cause__
 
+    def create_for(self, function: str, spec: ServiceSpec) -> Service:
+        """Create a service, unless this command loses the function's operation record."""
+        require_held(function)
+        self.create(spec)
+        service = self.existing(spec["Name"])
+        try:
+            require_held(function)
+        except Overtaken:  # the new holder may have looked for the service too early
+            self.remove(service, wait=False)
+            raise
+        return service
+
     def update(
         self,
         service_id: str,
@@ -160,19 +180,22 @@ class Services:
         *,
         restart: bool = False,
         is_undo: bool = False,
-    ) -> ServiceSpec:
+        check: Callable[[Service], None] = lambda _: None,
+    ) -> None:
         """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
         With `restart`, all tasks are replaced, like `docker service update --force`. A function's
-        access never widens. Raises like `access_after_write`, unless the write `is_undo`. Returns
-        the spec that was replaced.
+        access never widens. Raises like `access_after_write`, unless the write `is_undo`. `check`
+        gets the service that the write would replace, and may raise.
         """
         labels = desired_spec.get("Labels") or {}
         policy = read_policies(labels).active_scale
         own_access = AccessState.from_labels(labels).own
 
-        def read_and_write() -> ServiceSpec:
+        def read_and_write() -> None:
             latest = self._inspect(service_id, desired_spec["Name"])
+            require_held(desired_spec["Name"])
+            check(latest)
             # Any change of this counter restarts all tasks. An undo keeps the earlier tasks.
             force = (desired_spec if is_undo else latest["Spec"])["TaskTemplate"].get("ForceUpdate")
             force = force or 0
@@ -195,11 +218,9 @@ class Services:
                 rollback_config=desired_spec.get("RollbackConfig"),
                 endpoint_spec=desired_spec.get("EndpointSpec"),
             )
-            replaced: ServiceSpec = latest["Spec"]
-            return replaced
 
         try:
-            return retry_on_conflict(read_and_write)
+            retry_on_conflict(read_and_write)
         except docker.errors.APIError as exc:
             raise removed_network_error(exc) or exc from exc.__cause__
 
@@ -314,6 +335,7 @@ class Services:
             if policies_of(latest).scale is None:
                 raise NoPolicy(latest["Spec"]["Name"], stack=stack_of(latest))
             latest["Spec"]["Labels"].pop(PINNED_LABEL, None)
+            latest["Spec"]["Labels"].pop(STOPPED_LABEL, None)
 
         return self._edit(service, remove_pin)
 
@@ -369,6 +391,7 @@ class Services:
             change(latest)
             if latest["Spec"] == before and not login:
                 return False
+            require_held(latest["Spec"]["Name"])
             self._write(latest, login)
             return True
 
@@ -457,6 +480,7 @@ class Services:
 
         def count_surplus() -> int:
             nonlocal remind_at
+            require_held(service["Spec"]["Name"])
             tasks = fetch() if fetch else self.tasks(service)
             surplus = surplus_replicas(service["Spec"], tasks)
             if surplus and time.monotonic() >= remind_at:

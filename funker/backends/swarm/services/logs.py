@@ -23,6 +23,8 @@ from funker.backends.swarm.services.service_reader import container_of
 
 _TASK_ID_KEY = "com.docker.swarm.task.id"
 _NODE_ID_KEY = "com.docker.swarm.node.id"
+#: Log lines that are included in the error of a failed deploy.
+ERROR_TAIL_LINES = 20
 #: The stream with the engine's own errors. Streams 1 and 2 are the replica's stdout and stderr.
 _SYSTEM_ERROR_STREAM = 3
 

@@ -51,10 +51,10 @@ def scale(
         if count is None and function.spec.scale is None:
             raise NoPolicy(function.name, stack=function.stack)
     for function, count in targets:
-        if count is None:
-            backend.unpin(function.name)
-        else:
-            with output.progress():
+        with output.progress():
+            if count is None:
+                backend.unpin(function.name)
+            else:
                 backend.scale(function.name, count)
         if function.stack:
             output.warn(

@@ -72,15 +72,16 @@ def wake(
     if timeout_s > MAX_DURATION_S:
         raise UsageError(f"--timeout {timeout} is more than 24 hours", hint="Write it like `10m`.")
     backend = backend_of(ctx)
-    function = find_any(backend, name)
-    name = function.name
+    name = find_any(backend, name).name
     previous = backend.held_until(name)
     if not duration_s:
         backend.hold_awake(name, 0)
         output.data(f"{name}\n")
         output.note(f"{name} is no longer held awake" if previous else f"{name} had no hold")
         return
-    _require_wakeable(function)
+    with output.progress():
+        backend.operations.wait_while_stopped("wake-up", name)
+    _require_wakeable(find_any(backend, name))
     with backend.controller() as controller:
         try:
             # Long enough for the slowest start. It ends by itself if this command is killed.

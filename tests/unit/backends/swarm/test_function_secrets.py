@@ -10,6 +10,7 @@ from funker.backends import restarts
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm import function_secrets
+from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout.preflight import preflight_spec
 from funker.backends.swarm.rollout.release_command import one_off_spec
 from funker.backends.swarm.rollout.service_change import ServiceEdit
@@ -164,7 +165,7 @@ def test_a_replacement_does_not_start_an_app_that_is_stopped_for_its_migration(s
         (swarm.add_user if spec["Name"] == user else swarm.add)(spec)
     swarm.task_overrides["node-1"] = ("complete", "")
     with pytest.raises(NameTaken, match="app is stopped for its release command"):
-        swarm.replace()
+        Swarm(swarm.engine).set_secret("token", b"new", replace=True, force=True)
     assert (swarm.written, swarm.changes) == (set(), [])
 
 

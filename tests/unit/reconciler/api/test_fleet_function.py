@@ -20,8 +20,8 @@ from funker.backends.errors import (
     NoPolicy,
     Overtaken,
 )
-from funker.backends.interfaces.function_writer import Permit
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
+from funker.backends.operations.held import require_held
 from funker.deploy.remote import KeyDeployer, KeyPlan
 from funker.images.registry import PushError
 from funker.project import last_applied
@@ -37,6 +37,7 @@ from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.versions import DeployInfo, Version
 from tests.deployed import deployed
+from tests.unit.cli.fake_backend import memory_operations
 from tests.waiting import WAIT_TIMEOUT_S
 
 DIGEST = f"sha256:{'ab' * 32}"
@@ -64,6 +65,7 @@ class FakeBackend:
         #: A deploy sets `trying`, then waits for `may_write` before writing the function.
         self.deploy_started, self.may_write = threading.Event(), threading.Event()
         self.may_write.set()
+        self.operations = memory_operations()
 
     def require_ready(self) -> None:
         """Do nothing: the backend is always ready."""
@@ -82,6 +84,9 @@ class FakeBackend:
     def deployed(self) -> dict[str, FunctionSpec]:
         return self.specs
 
+    def deployed_spec(self, name: str) -> FunctionSpec | None:
+        return self.specs.get(name)
+
     def store_content(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("deployers have no contents")
 
@@ -94,16 +99,14 @@ class FakeBackend:
     def controller(self) -> NoReturn:
         raise NoController("nobody is asked who serves")
 
-    def deploy(
-        self, spec: FunctionSpec, *, about: DeployInfo, permit: Permit, **_: object
-    ) -> Deployment:
+    def deploy(self, spec: FunctionSpec, *, about: DeployInfo, **_: object) -> Deployment:
         self.about = about
         if self.deploy_error is not None:
             raise self.deploy_error
         self.deploy_started.set()
         assert self.may_write.wait(WAIT_TIMEOUT_S)
-        with permit():
-            self.deployed_specs.append(spec)
+        require_held(spec.name)
+        self.deployed_specs.append(spec)
         return Deployment(
             name=spec.name, outcome="created", image="", replicas=1, network="", restarted=True
         )

@@ -3,15 +3,15 @@
 import contextlib
 import math
 import tempfile
-from datetime import UTC, datetime
 
 import pytest
 
 from funker.backends.errors import ReleaseCommandFailed
+from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout import release_command
 from funker.backends.swarm.rollout.release_command import (
-    has_release_command,
     one_off_spec,
+    release_state,
     run_release_command,
 )
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_ENTRYPOINT
@@ -46,7 +46,6 @@ def swarm(monkeypatch):
         release_command, "RELEASE_COMMAND_TIMEOUT_S", math.inf
     )  # the fake's services are old
     monkeypatch.setattr(release_command, "_POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr(release_command, "RESULT_TIMEOUT_S", 0.0)
     with contextlib.closing(ScriptedSwarm()) as swarm:
         yield swarm
 
@@ -102,40 +101,18 @@ def test_a_release_command_starts_only_after_that_of_an_interrupted_deploy_has_e
     swarm.add(one_off_spec(app(1), ["earlier"]))
     swarm.statuses = [{"State": "running"}] * 5 + [{"State": "failed"}]
     monkeypatch.setattr(swarm, "add", add)
+    Swarm(swarm.engine).operations.wait_for_release_command("app")
     run_release_command(swarm.engine, app(2), ["migrate"])
     first, created, last = swarm.changes
     assert first == last == "removed app-release"
     assert created["TaskTemplate"]["ContainerSpec"]["Command"] == ["migrate"]
-    assert not has_release_command(swarm.engine, "app")
+    assert release_state(swarm.engine, "app") == "none"
 
 
-@pytest.mark.parametrize(
-    ("states", "has_just_ended", "is_left_to_owner"),
-    [
-        (["running", "running", "complete", "complete", "complete", None], False, True),
-        (["complete", "complete", "complete", None], True, True),
-        (["complete"], False, False),
-    ],
-    ids=["running", "just ended", "ended long ago"],
-)
-def test_a_waiting_deploy_leaves_the_result_and_the_output_to_the_earlier_one(
-    swarm, monkeypatch, states, has_just_ended, is_left_to_owner
-):
-    def add(spec, add=swarm.add):
-        swarm.task_overrides["node-1"], swarm.output = ("complete", ""), "own output"
-        add(spec)
-
-    monkeypatch.setattr(release_command, "RESULT_TIMEOUT_S", 60.0)
+def test_the_command_of_an_interrupted_deploy_is_stopped_after_its_timeout(swarm, monkeypatch):
+    monkeypatch.setattr(release_command, "RELEASE_COMMAND_TIMEOUT_S", 0.0)
     swarm.add(one_off_spec(app(1), ["earlier"]))
-    time = {"Timestamp": datetime.now(UTC).isoformat()} if has_just_ended else {}
-    swarm.statuses = [state and {"State": state, **time} for state in states]
-    swarm.output, messages = "token of the earlier deploy", []
-    monkeypatch.setattr(swarm, "add", add)
-    with progress_handler(messages.append):
-        run_release_command(swarm.engine, app(2), ["migrate"])
-    assert (swarm.changes[0] != "removed app-release") == is_left_to_owner
-    assert any("waiting" in message for message in messages) == is_left_to_owner
-    assert [message for message in messages if message.startswith(" ")] == ["  own output"]
+    assert [release_state(swarm.engine, "app") for _ in range(2)] == ["running", "ended"]
 
 
 @pytest.mark.parametrize(

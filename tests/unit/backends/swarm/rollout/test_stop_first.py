@@ -3,21 +3,24 @@
 import contextlib
 import copy
 from http import HTTPStatus
+from types import SimpleNamespace
 
 import pytest
 
 from funker.backends.errors import BackendError, DeployFailed, Overtaken
+from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout import service_change, stop_first
 from funker.backends.swarm.rollout.release_command import one_off_spec
 from funker.backends.swarm.rollout.service_change import ServiceChange, ServiceEdit
-from funker.backends.swarm.rollout.stop_first import ABANDONED_AFTER_S, AbandonedStops
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.progress_log import progress_handler
+from funker.reconciler import recovery
 from funker.spec import FunctionSpec
 from funker.spec.labels import PINNED_LABEL, STOPPED_LABEL
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+from tests.waiting import until
 
 
 def app(version, *, replicas=1, **fields):
@@ -100,7 +103,7 @@ def test_an_update_and_its_rollback_wait_for_the_replica_that_they_replace(swarm
     change = ServiceChange(swarm.engine, swarm.service, copy.deepcopy(new))
     change.write()
     assert_runs(swarm, new)
-    assert change.revert()
+    change.restore()
     assert_runs(swarm, old)
     assert swarm.writes == [("1", 0), ("2", 1), ("1", 0), ("1", 1)]
 
@@ -109,7 +112,7 @@ def test_a_change_that_replaces_no_replica_stops_none(swarm):
     swarm.add(app(1))
     change = ServiceChange(swarm.engine, swarm.service, app(1, labels={"team": "a"}))
     change.write()
-    assert change.revert()
+    change.restore()
     assert swarm.writes == [("1", 1), ("1", 1)]
 
 
@@ -122,43 +125,60 @@ def test_an_edit_wakes_a_sleeping_app_only_after_its_last_replica_has_exited(swa
 
 def test_the_old_version_starts_again_if_the_write_fails(swarm):
     swarm.add(app(1, **AUTOSCALED))
-    with pytest.raises(BackendError), stop_first.stopped(swarm.engine, swarm.service):
-        raise BackendError("refused")
+    change = ServiceChange(swarm.engine, swarm.service, app(2))
+    change.stop()
+    change.restore()
     assert_runs(swarm, app(1, **AUTOSCALED))
 
 
-def test_a_command_writes_nothing_after_another_one_has_started_the_app(swarm):
-    swarm.add(app(2))
-    with pytest.raises(Overtaken):
-        stop_first.wait_until_stopped(swarm.engine, "app")
+def test_a_stop_fails_if_another_client_starts_the_app(swarm):
+    def start(_):
+        swarm.services["service-1"]["Spec"]["Mode"] = {"Replicated": {"Replicas": 1}}
+
+    swarm.add(app(1))
+    with progress_handler(start), pytest.raises(Overtaken):
+        ServiceChange(swarm.engine, swarm.service, app(2)).stop()
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_command_of_an_earlier_release_gets_time_to_go_on_after_its_stop(
+    swarm, monkeypatch, goes_on
+):
+    def sleep(seconds):
+        assert (seconds, swarm.writes) == (stop_first.UNRECORDED_COMMAND_TIMEOUT_S, [])
+        if goes_on:
+            swarm.add(one_off_spec(app(2), ["migrate"]))
+            swarm.task_overrides["node-1"] = ("complete", "")
+
+    spec = stop_first.stopped_spec(app(1))
+    label = '{"format": 1, "replicas": 1, "was_pinned": false, "has_command": true}'
+    spec["Labels"][STOPPED_LABEL] = label
+    swarm.add(spec)
+    monkeypatch.setattr(stop_first, "time", SimpleNamespace(sleep=sleep))
+    stop_first.resume(swarm.engine, "app")
+    assert swarm.writes == ([] if goes_on else [("1", 1)])
 
 
 @pytest.mark.parametrize("spec", [app(1, replicas=2), app(1, **AUTOSCALED)])
 def test_the_reconciler_resumes_what_a_killed_command_has_stopped(swarm, spec):
     swarm.add(stop_first.stopped_spec(stop_first.stopped_spec(spec)))  # by two commands
     swarm.polls_left = 2
-    stops = AbandonedStops(swarm.engine)
-    for now in (0, 1000, 2000, 2000 + ABANDONED_AFTER_S - 1):
-        stops.resume([swarm.service], now)
-    assert swarm.writes == []
-    stops.resume([swarm.service], 2000 + ABANDONED_AFTER_S)
+    stop_first.resume(swarm.engine, "app")
     assert_runs(swarm, spec)
 
 
 def test_an_app_stays_stopped_after_an_interrupted_release_command(swarm):
     swarm.add(app(1))
     swarm.add(one_off_spec(app(2), ["migrate"]))
-    with pytest.raises(KeyboardInterrupt), stop_first.stopped(swarm.engine, swarm.service):
-        raise KeyboardInterrupt
-    stops = AbandonedStops(swarm.engine)
-    for now in (0, 1000):
-        stops.resume([swarm.service], now)
+    swarm.task_overrides["node-1"] = ("complete", "")
+    ServiceChange(swarm.engine, swarm.service, app(2)).stop()
+    stop_first.resume(swarm.engine, "app")
     assert swarm.writes == [("1", 0)]
 
 
 def test_the_reconciler_keeps_the_count_that_a_user_has_set_meanwhile(swarm):
     swarm.add(stop_first.stopped_spec(app(1)) | {"Mode": {"Replicated": {"Replicas": 2}}})
-    AbandonedStops(swarm.engine).resume([swarm.service], 0)
+    stop_first.resume(swarm.engine, "app")
     assert STOPPED_LABEL not in swarm.service["Spec"]["Labels"]
     assert swarm.writes == [("1", 2)]
 
@@ -166,9 +186,7 @@ def test_the_reconciler_keeps_the_count_that_a_user_has_set_meanwhile(swarm):
 def test_the_rollback_of_a_stack_starts_its_replica_as_soon_as_the_old_one_has_exited(swarm):
     swarm.add(app(2, **AUTOSCALED))
     assert stop_first.restore_spec(swarm.engine, swarm.service, app(1, **AUTOSCALED))
-    stops = AbandonedStops(swarm.engine)
-    for _ in range(swarm.polls_to_exit + 1):
-        stops.resume([swarm.service], 0)
+    stop_first.resume(swarm.engine, "app")
     assert_runs(swarm, app(1, **AUTOSCALED))
 
 
@@ -179,21 +197,24 @@ def test_the_rollback_of_a_stack_does_not_interfere_with_a_command_s_stop(swarm)
     assert swarm.writes == []
 
 
-def test_the_reconciler_resumes_an_app_whose_command_has_lost_the_engine(swarm, caplog):
+def test_the_reconciler_resumes_an_app_whose_command_has_lost_the_engine(
+    swarm, caplog, monkeypatch
+):
     def fail():
-        with stop_first.stopped(swarm.engine, swarm.service):
+        with backend.operations.hold("restart", "app"):
+            ServiceEdit(swarm.engine, swarm.service).stop()
             swarm.refuses_writes = True
             raise DeployFailed("the original error")
 
+    monkeypatch.setattr(recovery, "RETRY_DELAY_S", 0.0)
     swarm.add(app(1))
+    backend = Swarm(swarm.engine)
     with pytest.raises(DeployFailed, match="the original error"):
         fail()
-    stops = AbandonedStops(swarm.engine)
-    for now in (0, ABANDONED_AFTER_S):
-        stops.resume([swarm.service], now)
-    assert "can't start app again" in caplog.text
+    reconciler = recovery.Recovery(backend)
+    until(lambda: reconciler.observe([]) or "can't recover app" in caplog.text)
     swarm.refuses_writes = False
-    stops.resume([swarm.service], ABANDONED_AFTER_S + 1)
+    until(lambda: reconciler.observe([]) or not (swarm.configs or reconciler._threads))
     assert_runs(swarm, app(1))
 
 
@@ -202,9 +223,7 @@ def test_the_reconciler_leaves_an_app_alone_whose_stop_label_it_cannot_read(swar
     spec = stop_first.stopped_spec(app(1))
     spec["Labels"][STOPPED_LABEL] = label
     swarm.add(spec)
-    stops = AbandonedStops(swarm.engine)
-    for now in (0, 1000):
-        stops.resume([swarm.service], now)
+    stop_first.resume(swarm.engine, "app")
     assert swarm.writes == []
 
 
@@ -218,7 +237,7 @@ def test_a_rollback_warns_if_the_old_version_does_not_start_either(swarm, monkey
     change.write()
     warnings = []
     with progress_handler(lambda _: None, warn=warnings.append):
-        assert change.revert()
+        change.restore()
     assert warnings == ["the restored version doesn't start either: its database is down"]
     assert_runs(swarm, app(1))
 
@@ -234,7 +253,8 @@ def test_a_rollback_does_not_overwrite_another_deploy(swarm, is_recreated):
         swarm.add(other)
     else:
         ServiceChange(swarm.engine, swarm.service, copy.deepcopy(other)).write()
-    assert not change.revert()
+    with pytest.raises(Overtaken):
+        change.restore()
     assert_runs(swarm, other)
 
 

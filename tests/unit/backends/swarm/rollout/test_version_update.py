@@ -123,7 +123,7 @@ def test_the_service_gets_the_health_check_that_its_replica_recommends(
     assert preflight["Healthcheck"] == {"Test": ["NONE"]}
 
 
-def test_an_interrupted_deploy_without_a_preflight_restores_the_old_version(
+def test_a_version_that_was_replaced_in_place_is_restored_in_place(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     before = make_service(generic_resources=GPU)
@@ -133,11 +133,7 @@ def test_an_interrupted_deploy_without_a_preflight_restores_the_old_version(
     deploy.after = {"Spec": deploy.desired_spec}
     written: list[dict[str, Any]] = []
     monkeypatch.setattr(deploy._services, "update", lambda _, spec, **__: written.append(spec))
-
-    def interrupted(*_, **__) -> None:
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(service_change, "wait_for_update", interrupted)
-    with pytest.raises(KeyboardInterrupt):
-        deploy.wait()
+    monkeypatch.setattr(deploy._services, "existing", lambda _: {"Spec": before})
+    monkeypatch.setattr(service_change, "wait_for_update", lambda *_: None)
+    deploy.restore()
     assert written == [before | {"UpdateConfig": UPDATE_IN_PLACE}]

@@ -1,4 +1,4 @@
-"""A command that waits for replicas notices what another command does to the service."""
+"""A command notices what a client without operation records does to the service."""
 
 import contextlib
 import copy
@@ -16,7 +16,7 @@ from funker.backends.swarm.rollout import (
 )
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import container_of, policies_of
+from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.progress_log import progress_handler
@@ -105,38 +105,28 @@ def test_a_restart_reports_what_it_finds_at_its_end(swarm, monkeypatch):
 
 
 @pytest.mark.parametrize("update_order", ["start-first", "stop-first"])
-@pytest.mark.parametrize(
-    ("commands", "was_pinned"), [([], False), (["scale"], True), (["scale", "unpin"], False)]
-)
-def test_a_write_knows_whether_it_has_replaced_a_pin(swarm, update_order, commands, was_pinned):
+@pytest.mark.parametrize("command", ["scale", "deploy", "rm"])
+def test_a_write_replaces_only_what_its_command_has_read(swarm, update_order, command):
     fields = {"update_order": update_order, "scale": {"min": 1, "max": 1}}
     swarm.add(app(1, **fields))
-    change = ServiceChange(swarm.engine, service_of(swarm), app(2, **fields))
-    for command in commands:
-        run_other(swarm, command)
-    change.write()
-    assert change.was_pinned is was_pinned
-
-
-@pytest.mark.parametrize("command", ["scale", "deploy"])
-def test_a_failed_update_restores_what_it_has_replaced_and_not_what_it_had_read(swarm, command):
-    swarm.add(app(1, **AUTOSCALED))
-    change = ServiceChange(swarm.engine, service_of(swarm), app(3, **AUTOSCALED))
+    change = ServiceChange(swarm.engine, service_of(swarm), app(3, **fields))
     run_other(swarm, command)
-    replaced = copy.deepcopy(service_of(swarm))
-    change.write()
-    assert change.revert()
-    assert container_of(service_of(swarm)) == container_of(replaced)
-    assert policies_of(service_of(swarm)).pinned == policies_of(replaced).pinned
+    left = copy.deepcopy(swarm.services)
+    with pytest.raises(Overtaken, match="in the meantime"):
+        change.write()
+    change.restore()
+    assert swarm.services == left
 
 
 def test_a_rebuild_does_not_bring_back_the_code_that_a_deploy_has_replaced(swarm, monkeypatch):
-    def renew(*_, **__):
+    def renew(image, **_):
+        if image == "sha256:" + "b" * 64:  # it has the current runtime
+            return None
         container_of(swarm.services["service-1"])["Image"] = "sha256:" + "b" * 64
         return SimpleNamespace(id="sha256:rebuilt", tag="rebuilt")
 
     monkeypatch.setattr(runtime_upgrade, "renew", renew)
     monkeypatch.setattr(runtime_upgrade, "buildx_for", lambda _: None)
     swarm.add(app(1))
-    with pytest.raises(Overtaken, match="in the meantime"):
-        runtime_upgrade.upgrade_runtime(swarm.engine, "app", registry=None)
+    assert runtime_upgrade.upgrade_runtime(swarm.engine, "app", registry=None) is None
+    assert container_of(service_of(swarm))["Image"] == "sha256:" + "b" * 64

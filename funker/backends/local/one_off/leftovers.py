@@ -1,0 +1,51 @@
+"""What an interrupted deploy can leave of its release command, and of the stop before it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+
+from funker.backends.local.fleet import notify_agent, update_record
+from funker.backends.local.process import remove_tree
+from funker.backends.local.state import NotUnderstood, Record, StateDirectory
+from funker.backends.operations.manager import ReleaseState
+
+
+class LocalLeftovers:
+    """Implements `Leftovers`. The agent ends the preflight of a killed command by itself."""
+
+    def __init__(self, state: StateDirectory) -> None:
+        self._state = state
+
+    def release_state(self, name: str) -> ReleaseState:
+        with self._state.translate_errors(), contextlib.suppress(FileNotFoundError):
+            try:
+                with (self._state.releases / f"{name}.lock").open() as lock:
+                    fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return "running"
+        return "ended" if (self._state.releases / name).exists() else "none"
+
+    def is_stopped(self, name: str) -> bool:
+        record = self._record(name)
+        # Up to release 0.3.0, a deploy doesn't mark its stop.
+        is_unmarked = record and record.spec.stops_first and self.release_state(name) == "running"
+        return bool(record and (record.is_stopped or (is_unmarked and not record.spec.replicas)))
+
+    def clear_release(self, name: str) -> None:
+        remove_tree(self._state.releases / name)
+
+    def recover(self, name: str) -> None:
+        record = self._record(name)
+        if (
+            record
+            and record.stopped
+            and (record.spec.replicas or self.release_state(name) == "none")
+        ):
+            update_record(self._state, name, Record.resumed)
+            notify_agent(self._state)
+
+    def _record(self, name: str) -> Record | None:
+        with contextlib.suppress(NotUnderstood):  # `funker rm` must work all the same
+            return self._state.record(name)
+        return None

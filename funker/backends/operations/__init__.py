@@ -1,0 +1,7 @@
+"""Lets one command at a time change a function, on any backend.
+
+record   the operation record, and the rules for each kind of change
+store    stores the records, and decides whether their holders are alive
+held     the records that the current command holds, and the check before each of its writes
+manager  takes and releases records, and cleans up after interrupted commands
+"""

@@ -1,0 +1,97 @@
+"""The operation record, which says who is changing a function, and how far they are. Pure."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, fields
+from typing import Literal, NamedTuple, Self
+
+#: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
+FORMAT = 1
+
+
+class Kind(NamedTuple):
+    """The rules for one kind of change."""
+
+    #: It preempts a holder with a lower priority, and waits for any other.
+    priority: int
+    #: What it does to an app that is stopped for the release command of an interrupted deploy.
+    #: `wait` and `refuse` both wait until that command has ended.
+    after_migration: Literal["ignore", "wait", "refuse"]
+    #: Whether the reconciler makes it. The reconciler doesn't wait, but tries again later.
+    is_automatic: bool = False
+
+
+#: Changes with a higher priority are urgent.
+NORMAL_PRIORITY = 1
+KINDS = {
+    "recovery": Kind(0, "ignore", is_automatic=True),
+    "automatic restart": Kind(0, "refuse", is_automatic=True),
+    "rollout step": Kind(1, "refuse", is_automatic=True),
+    "expiry": Kind(1, "ignore", is_automatic=True),
+    "deploy": Kind(1, "wait"),
+    "scaling": Kind(1, "wait"),
+    "restart": Kind(1, "wait"),
+    "exec": Kind(1, "wait"),
+    "wake-up": Kind(1, "refuse"),
+    "rebuild": Kind(1, "refuse"),
+    "key rotation": Kind(1, "refuse"),
+    "secret replacement": Kind(1, "refuse"),
+    "rollback": Kind(2, "wait"),
+    "scaling to zero": Kind(3, "ignore"),
+    "removal": Kind(4, "ignore"),
+}
+
+#: What a command leaves behind if it is interrupted in each phase.
+LEFT_BEHIND = {
+    "preparing": "it keeps its version",
+    "stopping": "it keeps its version, and the controller starts that again",
+    "release command": "its release command keeps running, and the next deploy waits for it",
+    "preflight": "it keeps its version",
+    "writing": "it may have been changed: see `funker ls`",
+    "starting": "it was changed, and its new replicas go on starting: see `funker ls`",
+    "restoring": "it returns to its previous state: see `funker ls`",
+}
+#: The phase of a record that stays only to tell a preempted command who has preempted it.
+ENDED = "ended"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OperationRecord:
+    function: str
+    #: Shared by all records that a command has taken together.
+    id: str
+    #: For users, such as `ann@laptop`.
+    holder: str = "another release of Funker"
+    #: Identifies the holder's process, for commands on the same machine.
+    process: str = ""
+    kind: str = "change"
+    phase: str = "preparing"
+    #: The id of a version whose replicas nobody has seen start. It passes to the next holder.
+    unverified: str = ""
+    #: Unix times on the holder's clock. `expires` is 0 once the holder has given up.
+    started: float = 0.0
+    expires: float = 1.0
+    revision: int = 0
+
+    @property
+    def priority(self) -> int:
+        return KINDS[self.kind].priority if self.kind in KINDS else NORMAL_PRIORITY
+
+    def __str__(self) -> str:
+        return f"{self.kind} by {self.holder} ({self.phase})"
+
+    def encode(self) -> bytes:
+        return json.dumps({"format": FORMAT, **asdict(self)}).encode()
+
+    @classmethod
+    def decode(cls, content: bytes, function: str, revision: int) -> Self:
+        """An unreadable record counts as held, for as long as it gets new revisions."""
+        unreadable = cls(function=function, id=f"{function}.{revision}", revision=revision)
+        try:
+            stored = json.loads(content) | {"function": function, "revision": revision}
+            types = {field.name: type(getattr(unreadable, field.name)) for field in fields(cls)}
+            record = cls(**{name: convert(stored[name]) for name, convert in types.items()})
+            return record if stored["format"] == FORMAT else unreadable
+        except (ValueError, TypeError, KeyError):
+            return unreadable

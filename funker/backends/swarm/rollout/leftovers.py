@@ -1,0 +1,30 @@
+"""What an unfinished change can leave on a swarm: a preflight, a release command or a stop."""
+
+from __future__ import annotations
+
+from funker.backends.operations.manager import ReleaseState
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout import preflight, release_command, stop_first
+from funker.backends.swarm.services.function_services import Services
+
+
+class SwarmLeftovers:
+    """Implements `Leftovers`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    def release_state(self, name: str) -> ReleaseState:
+        return release_command.release_state(self._engine, name)
+
+    def is_stopped(self, name: str) -> bool:
+        service = Services(self._engine).named(name)
+        return service is not None and stop_first.is_stopped(service)
+
+    def clear_release(self, name: str) -> None:
+        release_command.remove_release_commands(self._engine, name)
+
+    def recover(self, name: str) -> None:
+        preflight.remove_preflights(self._engine, name)
+        with self._engine.errors():
+            stop_first.resume(self._engine, name)

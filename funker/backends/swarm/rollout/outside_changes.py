@@ -1,0 +1,34 @@
+"""Notices changes by clients that take no operation record: Docker, and up to release 0.3.0."""
+
+from __future__ import annotations
+
+from funker.backends.errors import ChangedOutside, Removed
+from funker.backends.operations.held import require_held
+from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.rollout.stop_first import resumed_spec
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import access_of
+from funker.backends.swarm.stack_versions import template_of
+
+
+def require_unchanged(known: Service, latest: Service) -> None:
+    """Raise `ChangedOutside` if the two differ in more than the reconciler or a stop changes."""
+    if _settings(known) != _settings(latest):
+        raise ChangedOutside(known["Spec"]["Name"])
+
+
+def reread(services: Services, known: Service) -> Service:
+    """Return the latest service. Raises `Overtaken` unless this command may still change it."""
+    name = known["Spec"]["Name"]
+    latest = services.named(name)
+    require_held(name)
+    if latest is None:
+        raise Removed(name)
+    require_unchanged(known, latest)
+    return latest
+
+
+def _settings(service: Service) -> tuple[object, ...]:
+    spec = resumed_spec(service["Spec"])
+    labels = access_of(service).lifted().to_labels(spec.get("Labels") or {})
+    return service["ID"], labels, template_of(spec)

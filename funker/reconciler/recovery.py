@@ -1,0 +1,104 @@
+"""Finishes or undoes the changes of commands that were interrupted or killed."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Sequence
+
+from funker.backends.errors import Busy, Overtaken
+from funker.backends.interfaces.combined import DeployBackend
+from funker.backends.models import DeployedFunction
+from funker.backends.operations.held import held_records
+from funker.backends.operations.record import ENDED
+from funker.deploy import rollout_steps
+from funker.names.canaries import canary_of
+from funker.protocol.errors import FunkerError
+from funker.spec import FunctionSpec
+from funker.spec.access import Access
+from funker.spec.canary import is_canary, weight_of
+from funker.spec.rollout import RolloutRecord, version_id
+
+log = logging.getLogger(__name__)
+
+#: Minimum seconds between two attempts for a function.
+RETRY_DELAY_S = 2.0
+
+
+class Recovery:
+    """Recovers each function in a background thread, since its replicas may drain for minutes."""
+
+    def __init__(self, backend: DeployBackend) -> None:
+        self._backend = backend
+        self._operations = backend.operations
+        self._threads: dict[str, threading.Thread] = {}
+
+    def observe(self, functions: Sequence[DeployedFunction]) -> None:
+        """Start the recoveries that are due. Raises `BackendError`."""
+        records = self._operations.store.observe(time.monotonic())
+        self._threads = {name: each for name, each in self._threads.items() if each.is_alive()}
+        due = {name for name, record in records.items() if not record.expires}
+        # The rollback of a stack leaves no record, nor does any command up to release 0.3.0.
+        due |= {
+            function.name
+            for function in functions
+            if function.is_stopped_for_update
+            and (function.name not in records or records[function.name].phase == ENDED)
+            and (
+                function.wanted or self._operations.leftovers.release_state(function.name) == "none"
+            )
+        }
+        for name in due - self._threads.keys():
+            self._threads[name] = threading.Thread(
+                target=self._run, args=(name,), name="recovery", daemon=True
+            )
+            self._threads[name].start()
+
+    def _run(self, name: str) -> None:
+        try:
+            with self._operations.hold("recovery", name):
+                self._recover(name)
+        except (Busy, Overtaken):  # the next holder goes on
+            pass
+        except FunkerError as error:
+            log.warning("can't recover %s: %s", name, error.message, extra={"function": name})
+        time.sleep(RETRY_DELAY_S)
+
+    def _recover(self, name: str) -> None:
+        backend, held = self._backend, held_records.get()[name]
+        if held.replaced is None:  # otherwise `hold` has done this
+            self._operations.leftovers.recover(name)
+        elif held.replaced.kind != "recovery":
+            log.warning("%s: the %s was interrupted", name, held.replaced, extra={"function": name})
+        canary = backend.deployed_spec(canary_of(name))
+        if canary and is_canary(canary.labels) and not weight_of(canary.labels):  # for `--check`
+            backend.remove(canary.name, wait=False)
+        if held.unverified and (spec := backend.deployed_spec(name)) and not is_canary(spec.labels):
+            function = backend.find(name)
+            # A deploy would unpin the function, or start it after an interrupted release command.
+            is_held_back = function.pinned or self._operations.leftovers.is_stopped(name)
+            if version_id(function.labels) == held.unverified and not is_held_back:
+                self._verify(spec, held.unverified)
+        held.unverified = ""
+
+    def _verify(self, spec: FunctionSpec, version: str) -> None:
+        """Wait for the version's replicas as its deploy would have, and roll back if they fail."""
+        try:
+            self._backend.deploy(spec)
+            self._backend.clear_pending_deploy(spec.name)
+        except Overtaken:
+            raise
+        except rollout_steps.PERMANENT_ERRORS as error:
+            now = time.time()
+            reason = f"its deploy was interrupted, and it doesn't start: {error.message}"
+            record = RolloutRecord(
+                function=spec.name,
+                kind="deploy",
+                id=version,
+                phase="watching",
+                started=now,
+                access=Access.of(spec),
+            ).decide("rolling_back", reason, now)
+            ended = rollout_steps.run_step(self._backend, record, now)
+            log.warning("%s: %s", spec.name, ended.summary, extra={"function": spec.name})

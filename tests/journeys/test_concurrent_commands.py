@@ -1,0 +1,205 @@
+"""A deploy that is paused in each phase meets each other command, and then ends in each way.
+
+Version 2 runs, and the paused deploy brings version 3. Each command gets an app of its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.backend_cases import local, on_backends, swarm
+from tests.journeys.echo_app import EchoApp
+from tests.waiting import until
+
+TIMEOUT_S = 150
+#: By phase: the step of the app that pauses the deploy, and the one that makes it fail.
+PHASES = {
+    "stopping": ("stop 2", "migrate 3"),
+    "release command": ("migrate 3", "migrate 3"),
+    "preflight": ("start 3", "start 3"),
+    "starting": ("start 3", "start 3"),
+}
+ENDINGS = ("succeeds", "fails", "is killed")
+COMMANDS = {
+    "none": None,
+    "deploy": lambda app: app.deploy_words(4),
+    "scale": lambda app: ("scale", f"{app.name}=1"),
+    "unpin": lambda app: ("scale", f"{app.name}=auto"),
+    "restart": lambda app: ("restart", app.name),
+    "secret": lambda app: ("secret", "create", "--replace", app.name, app.source / "app.py"),
+    "rotate": lambda app: ("keys", "rotate", app.name),
+    "rollback": lambda app: ("rollback", app.name, "1"),
+    "stop": lambda app: ("scale", f"{app.name}=0"),
+    "rm": lambda app: ("rm", "-y", app.name),
+}
+PREEMPTING = ("rollback", "stop", "rm")
+_numbers = itertools.count()
+
+
+class App(EchoApp):
+    def __init__(self, platform, phase, command="app"):
+        super().__init__(platform, f"{command}{next(_numbers)}", website="pausing")
+        self.funker = platform.funker
+        self.phase = phase
+        self.pause = self.data / f"pause {PHASES[phase][0]}"
+
+    def deploy_words(self, version):
+        words = ["deploy", *self.arguments, "--public", "--secret", self.name, "--min", "1"]
+        words += ["-e", f"VERSION={version}", "--stop-timeout", "4m"]
+        words += ["-e", f"FUNKER_LOAD_TIMEOUT={TIMEOUT_S}s"]
+        if self.phase != "preflight":  # which `stop-first` rules out
+            words += ["--update-order", "stop-first"]
+            words += ["--release-command", f"python3 app.py migrate {version}"] * (version > 2)
+        return words
+
+    @contextlib.contextmanager
+    def paused_deploy(self, earlier=(2,)):
+        self.platform.backend.set_secret(self.name, b"old")
+        try:
+            for version in earlier:
+                self.funker.ok(*self.deploy_words(version))
+            self.pause.touch()
+            with self.funker.started(*self.deploy_words(3)) as deploy:
+                self.until(lambda: PHASES[self.phase][0] in self.events())
+                self.until(lambda: self.operation().phase == self.phase)
+                yield deploy
+        finally:
+            self.pause.unlink(missing_ok=True)
+            self.funker("rm", "-y", self.name)
+            self.platform.backend.remove_secret(self.name)
+
+    def until(self, condition):
+        until(condition, self.name, within=TIMEOUT_S)
+
+    def operation(self):
+        return self.platform.backend.operations.unfinished().get(self.name)
+
+    def version(self):
+        """Return the version that serves. None if the app is stopped or removed."""
+        backend = self.platform.backend
+        if not (backend.deployed_spec(self.name) and backend.find(self.name).wanted):
+            return None
+        response = self.request("GET", "/")
+        return int(response.body) if response.status == 200 else response.status
+
+
+def expected(phase, command, ending):
+    """Return the exit codes of the deploy and of the command, and the version that serves then."""
+    deploy_code = {"succeeds": int(command in PREEMPTING), "fails": 1, "is killed": -9}[ending]
+    if command in ("deploy", *PREEMPTING):
+        return deploy_code, 0, {"deploy": 4, "rollback": 1}.get(command)
+    if (phase, ending) == ("release command", "is killed") and command not in ("scale", "unpin"):
+        return deploy_code, 2 if command in ("secret", "rotate") else 0, None
+    is_written = ending == "succeeds" or (phase, ending) == ("starting", "is killed")
+    return deploy_code, 0, 3 if is_written else 2
+
+
+def read_until(process, text):
+    lines = []
+    while text not in "".join(lines[-1:]):
+        lines.append(process.stderr.readline().decode())
+        assert lines[-1], "".join(lines)
+
+
+def check_cell(platform, phase, command, ending):
+    app = App(platform, phase, command)
+    deploy_code, other_code, version = expected(phase, command, ending)
+    earlier = (1, 2) if command == "rollback" else (2,)
+    with app.paused_deploy(earlier) as deploy, contextlib.ExitStack() as stack:
+        codes = {deploy: deploy_code}
+        if ending == "is killed" and command in PREEMPTING:  # or it would exit by itself first
+            deploy.send_signal(signal.SIGSTOP)
+        if words := COMMANDS[command]:
+            other = stack.enter_context(app.funker.started(*words(app)))
+            codes[other] = other_code
+            read_until(other, f"{'cancelling' if command in PREEMPTING else 'for'} the deploy by ")
+        if ending == "is killed":
+            deploy.kill()
+            deploy.wait()
+        elif ending == "fails":
+            (app.data / f"fail {PHASES[phase][1]}").touch()
+        is_orphaned = phase == "release command" and (
+            ending == "is killed" or command in PREEMPTING
+        )
+        if is_orphaned and command not in ("none", "stop", "rm"):
+            read_until(other, "waiting for the release command")
+        app.pause.unlink()
+        for process, code in codes.items():
+            output = process.communicate(timeout=TIMEOUT_S)[1].decode()
+            assert process.returncode == code, f"{app.name}: {output}"
+        app.until(lambda: app.operation() is None)
+        app.until(lambda: app.version() == version)
+        assert not [event for event in app.events() if "overlap" in event], app.events()
+        assert app.events().count("migrate 3") <= 1
+        if version and command != "scale":
+            assert not platform.backend.find(app.name).pinned
+
+
+@on_backends(
+    ["phase", "ending"],
+    [on(phase, ending) for on in (local, swarm) for phase in PHASES for ending in ENDINGS],
+)
+def test_each_command_waits_for_a_deploy_or_cancels_it(platform, phase, ending):
+    with ThreadPoolExecutor(5) as threads:
+        list(threads.map(lambda command: check_cell(platform, phase, command, ending), COMMANDS))
+
+
+@pytest.mark.smoke
+def test_ls_and_inspect_show_a_change_and_no_code_starts_during_its_migration(platform):
+    app = App(platform, "release command")
+    with app.paused_deploy() as deploy:
+        assert f"{app.operation()}" in app.funker.ok("ls", "-o", "wide").stdout
+        (details,) = json.loads(app.funker.ok("inspect", app.name).stdout)
+        assert details["operation"].items() >= {"kind": "deploy", "phase": app.phase}.items()
+        with (
+            app.funker.started("wake", app.name) as wake,
+            app.funker.started("exec", app.name, "--", "printenv", "VERSION") as command,
+        ):
+            for process in (wake, command):
+                read_until(process, "waiting for the deploy by ")
+            app.pause.unlink()
+            assert command.communicate(timeout=TIMEOUT_S)[0] == b"3\n"
+            assert [process.wait(TIMEOUT_S) for process in (deploy, wake)] == [0, 0]
+
+
+@on_backends(["command"], [local("none"), local("restart"), swarm("none")])
+def test_the_old_version_returns_if_that_of_a_killed_deploy_does_not_start(platform, command):
+    app = App(platform, "starting")
+    with app.paused_deploy() as deploy, contextlib.ExitStack() as stack:
+        if words := COMMANDS[command]:
+            read_until(stack.enter_context(app.funker.started(*words(app))), "waiting for")
+        deploy.kill()
+        (app.data / "fail start 3").touch()
+        app.pause.unlink()
+        app.until(lambda: app.events().count("start 2") > 1)
+        app.until(lambda: app.version() == 2)
+
+
+@pytest.mark.parametrize(
+    ("phase", "message", "version"),
+    [
+        ("stopping", "the controller starts that again", 2),
+        ("release command", "its release command keeps running", None),
+        ("preflight", "it keeps its version", 2),
+        ("starting", "it returns to its previous state", 2),
+    ],
+)
+def test_an_interrupted_deploy_says_what_it_leaves_behind(platform, phase, message, version):
+    app = App(platform, phase)
+    with app.paused_deploy() as deploy:
+        deploy.terminate()
+        if phase in ("stopping", "release command"):
+            read_until(deploy, "Press Ctrl-C again")
+            deploy.terminate()
+        read_until(deploy, message)
+        assert deploy.wait(TIMEOUT_S) == 130
+        app.pause.unlink()
+        app.until(lambda: app.operation() is None and app.version() == version)
+        is_reported = f"{app.name} was stopped by a change" in app.funker.ok("ls").stderr
+        assert is_reported == (version is None)
