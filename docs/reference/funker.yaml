@@ -114,6 +114,8 @@ functions:
       REGION: ${REGION:-eu}       # from your environment, or a .env file beside this file
       HOME:                       # without a value: taken from your environment
     env_file: [thumbnail.env]
+    dev:                          # any settings, only for `funker dev` and `funker run`
+      env: {SIZE: "50"}
     secrets:
       - token                     # mounted at /run/secrets/token
       - {source: db-url, type: env, target: DATABASE_URL}   # as a variable

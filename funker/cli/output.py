@@ -175,6 +175,11 @@ def hide(values: Iterable[str]) -> None:
     _hidden_values[:] = values
 
 
+def hide_also(values: Iterable[str]) -> None:
+    """Mask these values, too, until the next call of `hide`."""
+    _hidden_values.extend(values)
+
+
 def without_hidden(message: str) -> str:
     if not _hidden_values:
         return message

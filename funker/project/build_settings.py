@@ -57,10 +57,9 @@ def all_build_secrets(document: Document, environ: Mapping[str, str]) -> list[st
     """Return the build secrets of all functions and environments in a project's file."""
     found: list[str] = []
     for scope in (document.content, *_sections(document.content.get("environments"))):
-        for section in (
-            *_sections({"": scope.get("defaults")}),
-            *_sections(scope.get("functions")),
-        ):
+        entries = [*_sections({"": scope.get("defaults")}), *_sections(scope.get("functions"))]
+        for_dev = [entry["dev"] for entry in entries if isinstance(entry.get("dev"), Mapping)]
+        for section in (*entries, *for_dev):
             with contextlib.suppress(FileError):  # reported once its environment is selected
                 secrets = {SECRETS_FIELD: section.get(SECRETS_FIELD)}
                 found += build_settings(secrets, document, (), environ).get(SECRETS_FIELD, ())

@@ -68,6 +68,9 @@ def schema() -> dict[str, Any]:
     function_schema["type"] = ["object", "null"]
     functions = {"type": "object", "additionalProperties": {"$ref": "#/$defs/Function"}}
     settings = {"$ref": "#/$defs/Function"}
+    function_schema["properties"]["dev"] = settings | {
+        "description": "Settings that only `funker dev` and `funker run` use."
+    }
     secret = {
         "type": "object",
         "minProperties": 1,

@@ -168,11 +168,11 @@ def merge_with_previous(before: Fields, current: Fields) -> dict[str, Any]:
 
     Lists are joined, except those of settings that are marked `is_replaced_by_keep`.
     """
-    before = _without_replaced_variables(before, current)
+    before = without_replaced_variables(before, current)
     return merged(before, _with_joined_lists(before, current))
 
 
-def _without_replaced_variables(before: Fields, current: Fields) -> dict[str, Any]:
+def without_replaced_variables(before: Fields, current: Fields) -> dict[str, Any]:
     """Drop the earlier `env` entries and secrets whose variable `current` sets in either way."""
     secrets = _as_list(current.get("secrets") or [])
     names = {*(current.get("env") or ()), *filter(None, map(_variable_of, secrets))}

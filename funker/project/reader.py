@@ -6,11 +6,13 @@
       thumb:
         source: functions/thumb   from the file's directory; or `image:`
         scale: {min: 1}           any option of `funker deploy`, by the path of its field
+        dev: {env: {DEBUG: 1}}    only for `funker dev` and `funker run`
     environments:
       prod: {context: prod, suffix: -prod, shared: …, defaults: …, functions: …}
 
 Settings are applied in this order; later ones win: the defaults, the file in the function's own
 directory, the function's entry, the environment's defaults, its entry there, and options.
+For `dev` and `run`, the `dev` sections follow in the same order, before the options.
 A preview, like `preview/42`, has the settings of the entry `preview`, if there is one.
 docs/guides/projects.md explains the file to users.
 """
@@ -33,7 +35,7 @@ from funker.images.source.address import is_git
 from funker.project import preview_settings
 from funker.project.build_settings import COMPOSE_HINT, all_build_secrets, build_settings
 from funker.project.contents import Content, check_commands, contents_of
-from funker.project.last_applied import merge_with_previous
+from funker.project.last_applied import merge_with_previous, without_replaced_variables
 from funker.project.merge import ITEM_TYPES, Fields, merged, parse_item
 from funker.project.yaml_document import Document, FileError, Path_
 from funker.protocol.errors import FunkerError
@@ -50,6 +52,7 @@ from funker.spec import (
 from funker.spec.attachments import Value, suggest_setting
 from funker.spec.environments import EnvironmentLabel, is_in_environment
 from funker.spec.export import with_implied_defaults
+from funker.spec.labels import is_internal_label
 from funker.spec.parse.build_options import SECRETS_FIELD
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import escape_variable, interpolate_variables
@@ -66,6 +69,8 @@ from funker.spec.web_defaults import is_background_worker
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
 #: File names in order of precedence.
 FILES = ("funker.yaml", "funker.yml")
+#: The key of the settings that only `dev` and `run` use. No deploy reads them.
+_DEV = "dev"
 V = TypeVar("V", bound=Value)
 
 #: The settings that are nested mappings, each with its type.
@@ -127,6 +132,11 @@ class DesiredFunction(NamedTuple):
     project_secrets: tuple[str, ...] = ()
     #: Those of the `settings` that come from options. None outside of a project's file.
     flags: Fields | None = None
+    dev_sections: _DevSections | None = None
+
+    def for_dev(self, warn: Callable[[str], object]) -> DesiredFunction:
+        """Return the function with its `dev` sections. Raises `FileError` or `SpecError`."""
+        return self.dev_sections.applied_to(self, warn) if self.dev_sections else self
 
     @property
     def name(self) -> str:
@@ -255,7 +265,8 @@ def read_function(
     config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags})
     locate = partial(_located, layers, {**not_in_file, **flags})
     check_commands(config, settings, {}, variables, locate=locate, warn=warn)
-    return DesiredFunction(config.name, config, settings, locate=locate)
+    dev = _DevSections(layers, fields, flags, environ, ignored)
+    return DesiredFunction(config.name, config, settings, locate=locate, dev_sections=dev)
 
 
 def own_fields(source: str, environ: Mapping[str, str]) -> Fields:
@@ -382,8 +393,18 @@ def read_project(
             config = config.changed(labels=config.labels | names.label())
         locate = partial(_located, layers, own_flags)
         check_commands(config, fields, contents, variables, locate=locate, warn=warnings.append)
+        dev = _DevSections(layers, fields, own_flags, environ)
         functions.append(
-            DesiredFunction(key, config, fields, owner_label, contents, locate, flags=own_flags)
+            DesiredFunction(
+                key,
+                config,
+                fields,
+                owner_label,
+                contents,
+                locate,
+                flags=own_flags,
+                dev_sections=dev,
+            )
         )
     secrets = all_build_secrets(document, variables)
     secrets += [text for function in functions for text in getattr(function.config, SECRETS_FIELD)]
@@ -537,6 +558,8 @@ class _Layer(NamedTuple):
             raise self.document.error_at(self.path, "expected settings, like `timeout: 30s`")
         settings: dict[str, Any] = {}
         for name, value in content.items():
+            if name == _DEV and not _is_for_dev(self.path):
+                continue
             if name not in (*FunctionConfig.model_fields, "env_file") or name == "name":
                 if self.path or not name.startswith("x-"):
                     hint = _unknown_setting_hint(name)
@@ -621,6 +644,63 @@ class _Layer(NamedTuple):
                     self.document.with_position((*self.path, "env"), problem)
                 )
         return variables
+
+
+class _DevSections(NamedTuple):
+    """A function's `dev` sections. They are read on demand: a deploy needn't have their files."""
+
+    #: The layers that may have a section.
+    layers: list[_Layer]
+    #: The settings of a deploy, including detected ones and `flags`.
+    fields: Fields
+    flags: Fields
+    environ: Mapping[str, str]
+    ignored: Collection[str] = ()
+
+    def applied_to(
+        self, function: DesiredFunction, warn: Callable[[str], object]
+    ) -> DesiredFunction:
+        sections = [_Layer(document, (*path, _DEV)) for document, path in self.layers]
+        sections = [section for section in sections if section.document.has(section.path)]
+        if not sections:
+            return function
+        overrides: list[Fields] = []
+        for section in sections:
+            document = section.document
+            variables = variables_in(document.path.parent, self.environ)
+            shown = len(document.warnings)
+            overrides.append(section.settings(variables))
+            paths = [
+                path for path in document.templates if path[: len(section.path)] == section.path
+            ]
+            for warning in (
+                *_unset_warnings(document, variables, paths),
+                *document.warnings[shown:],
+            ):
+                warn(warning)
+        fields = dict(self.fields)
+        for override in (*overrides, self.flags):
+            used = {name: value for name, value in override.items() if name not in self.ignored}
+            fields = merged(without_replaced_variables(fields, used), used)
+        layers = [*self.layers, *sections]
+        config = _validated_config(function.name, fields, layers, self.flags)
+        internal = {
+            name: text for name, text in function.config.labels.items() if is_internal_label(name)
+        }
+        return function._replace(
+            config=config.changed(labels=config.labels | internal),
+            settings=fields,
+            locate=partial(_located, layers, self.flags),
+        )
+
+
+def _is_for_dev(path: Path_) -> bool:
+    """Whether the path is in a `dev` section. A function or an environment may have that name."""
+    match path:
+        case ("environments" | "functions", _, *rest) | ("defaults", *rest):
+            return _is_for_dev(tuple(rest))
+        case _:
+            return path[:1] == (_DEV,)
 
 
 def _validated_config(
@@ -727,6 +807,8 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
     for key in content:
         if key not in kind.model_fields:
             hint = suggest_setting(key, kind.model_fields)
+            if key == _DEV:
+                hint = "Move it into a function's entry, or into `defaults`."
             raise document.error_at((*path, key), "no such setting", hint=hint, at_key=True)
     try:
         return kind(**content)
@@ -742,16 +824,22 @@ def _check_name_at(document: Document, path: Path_, name: str) -> None:
         raise document.error_at(path, error.problem, hint=error.hint) from None
 
 
+def variables_in(
+    directory: Path, environ: Mapping[str, str], *, warn: Callable[[str], object] = str
+) -> dict[str, str]:
+    """Return the variables for a file in the directory: those of its `.env`, and `environ`."""
+    path = directory / ".env"
+    text = read_text(path, limit=MAX_SETTINGS_BYTES) if path.is_file() else ""
+    return parse_dotenv(text, environ, where=path, warn=warn) | dict(environ)
+
+
 def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, str]]:
     """Load a file, interpolating variables from `environ` and from the `.env` next to it.
 
     Returns the document and those variables.
     """
     warnings: list[str] = []
-    dotenv_path = path.parent / ".env"
-    text = read_text(dotenv_path, limit=MAX_SETTINGS_BYTES) if dotenv_path.is_file() else ""
-    dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, warn=warnings.append)
-    variables = dotenv_variables | dict(environ)
+    variables = variables_in(path.parent, environ, warn=warnings.append)
     document = Document(path, transform=partial(interpolate_hidden, variables=variables))
     document.warnings += warnings
     _leave_port_to_replicas(document)
@@ -762,7 +850,8 @@ def _leave_port_to_replicas(document: Document) -> None:
     """Undo the interpolation of `$PORT` in the commands of web apps. Each replica has its own."""
     for path, template in [*document.templates.items()]:
         *owner, field = [key for key in path if isinstance(key, str)] or [""]
-        with_settings = (owner, ("functions", *owner[-1:]), ("defaults",), ())
+        entry = owner[:-1] if _is_for_dev(path) else owner
+        with_settings = (owner, entry, ("functions", *entry[-1:]), ("defaults",), ())
         if field == "command" and any(document.has((*each, "port")) for each in with_settings):
             document.replace_template(path, escape_variable(template, "PORT"))
 
@@ -771,11 +860,21 @@ def _warnings(
     document: Document, variables: Mapping[str, str], environment_path: Path_ = ()
 ) -> list[str]:
     """Return a file's warnings, ignoring environments other than the one at `environment_path`."""
+    paths = [
+        path
+        for path in document.templates
+        if (path[:1] != ("environments",) or path[:2] == environment_path) and not _is_for_dev(path)
+    ]
+    return [*_unset_warnings(document, variables, paths), *document.warnings]
+
+
+def _unset_warnings(
+    document: Document, variables: Mapping[str, str], paths: Sequence[Path_]
+) -> list[str]:
     missing: list[str] = []
-    for path, template in document.templates.items():
-        if path[:1] != ("environments",) or path[:2] == environment_path:
-            interpolate_variables(template, variables, missing=missing.append)
-    return [*(_missing(document.path, name) for name in missing), *document.warnings]
+    for path in paths:
+        interpolate_variables(document.templates[path], variables, missing=missing.append)
+    return [_missing(document.path, name) for name in missing]
 
 
 def _missing(path: Path, name: str) -> str:

@@ -76,9 +76,6 @@ class Setting(NamedTuple):
     is_text_or_list: bool = False
     #: Whether new values of a repeatable option replace the kept ones, instead of adding to them.
     is_replaced_by_keep: bool = False
-    #: Whether it ties a function to production's domains, data or events, or makes it public. A
-    #: temporary copy on a swarm doesn't take such a setting from funker.yaml.
-    is_for_production: bool = False
     #: Whether it is an admission policy, which `funker.gateway.request.admission` applies to the
     #: HTTP clients of functions and of adopted services.
     is_admission_policy: bool = False
@@ -106,7 +103,7 @@ _ROWS = (
     Setting("mount", "texts",
         "Mount a volume: source=NAME,target=/data. On a swarm, also type=bind or type=tmpfs.",
         group="Environment and storage", metavar="MOUNT", field="mounts", foreign_names="volumes",
-        deployers="keep", is_for_production=True),
+        deployers="keep"),
     Setting("network", "texts", "Join another network: NAME, or name=...,alias=...",
         group="Network and security", metavar="NETWORK", field="networks",
         swarm_only_hint="Leave it out: a local function uses this machine's network.",
@@ -187,7 +184,7 @@ _ROWS = (
         "Run this command once in a new image before it gets traffic, such as a database "
         "migration. If the command fails, the deploy stops.",
         group="Rollout", metavar="COMMAND", label="funker.release-command",
-        foreign_names="release", is_text_or_list=True, deployers="set", is_for_production=True),
+        foreign_names="release", is_text_or_list=True, deployers="set"),
     Setting("replay_check", "text",
         "Replay a sample of waiting workflows against a new version, and warn if it breaks them "
         "(default). With `error`, keep the old version unless all of the sample replay.",
@@ -235,7 +232,7 @@ _ROWS = (
         "Call the function on a cron schedule, such as '*/5 * * * *', @daily or '@every 30s'.",
         group="Schedules and events", metavar="WHEN", field="triggers.schedule",
         label="funker.schedule", foreign_names="cron", is_replaced_by_keep=True, deployers="keep",
-        is_for_production=True, is_common=True),
+        is_common=True),
     Setting("schedule_overlap", "switch",
         "Start a scheduled run even if the previous one hasn't finished.",
         group="Schedules and events", field="triggers.overlap", label="funker.schedule-overlap",
@@ -246,7 +243,7 @@ _ROWS = (
         label="funker.schedule-missed", deployers="keep"),
     Setting("subscribe", "texts", "Call the function for events of this type, such as 'orders.*'.",
         group="Schedules and events", metavar="PATTERN", field="triggers.subscribe",
-        label="funker.subscribe", foreign_names="events", deployers="keep", is_for_production=True),
+        label="funker.subscribe", foreign_names="events", deployers="keep"),
     Setting("may_call", "text",
         "Allow the function to call only these functions, such as 'add,shop_*'.",
         group="Network and security", metavar="PATTERNS", label="funker.may-call",
@@ -344,13 +341,12 @@ _ROWS = (
 
     Setting("public", "switch", "Allow anyone to call the function over HTTP, without a token.",
         group="HTTP and web apps", label="funker.http.public", deployers="set",
-        is_for_production=True, foreign_names="allow_unauthenticated unauthenticated",
+        foreign_names="allow_unauthenticated unauthenticated",
         is_common=True),
     Setting("public_path", "texts",
         "Allow anyone to request this path of a private function, and the paths below it.",
         group="HTTP and web apps", metavar="PATH", field="public_paths",
-        label="funker.http.public-paths", is_text_or_list=True, deployers="set",
-        is_for_production=True),
+        label="funker.http.public-paths", is_text_or_list=True, deployers="set"),
     Setting("allow_ip", "texts",
         "Accept HTTP requests only from this address or network, such as 192.0.2.0/24. Other "
         "clients get 403, even with a token.",
@@ -370,14 +366,12 @@ _ROWS = (
         "Serve the function on a custom domain, such as shop.example.com. If there are several, "
         "the first is the main one.",
         group="HTTP and web apps", metavar="HOST", label=HOST_LABEL,
-        is_text_or_list=True, is_replaced_by_keep=True, deployers="keep", is_for_production=True,
+        is_text_or_list=True, is_replaced_by_keep=True, deployers="keep",
         foreign_names="domain host hostname"),
     Setting("http_redirect", "switch", "Redirect the other domains to the main one.",
-        group="HTTP and web apps", label="funker.http.redirect", deployers="set",
-        is_for_production=True),
+        group="HTTP and web apps", label="funker.http.redirect", deployers="set"),
     Setting("http_path", "text", "Serve only this path prefix of the domain, such as /cart.",
-        group="HTTP and web apps", metavar="PATH", label="funker.http.path", deployers="keep",
-        is_for_production=True),
+        group="HTTP and web apps", metavar="PATH", label="funker.http.path", deployers="keep"),
     Setting("keep_prefix", "switch",
         "Forward the whole path, for apps that know their base path. By default, --http-path and "
         "/function/NAME are stripped.",

@@ -36,6 +36,7 @@ def dev(
     name: run.Name = None,
     http: run.Http = None,
     *,
+    yes: run.Yes = False,
     flags: FunctionOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
@@ -45,10 +46,14 @@ def dev(
     Each function and web app gets a URL, and restarts when its source, funker.yaml or .env changes.
     While a file is broken, the last working version keeps serving. Calls and logs are shown live.
     Functions run on this machine, or with --backend swarm as services on the swarm.
+
+    Settings under `dev` in funker.yaml override the others. A release command, worker or schedule
+    that may reach a deployed app's data needs your confirmation, and is skipped without a terminal.
     """
+    from funker.cli.foreground.consent import Consent
     from funker.cli.foreground.dev_server import DevServer
     from funker.cli.foreground.own_data import OwnData
-    from funker.cli.foreground.settings import beside_production
+    from funker.cli.foreground.settings import beside_production, with_loopback_allowed
     from funker.cli.foreground.usage import usage_of
 
     reject_environment_as_variable(flags.bare_variables, file)
@@ -57,6 +62,7 @@ def dev(
     is_on_swarm = session.is_swarm_selected
     note_once = functools.cache(output.note)
     data = OwnData("dev", session.state_directory)
+    consent = Consent(yes=yes, is_on_swarm=is_on_swarm, is_own=data.is_own)
 
     def read(changed: Collection[Path], warn: Callable[[str], object]) -> list[DesiredFunction]:
         if any(env_file in changed for env_file in flags.env_files):
@@ -70,8 +76,9 @@ def dev(
             environment=environment,
         )
         selection = select_functions(request, warn=warn, note=note_once)
-        functions = _watchable(selection, warn)
+        functions = _watchable(consent.with_own_values(selection, warn), warn)
         if not is_on_swarm:
+            functions = [with_loopback_allowed(function, request.flags) for function in functions]
             return [data.on_this_machine(function, selection) for function in functions]
         return data.on_a_swarm(
             functions,
@@ -79,7 +86,9 @@ def dev(
             lambda function: beside_production(function, request.flags, warn) if name else function,
         )
 
-    server = DevServer(read, show_log=_print_log_line, ignored=Path(session.state_directory))
+    server = DevServer(
+        read, consent, show_log=_print_log_line, ignored=Path(session.state_directory)
+    )
     address = run.http_address(ctx, http)
     with (
         contextlib.closing(data),

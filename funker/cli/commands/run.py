@@ -40,6 +40,15 @@ Http = Annotated[
         help="Serve HTTP on this port, or `off`. Default: 8090, or the next free port.",
     ),
 ]
+Yes = Annotated[
+    bool,
+    typer.Option(
+        "-y",
+        "--yes",
+        help="Run release commands, workers and schedules without asking, even if they may reach "
+        "a deployed app's data.",
+    ),
+]
 
 
 def run(
@@ -65,6 +74,7 @@ def run(
     name: Name = None,
     http: Http = None,
     *,
+    yes: Yes = False,
     flags: FunctionOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
@@ -73,10 +83,16 @@ def run(
 
     Without -r, the function handles one call and the command exits: with status 0 on success, or 1
     if the function fails. The function gets its own controller on this machine. With --backend
-    swarm, it runs as a service on the swarm.
+    swarm, it runs as a service on the swarm. It gets the same settings as with `funker dev`.
     """
+    from funker.cli.foreground.consent import Consent
     from funker.cli.foreground.own_data import OwnData
-    from funker.cli.foreground.settings import beside_production, on_this_machine, with_suffix
+    from funker.cli.foreground.settings import (
+        beside_production,
+        on_this_machine,
+        with_loopback_allowed,
+        with_suffix,
+    )
     from funker.cli.foreground.usage import usage_of
     from funker.deploy.deployer import with_error_location
     from funker.spec.access import Access
@@ -96,9 +112,10 @@ def run(
         file=file,
         environment=environment,
     )
-    selection = select_functions(request)
-    desired = selection.only()
     own_data = OwnData("run", ctx.obj.state_directory)
+    consent = Consent(yes=yes, is_on_swarm=ctx.obj.is_swarm_selected, is_own=own_data.is_own)
+    selection = consent.with_own_values(select_functions(request), output.warn)
+    desired = selection.only()
     config = desired.config
     source = build.fetch_source(desired, update=update) if config.source else None
     address = http_address(ctx, http)
@@ -110,6 +127,7 @@ def run(
         usage_of(functions) as usage,
     ):
         if functions.target.private:
+            desired = with_loopback_allowed(desired, request.flags)
             (desired,) = on_this_machine([own_data.on_this_machine(desired, selection)], "", {})
         else:
             suffix = "" if name else f"-{secrets.token_hex(_RANDOM_SUFFIX_BYTES)}"
@@ -119,6 +137,9 @@ def run(
                 request.flags,
                 lambda function: beside_production(function, request.flags, output.warn),
             )
+        if (permitted := consent.permitted(desired, source)) is None:
+            raise UsageError(f"{desired.key} wasn't started", hint="Confirm with --yes.")
+        desired = desired._replace(config=permitted)
         function = functions.add(desired.name)
         if not restart and request_body is None:
             function.require_controller()

@@ -1,10 +1,14 @@
 """Temporary functions, which exist only while `funker run`, `dev` or `replay` is running.
 
-group       the functions of one command, and their backend
-function    deploys, follows and removes one function
-settings    how a temporary function's settings differ from a deployed one's (pure)
-own_data    the volumes of `dev` and `run`
-usage       prints how to reach a function, with the credentials that this takes
-dev_server  the loop of `funker dev`: reads the functions again, and deploys what has changed
-watcher     detects changes of files
+group            the functions of one command, and their backend
+function         deploys, follows and removes one function
+decisions        what each setting means for a temporary function (a table)
+settings         how a temporary function's settings differ from a deployed one's (pure)
+own_data         the volumes of `dev` and `run`
+consent          asks before a release command, worker or schedule gets a deploy's values
+function_values  collects the values that reach a function
+data_access      whether a value may lead to outside data (pure)
+usage            prints how to reach a function, with the credentials that this takes
+dev_server       the loop of `funker dev`: reads the functions again, and deploys what has changed
+watcher          detects changes of files
 """

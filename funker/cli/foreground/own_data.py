@@ -63,6 +63,10 @@ class OwnData:
             result.append(_with_mounts(rest, [*rest.config.mounts, *own]))
         return result
 
+    def is_own(self, mount: Mount) -> bool:
+        """Whether the mount is one of the volumes that this object has given out."""
+        return mount.volume_options.get("device", mount.source) in self._announced
+
     def close(self) -> None:
         """Remove the copies of the apps' files, except for their databases."""
         for kept in self._kept_copies:

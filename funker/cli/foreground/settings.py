@@ -5,16 +5,17 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence
 
+from funker.cli.foreground.decisions import Decision, fields_with
 from funker.project.reader import DesiredFunction
-from funker.spec import FunctionConfig, FunctionSpec, environments, previews
+from funker.spec import FunctionConfig, FunctionSpec, Network, environments, previews
 from funker.spec.environments import EnvironmentLabel
-from funker.spec.labels import TEMPORARY_LABEL
-from funker.spec.settings_table import SETTINGS
+from funker.spec.labels import TEMPORARY_LABEL, is_internal_label
 
 #: The environment of functions that run beside deployed ones, and the suffix of their names.
 _ENVIRONMENT = "dev"
 #: Maximum length of a function name (Docker's limit for service names).
 _MAX_NAME_LENGTH = 63
+_LOOPBACK = ("127.0.0.1", "::1")
 
 Warn = Callable[[str], object]
 
@@ -50,7 +51,7 @@ def _without_swarm_settings(
 ) -> FunctionConfig:
     """Drop what only a swarm can enforce, so that production's file also works on this machine."""
     values = config.non_defaults()
-    fields = [row.field for row in SETTINGS.values() if row.swarm_only_hint and row.field in values]
+    fields = [field for field in fields_with(Decision.SWARM_ONLY) if field in values]
     named = [field for field in fields if field in given]
     if dropped := [mount for mount in config.mounts if not mount.works_without_docker]:
         named.append(f"the mounts at {', '.join(mount.target for mount in dropped)}")
@@ -70,15 +71,31 @@ def beside_production(
 
     The settings that only production should have are dropped, unless they are in `flags`.
     """
-    values = function.config.non_defaults()
-    marked = (row.field.partition(".")[0] for row in SETTINGS.values() if row.is_for_production)
-    fields = [field for field in dict.fromkeys(marked) if field in values and field not in flags]
-    if fields:
+    given = function.config.non_defaults().keys() - flags
+    dropped = [field for field in fields_with(Decision.PRODUCTION) if field in given]
+    config = _with_defaults(function.config, dropped)
+    # Docker's DNS, or a proxy that reads labels, would send the copy a share of the requests.
+    if "networks" in given and any(network.aliases for network in config.networks):
+        dropped.append("network aliases")
+        config = config.changed(networks=[Network(name=each.name) for each in config.networks])
+    labels = {name: text for name, text in config.labels.items() if is_internal_label(name)}
+    if "labels" in given and labels != config.labels:
+        dropped.append("labels")
+        config = config.changed(labels=labels)
+    if dropped:
         warn(
             f"{function.name} runs without these settings of funker.yaml, which are production's: "
-            f"{', '.join(fields)}. Options can set them"
+            f"{', '.join(dropped)}. Options can set them"
         )
-    return function._replace(config=_with_defaults(function.config, fields))
+    return function._replace(config=config)
+
+
+def with_loopback_allowed(function: DesiredFunction, flags: Collection[str]) -> DesiredFunction:
+    """Add this machine to the addresses that funker.yaml allows, which would lock its user out."""
+    config = function.config
+    if not config.allow_ips or "allow_ips" in flags:
+        return function
+    return function._replace(config=config.changed(allow_ips=[*config.allow_ips, *_LOOPBACK]))
 
 
 def _with_defaults(config: FunctionConfig, fields: Collection[str]) -> FunctionConfig:

@@ -36,7 +36,7 @@ def copy_warnings(files: Sequence[SourceFile]) -> Iterator[str]:
     secrets = [
         file
         for file in unconfirmed
-        if not file.path.startswith(inside_environments) and _is_secret(file)
+        if not file.path.startswith(inside_environments) and looks_secret(file)
     ]
     configs = [file for file in secrets if PurePosixPath(file.path).name in REGISTRY_CONFIGS]
     environments = [file for file in unconfirmed if file.path in environment_paths]
@@ -80,7 +80,7 @@ def context_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:
         )
 
 
-def _is_secret(file: SourceFile) -> bool:
+def looks_secret(file: SourceFile) -> bool:
     if file.kind != "file" or _PACKAGE_DIRECTORIES.intersection(file.path.split("/")):
         return False
     with file.open() as content:

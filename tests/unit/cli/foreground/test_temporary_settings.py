@@ -3,6 +3,7 @@
 import pytest
 
 from funker.cli.foreground import settings
+from funker.cli.foreground.decisions import DECISIONS, Decision, fields_with
 from funker.cli.foreground.own_data import OwnData
 from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, environments
@@ -109,3 +110,37 @@ def test_on_a_swarm_dev_writes_to_volumes_of_its_own(flags, sources):
         [writer, reader], flags, lambda each: settings.beside_production(each, flags, str)
     )
     assert [[mount.source for mount in each.config.mounts] for each in functions] == sources
+
+
+def test_each_setting_has_a_decision():
+    assert DECISIONS.keys() == SETTINGS.keys()
+    swarm_only = [row.field for row in SETTINGS.values() if row.swarm_only_hint]
+    assert fields_with(Decision.SWARM_ONLY) == swarm_only
+
+
+@pytest.mark.parametrize("options", [case["options"] for case in CASES])
+def test_settings_are_kept_or_turned_off_as_decided(options, monkeypatch):
+    monkeypatch.chdir(FILE.parent)
+    desired = function("add", **parsed(options).settings())
+    (copy,) = settings.on_this_machine([settings.with_loopback_allowed(desired, ())], "-dev", {})
+    config = settings.as_temporary(copy, owner="me", is_local=True, warn=str).config
+    for field in desired.settings.keys() & fields_with(Decision.KEEP):
+        assert getattr(config, field) == getattr(desired.config, field)
+    assert {getattr(config, field) for field in fields_with(Decision.OFF)} == {0, "off"}
+
+
+@pytest.mark.parametrize("flags", [(), ("networks", "labels")])
+def test_a_copy_on_a_swarm_gets_no_requests_through_aliases_or_a_proxy_s_labels(flags):
+    desired = function("a", networks=["name=shop,alias=api"], labels={"traefik.enable": "true"})
+    config = settings.beside_production(desired, flags, str).config
+    assert config.networks[0].name == "shop"
+    assert bool(config.networks[0].aliases) == bool(config.labels) == bool(flags)
+
+
+@pytest.mark.parametrize(
+    ("allowed", "flags", "is_added"),
+    [([], [], False), (["192.0.2.0/24"], [], True), (["192.0.2.0/24"], ["allow_ips"], False)],
+)
+def test_production_s_allowed_addresses_don_t_lock_the_developer_out(allowed, flags, is_added):
+    config = settings.with_loopback_allowed(function("a", allow_ips=allowed), flags).config
+    assert ("127.0.0.1" in str(config.allow_ips)) == is_added
