@@ -6,12 +6,13 @@ import contextlib
 import os
 import re
 import textwrap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
-from funker.project import last_applied
+from funker.project import last_applied, origins
 from funker.project.detection.functions import (
     DETECTED_FIELDS,
     WEB_SERVER_FIELDS,
@@ -20,6 +21,7 @@ from funker.project.detection.functions import (
 )
 from funker.project.discovery import app_of, find_functions
 from funker.project.reader import function_settings_file, own_fields
+from funker.project.variable_references import with_references
 from funker.project.yaml_document import Document, FileError
 from funker.protocol.errors import FunkerError
 from funker.protocol.hidden_errors import HIDE_ERRORS
@@ -28,9 +30,9 @@ from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import export_settings
 from funker.spec.labels import temporary_owner
-from funker.spec.parse.masking import map_texts
+from funker.spec.parse.masking import hidden_values
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
-from funker.spec.parse.values import similar_name
+from funker.spec.parse.values import SpecError, similar_name
 
 #: The `funker.yaml` of a new function whose template has none.
 FUNCTION_FILE_TEMPLATE = b"""\
@@ -55,15 +57,29 @@ def scaffold_project(
     directory: Path,
     running: Mapping[str, FunctionSpec],
     *,
+    include: Collection[str] = (),
+    variables: Mapping[str, str] = {},
     warn: Callable[[str], object] = str,
     note: Callable[[str], object] = str,
 ) -> dict[str, Any]:
     """Return the file's content: the functions by name, with the settings of the deployed ones.
 
-    Functions of other projects, canaries and temporary functions are left out. `warn` is called for
-    each directory that can't be included, and `note` with what was detected.
+    `include` has patterns for deployed functions that don't belong to the directory. Hidden values
+    become references, which agree with `variables`. `warn` is called for each directory that can't
+    be included, and `note` with what was found. Raises `SpecError` for a pattern without a match.
     """
-    running = {name: spec for name, spec in running.items() if not temporary_owner(spec.labels)}
+    project = _name_of(directory.resolve()) or "functions"
+    permanent = {
+        name: spec
+        for name, spec in running.items()
+        if not (temporary_owner(spec.labels) or LABEL in spec.labels)
+    }
+    running = {
+        name: spec
+        for name, spec in permanent.items()
+        if spec.labels.get(PROJECT_LABEL, project) == project or name in include
+    }
+    included = _matching(include, running)
     sources = _sources(directory, warn)
     detected: dict[str, Mapping[str, Any]] = {}
     for name, source in [*sources.items()]:
@@ -73,31 +89,66 @@ def scaffold_project(
             else:
                 warn(f"a worker of {name} is left out: {sources[function]} is called {function}")
     functions: dict[str, Any] = {}
-    unowned = {
-        name for name, spec in running.items() if not {*spec.labels} & {PROJECT_LABEL, LABEL}
-    }
-    if any(sources[name] == directory for name in detected):
-        unowned.clear()  # `deploy --public` in an app's repository must not open other functions
-    for name in sorted({*sources, *unowned}):
+    for name in sorted({*sources, *included}):
         fields: dict[str, Any] = {}
         if name in sources:
             fields["source"] = os.path.relpath(sources[name], directory)
         fields |= detected.get(name, {})
         if name in running:
-            spec = running[name]
-            if name in sources:
-                applied = last_applied.read(spec.labels, spec.env)
-                fields |= {field: applied[field] for field in _BUILD_FIELDS if field in applied}
-            else:
-                fields["image"] = spec.image_name or spec.image
-            fields |= {
-                name: value for name, value in export_settings(spec).items() if name != "image"
-            }
+            fields |= _deployed_settings(running[name], sources.get(name), detected.get(name, {}))
         elif function_settings_file(str(sources[name])) is None:
             fields[HIDE_ERRORS] = True  # callers of a deployed function may rely on the text
-        functions[name] = map_texts(fields, lambda text: text.replace("$", "$$"))
-    name = _name_of(directory.resolve()) or "functions"
-    return {"name": name, "functions": functions}
+        functions[name] = fields
+    for name in sorted(sources.keys() & permanent.keys() - running.keys()):
+        owner = permanent[name].labels[PROJECT_LABEL]
+        warn(f"the project {owner} has deployed another {name}. Rename this one in the file")
+    if taken := ", ".join(sorted(sources.keys() & running.keys())):
+        note(f"already deployed under these names, so a deploy replaces them: {taken}")
+    if others := ", ".join(sorted(running.keys() - functions.keys())):
+        note(
+            f"deployed, but left out because no directory here has their name: {others}. "
+            "`funker init --include NAME` writes a file that has them, too"
+        )
+    return {"name": project, "functions": with_references(functions, variables)}
+
+
+def _matching(patterns: Collection[str], names: Collection[str]) -> set[str]:
+    matching: set[str] = set()
+    for pattern in patterns:
+        if not (matches := {name for name in names if fnmatchcase(name, pattern)}):
+            hint = "Name a function that `funker ls` lists."
+            raise SpecError("include", f"no deployed function matches {pattern}", hint=hint)
+        matching |= matches
+    return matching
+
+
+def _deployed_settings(
+    spec: FunctionSpec, source: Path | None, detected: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return a function's marked settings, without hidden ones that its own files provide."""
+    exported = {field: value for field, value in export_settings(spec).items() if field != "image"}
+    if source is None:
+        return {"image": spec.image_name or spec.image, **origins.marked(exported, spec)}
+    applied = last_applied.read(spec.labels, spec.env)
+    build = {field: applied[field] for field in _BUILD_FIELDS if field in applied}
+    own: Mapping[str, Any] = {}
+    with contextlib.suppress(FunkerError):  # reading the project reports the error
+        own = own_fields(str(source), os.environ)
+    return _without_provided(origins.marked(build | exported, spec), {**detected, **own})
+
+
+def _without_provided(settings: Mapping[str, Any], provided: Mapping[str, Any]) -> dict[str, Any]:
+    remaining = {}
+    for name, value in settings.items():
+        given = provided.get(name)
+        # The items of a list have several spellings, so they aren't compared.
+        is_provided = bool(given) if isinstance(value, list) else given == value
+        if isinstance(value, Mapping) and isinstance(given, Mapping):
+            if entries := _without_provided(value, given):
+                remaining[name] = entries
+        elif not (is_provided and any(hidden_values(value))):
+            remaining[name] = value
+    return remaining
 
 
 def _detect(

@@ -116,29 +116,54 @@ def init(
     directory: Annotated[
         Path, typer.Argument(metavar="DIR", help="The project's directory.")
     ] = Path(),
+    include: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--include",
+            metavar="NAME",
+            help="Also list this deployed function. '*' lists all that no other project has.",
+        ),
+    ] = None,
 ) -> None:
     """Create a funker.yaml for this directory.
 
-    The file lists each directory at or below this one that `funker deploy` accepts, and deployed
-    functions that belong to no project. The settings of web apps come from their Procfile,
-    package.json or framework. A missing .gitignore or .dockerignore is created.
+    The file lists each directory at or below this one that `funker deploy` accepts. If a function
+    of that name is deployed, the file gets its settings, with references to variables in place of
+    values that may be secret. The settings of web apps come from their Procfile, package.json or
+    framework. A missing .gitignore or .dockerignore is created.
     """
     from funker.backends.errors import EngineUnavailable
     from funker.project import reader, scaffold
+    from funker.project.variable_references import unset_references
 
     if not directory.is_dir():
         raise UsageError(f"no such directory: {directory}", hint="Give the project's directory.")
     own_file = reader.function_settings_file(str(directory))
     existing = [directory / name for name in reader.FILES if (directory / name).exists()]
     if other := next((file for file in existing if file != own_file), None):
-        raise UsageError(f"{other} exists", hint="`funker config` shows its content.")
+        hint = "`funker config` shows its content. To write a new one, rename it first."
+        raise UsageError(f"{other} exists", hint=hint)
     try:
         running = backend_of(ctx).deployed()
     except FunkerError as error:
+        if include:
+            raise
         reason = "no controller is up" if isinstance(error, EngineUnavailable) else error.message
         output.note(f"only directories are listed, not deployed functions: {reason}")
         running = {}
-    content = scaffold.scaffold_project(directory, running, warn=output.warn, note=output.note)
+    try:
+        variables = reader.variables_in(directory, os.environ)
+    except FunkerError as error:
+        output.warn(error.message)
+        variables = dict(os.environ)
+    content = scaffold.scaffold_project(
+        directory,
+        running,
+        include=include or (),
+        variables=variables,
+        warn=output.warn,
+        note=output.note,
+    )
     if not content["functions"]:
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=_NO_SOURCE_HINT)
     file = own_file or directory / reader.FILES[0]
@@ -152,6 +177,11 @@ def init(
     except OSError as error:
         raise UsageError(f"can't write {file}: {error.strerror}") from None
     output.data(f"{file}\n")
+    if unset := ", ".join(unset_references(text, variables)):
+        output.warn(
+            f"{file} refers to variables in place of values that may be secret. Set these in "
+            f"{directory / '.env'}: {unset}. `funker inspect NAME` shows the deployed values"
+        )
     names = content["functions"]
     sources = [directory / fields["source"] for fields in names.values() if "source" in fields]
     if not sources:

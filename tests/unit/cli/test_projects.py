@@ -382,7 +382,7 @@ def test_the_json_schema_accepts_the_reference_file_and_rejects_typos(run_cli):
 def test_init_lists_source_directories_and_deployed_functions(run_cli, shop):
     run_cli("deploy", "thumb", "--env", "A=1")
     Path("funker.yaml").unlink()
-    assert run_cli("init")[:2] == (0, "funker.yaml\n")
+    assert run_cli("init", "--include", "thumb", "--include", "*")[:2] == (0, "funker.yaml\n")
     functions = json.loads(run_cli("config", "--json")[1])["functions"]
     assert functions["thumb"] == {"source": "functions/thumb", "timeout": "5s", "env": {"A": "1"}}
     assert functions["resize"] == {"source": "functions/resize", "hide_errors": True}
