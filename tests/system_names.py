@@ -11,7 +11,7 @@ PORTABLE = {
         SEEK_CUR SEEK_END SEEK_SET WEXITSTATUS WIFSIGNALED WNOHANG WTERMSIG X_OK _exit access chdir
         chmod close cpu_count defpath devnull dup dup2 environ execv execvp fchmod fdopen fork
         fpathconf fsdecode fsencode fspath fstat fsync getcwd getegid getenv geteuid getpgid getpid
-        getppid getsid
+        getpgrp getppid getsid tcgetpgrp
         getuid isatty kill killpg listdir lseek lstat mkdir nice open path pathsep pipe posix_spawn
         pread read readlink register_at_fork rename rmdir scandir set_blocking set_inheritable
         setpgid setsid stat stat_result statvfs strerror sysconf truncate uname unlink urandom utime

@@ -92,6 +92,7 @@ def run(
         on_this_machine,
         with_loopback_allowed,
         with_suffix,
+        without_schedule,
     )
     from funker.cli.foreground.usage import usage_of
     from funker.deploy.deployer import with_error_location
@@ -116,6 +117,8 @@ def run(
     consent = Consent(yes=yes, is_on_swarm=ctx.obj.is_swarm_selected, is_own=own_data.is_own)
     selection = consent.with_own_values(select_functions(request), output.warn)
     desired = selection.only()
+    if request_body is not None:  # the only call is the user's
+        desired = desired._replace(config=without_schedule(desired.config))
     config = desired.config
     source = build.fetch_source(desired, update=update) if config.source else None
     address = http_address(ctx, http)

@@ -18,6 +18,7 @@ from funker.cli import output
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import function_values
 from funker.cli.foreground.data_access import Value, may_lead_outside, opaque
+from funker.cli.foreground.settings import without_schedule
 from funker.cli.selection import Selection
 from funker.images.source.reader import Source
 from funker.project import origins
@@ -58,8 +59,7 @@ class Consent:
             return config
         if not can_start_without:
             return None
-        triggers = config.triggers.model_copy(update={"schedule": ""})
-        return config.changed(release_command="", triggers=triggers)
+        return without_schedule(config).changed(release_command="")
 
     def _shared_values(self, function: DesiredFunction, source: Source | None) -> frozenset[Value]:
         config = function.config

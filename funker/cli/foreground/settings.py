@@ -98,6 +98,10 @@ def with_loopback_allowed(function: DesiredFunction, flags: Collection[str]) -> 
     return function._replace(config=config.changed(allow_ips=[*config.allow_ips, *_LOOPBACK]))
 
 
+def without_schedule(config: FunctionConfig) -> FunctionConfig:
+    return config.changed(triggers=config.triggers.model_copy(update={"schedule": ""}))
+
+
 def _with_defaults(config: FunctionConfig, fields: Collection[str]) -> FunctionConfig:
     kept = config.model_fields_set.difference(fields)
     return FunctionConfig(**{name: value for name, value in config if name in kept})
@@ -156,7 +160,7 @@ def on_this_machine(
         schedule = config.triggers.schedule
         if schedule and deployed and deployed.triggers.schedule == schedule:
             warn(f"{config.name} runs without its schedule, which {deployed.name} already follows")
-            config = config.changed(triggers=config.triggers.model_copy(update={"schedule": ""}))
+            config = without_schedule(config)
         result.append(function._replace(config=config))
     return result
 

@@ -85,3 +85,9 @@ def test_an_answer_on_a_terminal_lasts_until_a_value_changes(machine, shop, answ
             process.send_signal(signal.SIGINT)
             process.wait(WAIT_TIMEOUT_S)
     assert migrations(shop) == count
+
+
+def test_a_single_call_needs_no_consent_for_a_schedule(machine, shop):
+    options = ("--command=echo hello", "--schedule=@daily", "--schedule-overlap", "--call={}")
+    done = machine.funker.ok("run", *options, cwd=shop)
+    assert (done.stdout, "skipping" in done.stderr) == ("hello\n", False)
