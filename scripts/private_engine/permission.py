@@ -34,6 +34,8 @@ _INSTALLING = threading.Lock()
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 POLICY = Path("/usr/sbin/policy-rc.d")
 REFUSE_STARTS = "#!/bin/sh\nexit 101\n"
+#: The systemd units that Debian's engine enables when it is installed.
+ENGINE_UNITS = ("docker.service", "docker.socket", "containerd.service")
 
 
 def in_ci() -> bool:
@@ -94,8 +96,9 @@ def install(missing: list[str]) -> None:
             hint=f"run `sudo apt-get install {' '.join(missing)}`, and this again",
         )
     say(f"installing {', '.join(missing)}")
-    quiet = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    with _INSTALLING, _undisturbed(), _services_not_started():
+    # Ubuntu's needrestart would restart running services, such as containerd.
+    quiet = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1"}
+    with _INSTALLING, _undisturbed(), _services_not_started(), _new_engine_disabled():
         # Recorded first, so that the engine counts as the lab's even after an interruption.
         _record(missing)
         run("apt-get", "update", "-qq", env=quiet)
@@ -140,6 +143,18 @@ def _services_not_started() -> Iterator[None]:
     finally:
         if ours:
             POLICY.unlink()
-    if works("systemctl", "is-enabled", "docker.service"):
-        # The next boot would start the engine.
-        run("systemctl", "disable", "docker.service", "docker.socket", "containerd.service")
+
+
+@contextmanager
+def _new_engine_disabled() -> Iterator[None]:
+    """Disable the engine's units that the block enables, so that the next boot starts none."""
+    before = _enabled_engine_units()
+    try:
+        yield
+    finally:
+        if added := _enabled_engine_units() - before:
+            run("systemctl", "disable", *sorted(added))
+
+
+def _enabled_engine_units() -> set[str]:
+    return {unit for unit in ENGINE_UNITS if works("systemctl", "is-enabled", unit)}
