@@ -20,6 +20,7 @@ RELEASES = {
     "0.2.0-3": "4a63c2d",
     "0.2.0-4": "711148d",
     "0.2.0-5": "18e26e0",
+    "0.3.0": "36496ae",
 }
 #: The names of the releases that upgrades start from. The benchmarks compare with the newest.
 OLDEST, *_, NEWEST = RELEASES
