@@ -14,8 +14,10 @@ if TYPE_CHECKING:
     from funker.spec.versions import DeployInfo
 
 
-def deploy_metadata(message: str | None, source_path: Path | None = None) -> DeployInfo:
-    """Return a new version's metadata, with the git commit of the deployed source or project."""
+def deploy_metadata(
+    message: str | None, source_path: Path | None = None, *, app: str = ""
+) -> DeployInfo:
+    """Return the metadata of a command's versions, with the git commit of its source or project."""
     from funker.images.source.git_command import commit_of, subject_of
     from funker.spec.versions import DeployInfo
 
@@ -29,4 +31,6 @@ def deploy_metadata(message: str | None, source_path: Path | None = None) -> Dep
         message=message or "",
         commit=commit,
         subject=subject_of(source_path) if source_path and commit else "",
+        deploy_id=os.urandom(8).hex(),
+        app=app,
     )

@@ -26,6 +26,8 @@ CANARY_TIMEOUT_S = 600.0
 
 #: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.1.0-2.
 LABEL = "io.funker.canary"
+#: The metadata that is stored beside `about`, where unknown fields are refused up to release 0.3.0.
+_OUTER_FIELDS = ("subject", "deploy_id", "app")
 
 
 class Canary(NamedTuple):
@@ -78,10 +80,9 @@ def as_canary(
     # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
     scaling = {} if weight else {"replicas": 1, "scale": None}
     fields = asdict(about)
-    # The subject is outside of `about`, where unknown fields are refused up to release 0.2.0-4.
-    subject = fields.pop("subject")
+    outer = {name: fields.pop(name) for name in _OUTER_FIELDS}
     content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
-    content |= {"subject": subject} if subject else {}
+    content |= {name: value for name, value in outer.items() if value}
     text = json.dumps(content | {"at": at}, separators=(",", ":"))
     return spec.changed(
         name=name,
@@ -124,7 +125,9 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
         return content and Canary(
             float(content["share"]),
             FunctionSpec(**content["spec"]),
-            DeployInfo(**content["about"], subject=content.get("subject", "")),
+            DeployInfo(
+                **content["about"], **{name: content.get(name, "") for name in _OUTER_FIELDS}
+            ),
         )
     except (ValueError, KeyError, TypeError, SpecError):
         return None

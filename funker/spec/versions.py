@@ -14,7 +14,7 @@ import json
 import re
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from funker import __version__
@@ -55,6 +55,14 @@ class DeployInfo:
     commit: str = ""
     #: The first line of that commit's message.
     subject: str = ""
+    #: The same for all versions from one `funker deploy`. Empty up to release 0.3.0.
+    deploy_id: str = ""
+    #: The name of the detected app that the function is a process of. Empty in a project.
+    app: str = ""
+
+    def grouping(self) -> dict[str, str]:
+        """Return `deploy_id` and `app`. Empty ones are omitted, so existing labels don't change."""
+        return {name: getattr(self, name) for name in ("deploy_id", "app") if getattr(self, name)}
 
 
 NO_DEPLOY_INFO = DeployInfo()
@@ -90,6 +98,7 @@ class Version:
             "message": self.about.message[:MAX_MESSAGE_CHARS],
             "commit": self.about.commit,
             "subject": self.about.subject[:MAX_MESSAGE_CHARS],
+            **self.about.grouping(),
             "repeats": self.repeats,
             "gives_up": self.gives_up,
             "spec": None if spec is None else spec.model_dump(mode="json"),
@@ -98,9 +107,7 @@ class Version:
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> Version:
         """Raises `KeyError`, `ValueError` or `TypeError` for invalid fields."""
-        about = {
-            name: str(stored.get(name) or "") for name in ("by", "message", "commit", "subject")
-        }
+        about = {name: str(stored.get(name) or "") for name in asdict(NO_DEPLOY_INFO)}
         spec = None
         if stored.get("format") == FORMAT and stored.get("spec"):
             try:
@@ -152,7 +159,8 @@ def with_version_labels(
     else:
         version = next_version(versions, spec, about, back_to=back_to)
     fields = version.to_json()
-    text = json.dumps({name: fields[name] for name in _DEPLOY_LABEL_FIELDS}, separators=(",", ":"))
+    content = {name: fields[name] for name in _DEPLOY_LABEL_FIELDS} | version.about.grouping()
+    text = json.dumps(content, separators=(",", ":"))
     labels = {NUMBER_LABEL: str(version.number), DEPLOY_LABEL: text}
     return spec.changed(labels={**spec.labels, **labels})
 
@@ -229,18 +237,21 @@ def next_version(
 ) -> Version:
     """Return the version after `versions`, which are newest first.
 
-    In a rollback, `back_to` is the number of the version to restore, whose commit it gets.
+    In a rollback, `back_to` is the number of the version to restore, whose metadata it gets.
     """
     newest = versions[0].number if versions else 0
     if restored := next((version for version in versions if version.number == back_to), None):
-        about = replace(about, commit=restored.about.commit, subject=restored.about.subject)
+        about = replace(restored.about, by=about.by, message=about.message)
+    gives_up = newest if back_to else 0
+    if gives_up and versions[0].gives_up and back_to in (newest, versions[0].repeats):
+        gives_up = versions[0].gives_up  # a repeated rollback doesn't give up its own target
     return Version(
         number=newest + 1,
         at=time.time(),
         spec=spec,
         about=about,
         repeats=back_to,
-        gives_up=newest if back_to else 0,
+        gives_up=gives_up,
     )
 
 
@@ -287,7 +298,10 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
     """
     numbers = ", ".join(str(version.number) for version in versions)
     if number is not None:
-        target = next((version for version in versions if version.number == number), None)
+        # A rollback substitutes for the version that it restored, once that has expired.
+        by_number = {version.repeats: version for version in versions if version.repeats}
+        by_number |= {version.number: version for version in versions}
+        target = by_number.get(number)
         if target is None:
             hint = f"Available versions: {numbers}." if numbers else ""
             raise NoVersion(f"{name} has no version {number}", hint=hint)
@@ -316,13 +330,23 @@ def _previous_good_version(versions: Sequence[Version]) -> Version | None:
     current = versions[0]
     rolled_back = rolled_back_numbers(versions)
     current_number = current.repeats or current.number
-    stored = {version.number: version for version in versions}
     for version in versions[1:]:
         number = version.repeats or version.number
         is_older = number < current_number and not rolled_back & {number, version.number}
         if is_older and not is_same(version.spec, current.spec):
-            return stored.get(number, version)
+            return original_of(version, versions)
     return None
+
+
+def original_of(version: Version, versions: Sequence[Version]) -> Version:
+    """Return the version that a rollback has restored, if it is retained with the same secrets.
+
+    Otherwise return `version`.
+    """
+    original = next((other for other in versions if other.number == version.repeats), version)
+    old, new = original.spec, version.spec
+    has_other_values = old and new and (old.secrets != new.secrets or old.env != new.env)
+    return version if has_other_values else original
 
 
 def find_rolled_back(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
