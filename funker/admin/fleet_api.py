@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
-from funker.protocol.key_permissions import FLEET, PREVIEW
+from funker.protocol.key_permissions import DEPLOY, FLEET, PREVIEW
 
 
 class ControllerInfo(TypedDict):
@@ -68,6 +68,9 @@ class DeployFields(TypedDict):
     commit: NotRequired[str]
     #: The commit's subject. Up to release 0.2.0-4, controllers refuse this field.
     subject: NotRequired[str]
+    #: See `DeployInfo`. Up to release 0.3.0, controllers refuse these two fields.
+    deploy_id: NotRequired[str]
+    app: NotRequired[str]
 
 
 class Validated(TypedDict):
@@ -163,6 +166,10 @@ def deploy(
 
 def endpoints(names: Sequence[str], *, scope: str) -> BuiltinRequest[list[Endpoint]]:
     return BuiltinRequest(scope, "endpoints", names=names)
+
+
+def other_workers(names: Sequence[str]) -> BuiltinRequest[dict[str, list[str]]]:
+    return BuiltinRequest(DEPLOY, "other_workers", names=names)
 
 
 def remove(name: str) -> BuiltinRequest[object]:

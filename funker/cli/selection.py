@@ -44,6 +44,8 @@ class Request(NamedTuple):
     image: str | None = None
     file: Path | None = None
     environment: str | None = None
+    #: Whether `--prune` is given, for which a detected app is a project even without workers.
+    prune: bool = False
 
 
 class Selection(NamedTuple):
@@ -54,6 +56,11 @@ class Selection(NamedTuple):
     is_named: bool = True
     #: Describes the detected settings, if there are any.
     findings: str = ""
+
+    @property
+    def app(self) -> str:
+        """The name of the detected app, if that is what is selected."""
+        return self.functions[0].name if self.findings else ""
 
     @property
     def left_out(self) -> list[str]:
@@ -115,12 +122,28 @@ def _select(
     if not request.image and (selection := _from_project(request, warn, is_strict=is_strict)):
         return _renamed(selection, request.name, warn)
     if project_flag:
-        hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
-        raise UsageError(f"{project_flag} needs a project, and there is no funker.yaml", hint=hint)
+        raise no_project_error(project_flag)
     selection = _single_source(request, kept, warn)
+    if request.prune and selection.project is None:
+        raise no_project_error("--prune")
     if request.environment:
         warn(f"the environment {request.environment} has no effect: no project has this function")
     return selection
+
+
+def no_project_error(flag: str) -> UsageError:
+    hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
+    return UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
+
+
+def name_of_directory() -> str | None:
+    """Return the name that `funker deploy .` gives, or None if there is nothing to deploy."""
+    from funker.images.source.git import default_name
+    from funker.project.discovery import is_function
+    from funker.project.reader import function_settings_file
+
+    has_function = is_function(Path(), {}) or function_settings_file(".") or _app_of(".", {})
+    return default_name(".") if has_function else None
 
 
 def image_basename(reference: str) -> str:
@@ -239,7 +262,9 @@ def _single_source(
             "directly, without signing in. Make it listen on 127.0.0.1"
         )
     procfile = Path(origin["source"], "Procfile")
-    project = Project(procfile, "", "", "", "", (), functions, ()) if workers else None
+    project = (
+        Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None
+    )
     return Selection(functions, project, findings="\n".join(describe(name, app)))
 
 

@@ -6,7 +6,7 @@ Any other Docker engine can build the images. The swarm pulls them from a regist
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar, cast
 
 from funker.admin import fleet_api
 from funker.backends.errors import DeployFailed
@@ -16,6 +16,7 @@ from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, config_from_image
 from funker.deploy.pipeline import build_spec, open_source, without_build_settings
+from funker.deploy.procfile_workers import Workers
 from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_progress
@@ -172,16 +173,23 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
-        fields = plan.fields.copy()
-        if plan.subject:
-            fields["subject"] = plan.subject
-        try:
-            result = self._send(fleet_api.deploy(fields, wait=True, scope=plan.scope))
-        except DeployFailed as error:
-            if not error.message.startswith("subject: no such setting"):  # up to release 0.2.0-4
-                raise
-            result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
-        return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
+        # Controllers refuse what they don't know: the grouping up to release 0.3.0, and the
+        # subject up to release 0.2.0-4.
+        optional = self._about.grouping() | ({"subject": plan.subject} if plan.subject else {})
+        while True:
+            fields = cast("fleet_api.DeployFields", {**plan.fields, **optional})
+            try:
+                result = self._send(fleet_api.deploy(fields, wait=True, scope=plan.scope))
+            except DeployFailed as error:
+                refused = error.message.partition(": no such setting")[0].replace("-", "_")
+                if not optional.pop(refused, None):
+                    raise
+            else:
+                return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
+
+    def other_workers(self, names: Sequence[str]) -> Workers:
+        """See `procfile_workers.other_workers`. Raises `FunkerError`, also if unsupported."""
+        return Workers(**self._send(fleet_api.other_workers(names)))
 
     def endpoints(self, functions: Sequence[DesiredFunction]) -> list[fleet_api.Endpoint]:
         """Return how the functions are reached. Raises `FunkerError`, also if unsupported."""

@@ -44,4 +44,7 @@ def _differences(app: App, functions: Sequence[DesiredFunction]) -> Iterator[str
     worker_commands = {settings["command"] for settings in app.workers.values()}
     for function in functions:
         if function.config.worker and function.config.command not in worker_commands:
-            yield f"no line has the command of {function.key}"
+            yield (
+                f"no line has the command of {function.key} (to remove that worker, delete its "
+                "entry, and deploy with `--prune`)"
+            )

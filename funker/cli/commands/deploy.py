@@ -125,7 +125,7 @@ def deploy(
         bool,
         typer.Option(
             "--prune",
-            help="Remove the project's functions that are no longer in its file.",
+            help="Remove the functions that are no longer in the project's file or the Procfile.",
             rich_help_panel="Project",
         ),
     ] = False,
@@ -162,6 +162,7 @@ def deploy(
         image=image,
         file=file,
         environment=environment,
+        prune=prune,
     )
     engine_flags = {"--canary": canary, "--dry-run": dry_run, "--prune": prune, "--keep": keep}
     if key and (conflicting := [flag for flag, value in engine_flags.items() if value]):
@@ -182,7 +183,7 @@ def deploy(
     selection = select_functions(
         request,
         is_strict=True,
-        project_flag="--prune" if prune else "--environment" if environment else "",
+        project_flag="--environment" if environment else "",
         kept=kept if keep else None,
     )
     if show_secrets:
@@ -203,14 +204,15 @@ def deploy(
             hint = "Write the options into funker.yaml instead."
             raise UsageError("--keep isn't for functions of a project", hint=hint)
         is_named, functions = selection.is_named, selection.functions
-        _check_pruning(project, is_named=is_named, prune=prune)
+        if prune and not selection.app:
+            _check_pruning(project, is_named=is_named)
         prune = prune or (project.is_preview and not is_named)  # a preview's orphans are disposable
         session.prefer_context(project.context)
         backend = session.backend(subnet=subnet)
-        metadata = deploy_metadata(message, project.path)
+        metadata = deploy_metadata(message, project.path, app=selection.app)
         deployer = _deployer(backend, metadata, weight, update=update, is_named=is_named)
         _check_kept_settings(deployer, kept_settings)
-        orphans = deployer.orphans(project) if prune else []
+        orphans = _orphans(deployer, selection, prune=prune)
         deployer.together = {*orphans, *(function.name for function in functions)}
         for function in functions:
             _warn_of_lost_options(deployer, function, project, keep=keep)
@@ -230,10 +232,13 @@ def deploy(
     source_path = desired.config.source
     source = build.fetch_source(desired, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
-    metadata = deploy_metadata(message, Path(source_path) if source_path else None)
+    metadata = deploy_metadata(
+        message, Path(source_path) if source_path else None, app=selection.app
+    )
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
     _check_kept_settings(deployer, kept_settings)
     _warn_of_lost_options(deployer, desired, None, keep=keep)
+    _orphans(deployer, selection, prune=False)
     if dry_run:
         raise typer.Exit(
             show_dry_run(
@@ -272,7 +277,9 @@ def _deploy_by_key(
         key,
         open_builder=session.build_backend,
         environ=session.environ,
-        about=deploy_metadata(message, Path(source_path) if source_path else None),
+        about=deploy_metadata(
+            message, Path(source_path) if source_path else None, app=selection.app
+        ),
         is_named=selection.is_named,
         update=update,
     )
@@ -293,6 +300,10 @@ def _deploy_by_key(
             preview_urls = result["urls"]
             for removed_name in result["removed"]:
                 output.note(f"{removed_name} removed")
+        if selection.app:
+            with contextlib.suppress(FunkerError):  # controllers can't tell up to release 0.3.0
+                workers = deployer.other_workers([function.name for function in functions])
+                _warn_of_orphans(*workers, can_prune=False)
         try:
             _print_project_summary(project, deployer.endpoints(functions))
         except FunkerError:  # up to release 0.2.0-4, controllers report only the URLs of previews
@@ -302,11 +313,37 @@ def _deploy_by_key(
     return code
 
 
-def _check_pruning(project: Project, *, is_named: bool, prune: bool) -> None:
-    if prune and (is_named or not project.label):
+def _check_pruning(project: Project, *, is_named: bool) -> None:
+    if is_named or not project.label:
         problem = "single functions" if is_named else "a project without a name"
         hint = "Leave the names out." if is_named else "Add a name to its file, like `name: shop`."
         raise UsageError(f"--prune doesn't work for {problem}", hint=hint)
+
+
+def _orphans(deployer: Deployer, selection: Selection, *, prune: bool) -> list[str]:
+    """Return the functions that the deploy removes, and warn of the orphans that it leaves."""
+    from funker.deploy.procfile_workers import other_workers
+
+    project = None if selection.app else selection.project
+    if project and selection.is_named:
+        return []
+    names = [function.name for function in selection.functions]
+    workers = other_workers(deployer.backend, deployer.before, names)
+    orphans = [*(deployer.orphans(project) if project else ()), *workers.known]
+    can_prune = bool(project.label if project else selection.app)
+    _warn_of_orphans([] if prune else orphans, workers.presumed, can_prune=can_prune)
+    return orphans if prune else []
+
+
+def _warn_of_orphans(known: Sequence[str], presumed: Sequence[str], *, can_prune: bool) -> None:
+    for name in known:
+        remedy = "A deploy with `--prune`" if can_prune else f"`funker rm {name}`"
+        output.warn(f"{name} is no longer part of the app, but stays deployed. {remedy} removes it")
+    for name in presumed:
+        output.warn(
+            f"{name} seems to be a worker that is no longer in the Procfile, but its deploy didn't "
+            f"record its app. If so, `funker rm {name}` removes it"
+        )
 
 
 def _require_no_workers(selection: Selection) -> None:
