@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from funker.backends import propagation
@@ -22,12 +22,14 @@ from funker.spec.rollout import RolloutRecord, canary_id
 from funker.spec.versions import DeployInfo, Version
 
 
-def check(backend: RolloutBackend, target: Version) -> list[Exposure]:
+def check(
+    backend: RolloutBackend, target: Version, *, vacating: Collection[str] = ()
+) -> list[Exposure]:
     """Return what a version allows beyond the function's access now. Raises `AddressTaken`."""
     assert target.spec is not None
     name = target.spec.name
     functions = backend.functions()
-    require_free_address(target.spec, functions)
+    require_free_address(target.spec, functions, vacating=vacating)
     state = backend.access(name)
     if state is None:
         return []

@@ -68,10 +68,19 @@ class DeployOptions(Request):
     message: str = ""
     commit: str = ""
     subject: str = ""
+    deploy_id: str = Field(default="", max_length=64)
+    app: str = Field(default="", max_length=64)
 
     def metadata(self) -> DeployInfo:
         message = self.message or ("" if self.subject else f"by a call of {FLEET}")
-        return DeployInfo(by=self.by, message=message, commit=self.commit, subject=self.subject)
+        return DeployInfo(
+            by=self.by,
+            message=message,
+            commit=self.commit,
+            subject=self.subject,
+            deploy_id=self.deploy_id,
+            app=self.app,
+        )
 
     def desired_function(
         self, config: FunctionConfig, current: FunctionSpec | None, base: str | None

@@ -178,6 +178,19 @@ class BeginPreview(Begin):
     kind = DeployPreview
 
 
+class OtherWorkers(FleetRequest):
+    """Return the Procfile workers of these functions that aren't among them."""
+
+    do = "other_workers"
+    requires_remote_deploy = True
+    names: tuple[str, ...]
+
+    def handle(self, fleet: FleetContext) -> object:
+        from funker.deploy.procfile_workers import other_workers
+
+        return other_workers(fleet.backend, fleet.backend.deployed(), self.names)._asdict()
+
+
 class Endpoints(FleetRequest):
     """Return the URL, access and schedule of each of these functions that exists."""
 

@@ -37,6 +37,7 @@ from funker.reconciler.api.deploy_requests import (
     DeployPreview,
     Endpoints,
     LostOptions,
+    OtherWorkers,
     PreviewEndpoints,
     PreviewLostOptions,
     RmPreview,
@@ -136,6 +137,7 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
         Deploy,
         Endpoints,
         LostOptions,
+        OtherWorkers,
         Rm,
         Secrets,
         SecretSet,
@@ -144,7 +146,9 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 }
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
-    DEPLOY: {request.do: request for request in (Begin, Deploy, Endpoints, LostOptions)},
+    DEPLOY: {
+        request.do: request for request in (Begin, Deploy, Endpoints, LostOptions, OtherWorkers)
+    },
     PREVIEW: {
         request.do: request
         for request in (
