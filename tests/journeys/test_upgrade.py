@@ -41,6 +41,7 @@ STATES = [
     (state.key, "0.1.0-2", BOTH),
     (state.finished_and_distant_jobs, "0.1.0-2", BOTH),
     (state.earlier_version, "0.2.0-1", BOTH),
+    (state.procfile_workers, "0.3.0", BOTH),
     (state.workflow_with_children, "0.2.0-4", BOTH),
     (state.workflows_on_both_sides_of_a_patch, "0.2.0-5", BOTH),
     (state.canary, "0.2.0-4", BOTH),

@@ -109,6 +109,21 @@ def earlier_version(site):
 
 
 @contextlib.contextmanager
+def procfile_workers(site):
+    app = site.directory / "crew"
+    app.mkdir()
+    (app / "work.py").write_text("import time\ntime.sleep(3600)\n")
+    (app / "Procfile").write_text("main: python3 work.py\nmail: python3 work.py mail\n")
+    site.old("deploy", app)
+    yield
+    site.new("deploy", "-e", "MODE=new", cwd=app)
+    assert site.new("rollback", cwd=app).stdout.split() == ["crew", "crew-mail"]
+    (app / "Procfile").write_text("main: python3 work.py\n")
+    assert "`funker rm crew-mail`" in site.new("deploy", "--prune", cwd=app).stderr
+    site.new("rm", "-y", "crew", "crew-mail")
+
+
+@contextlib.contextmanager
 def workflows_between_steps(site):
     site.deploy("approve", WITH_STEPS)
     waiting, sleeping = (

@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
+import shlex
 import time
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
-from funker.cli import options, output
+from funker.cli import exit_codes, options, output
 from funker.cli.author import deploy_metadata
 from funker.cli.canary_watch import warn_if_reopened, warn_of_stranded_jobs
 from funker.cli.commands.functions import warn_of_databases
 from funker.cli.deploy_all import describe_deployment, format_value, shown
+from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, render
-from funker.cli.session import backend_of
+from funker.cli.projects import project_of
+from funker.cli.selection import name_of_directory, no_project_error
+from funker.cli.session import Session, backend_of
+from funker.protocol.errors import FunctionNotFound, FunkerError
 
 if TYPE_CHECKING:
-    from funker.spec.versions import Version
+    from funker.backends.base import Backend
+    from funker.deploy.app_rollback import Plan
+    from funker.project.reader import Project
+    from funker.spec.versions import DeployInfo, Version
 
 _COLUMNS = columns_of("version", "age", "by", "commit", "image", "note")
 #: Maximum line length of the table, in characters.
@@ -83,71 +92,273 @@ def diff(
 
 def rollback(
     ctx: typer.Context,
-    name: options.Function,
+    name: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="NAME",
+            help="The function. Default: all that the last deploy of this project or app changed.",
+            autocompletion=options.complete_functions,
+        ),
+    ] = None,
     version: Annotated[
         int | None,
         typer.Argument(
             metavar="VERSION", help="Default: the newest earlier version that wasn't rolled back."
         ),
     ] = None,
+    *,
+    secrets_from: Annotated[
+        int | None,
+        typer.Option(
+            metavar="VERSION",
+            help="Take the values of secrets and hidden variables from this version.",
+        ),
+    ] = None,
+    file: options.ProjectFile = None,
+    environment: options.ProjectEnvironment = None,
     message: options.Message = None,
     show_secrets: options.ShowSecrets = False,
 ) -> None:
-    """Roll a function back to an earlier version, immediately.
+    """Undo an app's last deploy, or roll back one function.
 
-    The current version gets no new calls; they wait for a replica of the earlier one. If the
-    function has a canary, only the canary is removed. All settings return, so a warning names what
-    becomes public. Redeploying the project doesn't restore a version that was rolled back.
+    The current version gets no new calls; they wait for a replica of the earlier one. If a function
+    has a canary, only the canary is removed. A function that the deploy created is stopped. All
+    settings return, so warnings name what becomes public, and each secret whose value goes back.
+    Redeploying the project doesn't restore a version that was rolled back.
     """
-    backend = backend_of(ctx)
-    from funker.deploy import rollback
-    from funker.names.canaries import canary_of
-    from funker.spec.access import effects_of
-    from funker.spec.versions import rollback_target
+    if secrets_from is not None and version is None:
+        hint = "Write it like `funker rollback shop 1 --secrets-from 2`."
+        raise UsageError("--secrets-from needs a function and a version", hint=hint)
+    session: Session = ctx.obj
+    # The variables for these options are meant for deploys, and don't change what a name means.
+    is_typed = any(_is_typed(ctx, option) for option in ("file", "environment"))
+    project = _project(session, file, environment) if name is None or is_typed else None
+    command = ["funker", "rollback"]
+    if project and project.context:  # the name alone would refer to another swarm
+        command += ["--file", str(project.path), "--environment", environment or ""]
+    run = _Rollback(session.backend(), deploy_metadata(message), shlex.join(command), show_secrets)
+    if name is None:
+        names = _app_functions(run.backend, project, environment)
+        raise typer.Exit(run.undo_last_deploy(names))
+    if project:
+        name = project.select((name,))[0].name
+    run.roll_back_function(name, version, secrets_from)
 
-    about = deploy_metadata(message)
-    function = backend.find(name)
-    history = backend.versions(name)
-    if not show_secrets:
-        _hide_values_of(history)
-    if version is None:
-        functions = backend.functions()  # while the canary still exists
-        specs = backend.deployed()
-        with output.progress():
-            aborted = rollback.abort_canary(backend, function.name, about)
-        if aborted:
-            warn_if_reopened([canary_of(function.name)], functions)
-            output.data(f"{name}\n")
-            output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
+
+def _is_typed(ctx: typer.Context, option: str) -> bool:
+    source = ctx.get_parameter_source(option)
+    return source is not None and source.name == "COMMANDLINE"
+
+
+def _project(session: Session, file: Path | None, environment: str | None) -> Project | None:
+    """Return the project, if there is one, and select its Docker context."""
+    found = project_of(file, environment)
+    if found is None:
+        if environment:
+            raise no_project_error("--environment")
+        return None
+    project, _ = found
+    session.prefer_context(project.context)
+    return project
+
+
+def _app_functions(backend: Backend, project: Project | None, environment: str | None) -> list[str]:
+    """Return the deployed functions of the project, or else of the app in this directory."""
+    from funker.deploy.ownership import NO_OWNER, owner_of
+    from funker.deploy.procfile_workers import other_workers
+    from funker.spec.canary import is_canary
+
+    hint = "Run this where you deployed, or name a function: `funker rollback NAME`."
+    if project:
+        declared = [function.name for function in project.functions]
+    elif app := name_of_directory():
+        declared = [app]
+    else:
+        raise UsageError("this directory has no project or app", hint=hint)
+    deployed = backend.deployed()
+    names = {name for name, spec in deployed.items() if project and project.owns(spec)}
+    if not environment:  # what was deployed without a project's file has no owner
+        unowned = {name for name, spec in deployed.items() if owner_of(spec.labels) == NO_OWNER}
+        names |= unowned.intersection(declared)
+        names.update(*other_workers(backend, deployed, names))
+    if not names:
+        place = project.path if project else "this directory"
+        raise FunctionNotFound(f"no function of {place} is deployed", hint=hint)
+    return sorted(name for name in names if not is_canary(deployed[name].labels))
+
+
+class _Rollback(NamedTuple):
+    """Carries out `funker rollback`, and reports on it."""
+
+    backend: Backend
+    about: DeployInfo
+    #: The beginning of the commands that messages suggest.
+    command: str
+    show_secrets: bool
+
+    def undo_last_deploy(self, names: Sequence[str]) -> int:
+        """Undo the last deploy of these functions, and return the exit code."""
+        from funker.deploy import app_rollback, pending_deploys
+        from funker.deploy.ownership import owner_of
+
+        functions = self.backend.functions()
+        histories = {name: self.backend.versions(name) for name in names}
+        self._hide_values_of([version for history in histories.values() for version in history])
+        plan = app_rollback.plan(histories, functions)
+        for target in plan.targets.values():
+            assert target.spec is not None
+            self.backend.preview(target.spec)  # raises if a secret is gone, for example
+        if code := self._apply(plan, histories):
+            return code
+        # If the deploy has failed halfway, the app is no longer incomplete.
+        owners = {owner_of(function.labels) for function in functions if function.name in names}
+        for name, owner in pending_deploys.read(self.backend).items():
+            if name in names or (owner.project and owner in owners):
+                self.backend.clear_pending_deploy(name)
+        return exit_codes.OK
+
+    def roll_back_function(self, name: str, number: int | None, secrets_from: int | None) -> None:
+        from dataclasses import replace
+
+        from funker.deploy import app_rollback, secret_values
+        from funker.spec.versions import rollback_target
+
+        function = self.backend.find(name)
+        name = function.name
+        history = self.backend.versions(name)
+        functions = self.backend.functions()
+        self._hide_values_of(history)
+        if number is None and self._abort_canary(name):
+            target = history[0]
+        else:
+            target = rollback_target(name, history, number)
+            if secrets_from is not None:
+                source = rollback_target(name, history, secrets_from)
+                assert target.spec is not None
+                assert source.spec is not None
+                target = replace(target, spec=secret_values.copied(target.spec, source.spec))
+            plan = app_rollback.Plan({name: target})
+            self._apply(plan, {name: history} if secrets_from is None else {})
+        known, unknown = app_rollback.left_behind(function, history, target, functions)
+        if known:
+            output.warn(
+                f"the newer deploy still runs in {', '.join(known)}. Without a name, "
+                "`funker rollback` undoes the last deploy of a whole project or app"
+            )
+        if unknown:
+            output.warn(
+                f"the newer deploy may still run in {', '.join(unknown)}: it didn't record its "
+                "functions. Compare their `funker versions`"
+            )
+
+    def _apply(self, plan: Plan, histories: Mapping[str, Sequence[Version]]) -> int:
+        """Check all targets, then change the functions. Secrets are compared with `histories`."""
+        from funker.deploy import rollback
+        from funker.spec.access import effects_of
+
+        backend, targets = self.backend, plan.targets
+        for name, target in targets.items():
+            if opened := rollback.check(
+                backend, target, vacating={*targets, *plan.created} - {name}
+            ):
+                output.warn(f"version {target.number} opens {name} again: {effects_of(opened)}")
+            if name in histories:
+                self._warn_of_secrets(name, target, histories[name][0])
+        warn_of_databases(backend, [backend.find(name) for name in (*targets, *plan.created)])
+        for name in plan.canaries:
+            self._abort_canary(name)
+        errors: dict[str, FunkerError] = {}
+        # Not in parallel: only in the main thread does Ctrl-C bring the replaced version back.
+        for name, target in targets.items():
+            try:
+                self._restore(target)
+            except FunkerError as error:
+                if len(histories) <= 1:
+                    raise
+                output.fail(error)
+                errors[name] = error
+        if errors:  # a function that keeps its version may depend on the created ones
+            output.warn(
+                "the rollback is incomplete: the deploy still runs in "
+                f"{', '.join([*errors, *plan.created])}. Fix the cause, and repeat the command"
+            )
+            return next(iter(errors.values())).exit_code
+        for name, stopped in plan.created.items():
             with output.progress():
-                warn_of_stranded_jobs(backend, function.name, specs)
-            return
-    target = rollback_target(name, history, version)
-    assert target.spec is not None
-    if opened := rollback.check(backend, target):
-        output.warn(f"version {target.number} opens {name} again: {effects_of(opened)}")
-    warn_of_databases(backend, [backend.find(name)])
-    with output.progress():
-        deployment = rollback.roll_back(backend, target, about)
-    for warning in deployment.warnings:
-        output.warn(warning)
-    output.data(f"{deployment.name}\n")
-    output.note(f"{describe_deployment(deployment, target.spec)}, as in version {target.number}")
+                # It keeps its URL: a new one would need a preflight, which broken code fails.
+                backend.roll_back(stopped, about=self.about)
+            output.data(f"{name}\n")
+            output.note(
+                f"{name} stopped, because the deploy created it. "
+                f"`{self.command} {name} {stopped.number}` starts it again"
+            )
+        return exit_codes.OK
 
+    def _restore(self, target: Version) -> None:
+        from funker.deploy import rollback
 
-def _hide_values_of(history: Sequence[Version]) -> None:
-    """Mask the versions' hidden values in the messages that follow."""
-    from funker.project import origins
-    from funker.spec.export import export_settings
-
-    specs = [version.spec for version in history if version.spec]
-    output.hide(
-        value
-        for spec in specs
-        for value in origins.values_to_hide(
-            origins.marked(export_settings(spec), spec), spec.name, {}
+        assert target.spec is not None
+        with output.progress():
+            deployment = rollback.roll_back(self.backend, target, self.about)
+        for warning in deployment.warnings:
+            output.warn(warning)
+        output.data(f"{deployment.name}\n")
+        output.note(
+            f"{describe_deployment(deployment, target.spec)}, as in version {target.number}"
         )
-    )
+
+    def _abort_canary(self, name: str) -> bool:
+        """Return whether the function had a canary."""
+        from funker.deploy import rollback
+        from funker.names.canaries import canary_of
+        from funker.spec.versions import is_canary_abort
+
+        functions = self.backend.functions()  # while the canary still exists
+        specs = self.backend.deployed()
+        with output.progress():
+            if not rollback.abort_canary(self.backend, name, self.about):
+                return False
+        warn_if_reopened([canary_of(name)], functions)
+        output.data(f"{name}\n")
+        output.note(f"{canary_of(name)} gets no more calls; {name} stays as it is")
+        current, *earlier = self.backend.versions(name)
+        if is_canary_abort(current):
+            self._warn_of_secrets(name, current, earlier[0])
+        with output.progress():
+            warn_of_stranded_jobs(self.backend, name, specs)
+        return True
+
+    def _warn_of_secrets(self, name: str, target: Version, replaced: Version) -> None:
+        from funker.deploy import secret_values
+
+        if target.spec is None or replaced.spec is None:
+            output.warn(f"can't tell whether secrets of {name} go back: that needs a later funker")
+            return
+        if secrets := secret_values.differing(target.spec, replaced.spec):
+            output.warn(
+                f"{name} goes back to the old value of {', '.join(secrets)}. To run version "
+                f"{target.number} with the current value: "
+                f"`{self.command} {name} {target.number} --secrets-from {replaced.number}`"
+            )
+        if paths := secret_values.differing_settings(target.spec, replaced.spec):
+            output.warn(
+                f"{name} goes back to the old value of its hidden setting {', '.join(paths)}. For "
+                "the current value, check out the earlier code, and deploy it"
+            )
+
+    def _hide_values_of(self, history: Sequence[Version]) -> None:
+        """Mask the versions' hidden values in the messages that follow."""
+        from funker.project import origins
+        from funker.spec.export import export_settings
+
+        specs = [version.spec for version in history if version.spec and not self.show_secrets]
+        output.hide(
+            value
+            for spec in specs
+            for value in origins.values_to_hide(
+                origins.marked(export_settings(spec), spec), spec.name, {}
+            )
+        )
 
 
 def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:

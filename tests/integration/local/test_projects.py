@@ -65,6 +65,12 @@ def test_a_deploy_is_validated_first_and_is_incomplete_until_all_functions_start
         in machine.funker("ls").stderr
     )
 
+    assert machine.funker.ok("rollback", "--file", file).stdout == "cart\n"
+    assert machine.backend.deployed() == before
+    assert "incomplete" not in machine.funker.ok("ls").stderr
+    write_project(machine, cart=f"{image}, timeout: 8s", pay=f"{image}, env: [MODE=broken]")
+    assert machine.funker(*deploy).code == 1
+
     (machine.sources / ".env").write_text("PASSWORD=hunter2")
     cart = f"{image}, timeout: 9s, env: [MODE=written, PASSWORD]"
     write_project(machine, cart=cart, pay=image)
@@ -75,3 +81,4 @@ def test_a_deploy_is_validated_first_and_is_incomplete_until_all_functions_start
     listed = machine.funker.ok("ls")
     assert "incomplete" not in listed.stdout + listed.stderr
     assert "pay is public, and this deploy closes it" in machine.funker.ok(*deploy).stderr
+    assert machine.funker.ok("rollback", "--file", file).stdout == "cart\npay\n"

@@ -1,0 +1,118 @@
+"""Rollbacks of secrets, and the record of a deploy with a key."""
+
+import contextlib
+import re
+
+import pytest
+
+from funker.deploy.remote import KeyDeployer
+from tests import releases
+
+HANDLER = """
+import os, pathlib
+def handle():
+    files = [pathlib.Path(os.environ[name]).read_text() for name in ("TOKEN_FILE", "OWN_FILE")]
+    return [{code!r}, *files, *(os.environ[name] for name in ("DB", "URL", "MOVED"))]
+"""
+PROJECT = """
+name: shop
+secrets:
+  db: {environment: VALUE}
+  token: {file: ./token}
+  own: {external: true}
+functions:
+  add:
+    source: add
+    env: {URL: '${VALUE}', %s}
+    secrets: [token, own, {source: db, type: env, target: DB}, %s]
+"""
+
+
+def test_the_printed_command_runs_the_old_code_with_the_current_secrets(running_machine):
+    machine, root = running_machine, running_machine.sources
+
+    def funker(*words):
+        return machine.funker.ok(*words, cwd=root).stderr
+
+    for code, value, moved in (
+        ("good", "revoked", ("MOVED: revoked", "")),
+        ("bad", "rotated", ("", "{source: db, type: env, target: MOVED}")),
+    ):
+        machine.write(HANDLER.format(code=code))
+        (root / "funker.yaml").write_text(PROJECT % moved)
+        (root / ".env").write_text(f"VALUE={value}")
+        (root / "token").write_text(value)
+        funker("secret", "create", "--replace", "own", "token")
+        funker("deploy")
+
+    messages = funker("rollback")
+    assert machine.call() == ["good", "revoked", "rotated", *["revoked"] * 3]
+    named = re.findall(r"the (?:secret|variable) ([\w/]+)", messages)
+    assert sorted(named) == ["/run/secrets/token", "DB", "MOVED", "URL"]
+    (command,) = re.findall(r"`funker (rollback .+)`", messages)
+    messages += funker(*command.split()) + machine.funker.ok("diff", "add").stdout
+    assert machine.call() == ["good", *["rotated"] * 5]
+    assert "rotated" not in messages
+
+    assert "which was rolled back" in funker("deploy")
+    for words in (["add"], []):
+        funker("deploy", "add")
+        assert "old value" not in funker("rollback", *words)
+        assert machine.call() == ["good", *["rotated"] * 5]
+
+
+def test_created_functions_stay_stopped_like_any_version_that_was_rolled_back(running_machine):
+    machine, root = running_machine, running_machine.sources
+    machine.write("def handle(): return 1")
+    first = "name: shop\nfunctions:\n  add: {source: add}\n"
+    second = (
+        f"{first}  tick: {{source: add, triggers: {{schedule: '@hourly'}}}}\n"
+        "  web: {source: add, port: 8000, health_path: /, sticky: true, http_host: a.localhost, "
+        "command: 'python3 -m http.server --bind 127.0.0.1 $PORT'}\n"
+    )
+    machine.write("def handle(): ...\nraise OSError", "broken")
+    for text, code in ((first, 0), (f"{second}  broken: {{source: broken}}", 1)):
+        (root / "funker.yaml").write_text(text)
+        assert machine.funker("deploy", cwd=root).code == code
+    assert "`funker rollback tick 1` starts it" in machine.funker.ok("rollback", cwd=root).stderr
+    assert machine.funker.ok("deploy", cwd=root).stderr.count("which was rolled back") == 3
+    assert [machine.backend.find(name).wanted for name in ("tick", "web", "broken")] == [0, 0, 0]
+    machine.funker.ok("rollback", "tick", "1")
+    assert machine.call("tick") == 1
+
+
+@pytest.fixture
+def create_key(machine):
+    def create():
+        key = machine.sources / "ci.key"
+        words = ("keys", "create", "ci", "--call", "funker.fleet:deploy")
+        key.write_text(machine.funker.ok(*words).stdout)
+        return str(key)
+
+    return create
+
+
+def test_a_controller_that_refuses_the_deploy_id_still_deploys(machine, create_key, tmp_path):
+    source = releases.unpacked(releases.RELEASES["0.3.0"], tmp_path)
+    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+    releases.funker(source, environ, "up", "--remote-deploy")
+    machine.funker.ok("deploy", machine.write("def handle(): return 1"))
+    image = machine.backend.deployed()["add"].image
+    machine.funker.ok("deploy", "--key", create_key(), "--image", image, "add", "--timeout", "9s")
+    assert releases.funker(source, environ, "rollback", "add") == "add\n"
+
+
+def test_a_new_worker_is_stopped_until_the_next_deploy_and_a_key_finds_it(machine, create_key):
+    machine.backend.up({"FUNKER_HTTP": "off", "FUNKER_REMOTE_DEPLOY": "1"})
+    app = machine.sources / "shop"
+    app.mkdir()
+    for procfile in ("main: sleep 600\n", "main: sleep 601\nmail: sleep 602\n"):
+        (app / "Procfile").write_text(procfile)
+        machine.funker.ok("deploy", cwd=app)
+    for command, replicas in (("rollback", 0), ("deploy", 1), ("rollback", 0)):
+        assert machine.funker.ok(command, cwd=app).stdout.split() == ["shop", "shop-mail"]
+        assert machine.backend.find("shop-mail").wanted == replicas
+
+    deployer = KeyDeployer(create_key(), open_builder=pytest.fail, environ=machine.environ)
+    with contextlib.closing(deployer):
+        assert deployer.other_workers(["shop"]).known == ["shop-mail"]
