@@ -12,6 +12,9 @@ data_warnings         warnings about databases that are deleted with their repli
 rollout_steps         the idempotent steps that promote or abort a canary, or roll back
 rollback_target       chooses what an automatic rollback deploys
 rollback              rollbacks that a user requests
+app_rollback          plans the rollback of an app's last deploy
+secret_values         compares and copies the secret values of two versions
+procfile_workers      finds the deployed workers of a Procfile
 smoke_tests           calls that a new version must pass before it gets traffic
 replay_check          finds the waiting jobs that a new version would break
 ownership             decides whether a deploy may replace an existing function
