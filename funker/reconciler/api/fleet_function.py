@@ -147,7 +147,7 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
     DEPLOY: {
-        request.do: request for request in (Begin, Deploy, Endpoints, LostOptions, OtherWorkers)
+        request.do: request for request in (Begin, Deploy, Endpoints, OtherWorkers, LostOptions)
     },
     PREVIEW: {
         request.do: request

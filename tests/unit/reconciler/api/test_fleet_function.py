@@ -335,7 +335,7 @@ def test_a_function_stays_in_its_environment_after_any_deploy(fleet: FleetHarnes
 def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(fleet, subject):
     class Client(KeyDeployer):
         def __init__(self):
-            pass
+            self._about = DeployInfo()
 
         def _send(self, request):
             fields = json.loads(request.call().body)
@@ -358,7 +358,7 @@ def test_a_caller_who_may_only_deploy_gets_the_result(fleet: FleetHarness) -> No
     assert fleet.backend.deployed_specs[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
         with pytest.raises(
-            SpecError, match=r"isn't one of begin, deploy, endpoints, lost_options$"
+            SpecError, match=r"isn't one of begin, deploy, endpoints, other_workers, lost_options$"
         ):
             send(do)
     fleet.backend.deploy_error = BackendError("no such module")
