@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import getpass
-import os
-import socket
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from funker.cli import output
+from funker.names.users import user_at_host
 
 if TYPE_CHECKING:
     from funker.spec.versions import DeployInfo
@@ -19,18 +18,14 @@ def deploy_metadata(
 ) -> DeployInfo:
     """Return the metadata of a command's versions, with the git commit of its source or project."""
     from funker.images.source.git_command import commit_of, subject_of
-    from funker.spec.versions import DeployInfo
+    from funker.spec.versions import DeployInfo, deploy_id_at
 
-    try:
-        user = getpass.getuser()
-    except (KeyError, OSError):  # a container's UID may have no passwd entry
-        user = str(os.getuid())
     commit = commit_of(source_path, warn=output.warn) if source_path else ""
     return DeployInfo(
-        by=f"{user}@{socket.gethostname()}",
+        by=user_at_host(),
         message=message or "",
         commit=commit,
         subject=subject_of(source_path) if source_path and commit else "",
-        deploy_id=os.urandom(8).hex(),
+        deploy_id=deploy_id_at(time.time()),
         app=app,
     )

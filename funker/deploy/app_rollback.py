@@ -40,8 +40,15 @@ class Plan(NamedTuple):
     created: Mapping[str, Version] = {}
 
 
-def plan(histories: Mapping[str, Sequence[Version]], functions: Sequence[DeployedFunction]) -> Plan:
-    """Return what undoes the last deploy of the functions in `histories`. Raises `NoVersion`."""
+def plan(
+    histories: Mapping[str, Sequence[Version]],
+    functions: Sequence[DeployedFunction],
+    unfinished: Collection[str] = (),
+) -> Plan:
+    """Return what undoes the last deploy of the functions in `histories`. Raises `NoVersion`.
+
+    `unfinished` has the ids of deploys that are in progress, and may have changed nothing yet.
+    """
     stopped = {function.name for function in functions if _is_stopped(function)}
     running = {
         name: _origin(history, history[0])
@@ -49,12 +56,12 @@ def plan(histories: Mapping[str, Sequence[Version]], functions: Sequence[Deploye
         if history and not (name in stopped and _is_first_deploy(history))
     }
     canaries = {name: about for name, about in _canaries(functions).items() if name in histories}
-    if canaries:  # their deploy is still in progress
-        changed = _with_ids(running, {about.deploy_id for about in canaries.values()})
+    if in_progress := {*unfinished, *(about.deploy_id for about in canaries.values())}:
+        changed = _with_ids(running, in_progress)
     else:
         changed = _of_last_deploy(running, histories)
     created = [name for name in changed if _is_first_deploy(histories[name])]
-    if len(created) == len(running) and not canaries:
+    if len(created) == len(running) and not in_progress:
         hint = "Deploy a fix, or stop a function with `funker scale NAME=0`."
         raise NoVersion(f"there is no earlier deploy of {', '.join(histories)}", hint=hint)
     targets = {name: _target(name, histories[name]) for name in changed if name not in created}

@@ -225,7 +225,7 @@ class Deployer:
         """Take all operation records at once, so that two deploys of a project don't interleave."""
         self._busy |= self.backend.operations.unfinished().keys()
         changing = [plan.name for plan in plans if plan.is_change or plan.name in self._busy]
-        with self.backend.operations.hold("deploy", *changing):
+        with self.backend.operations.hold("deploy", *changing, deploy_id=self.about.deploy_id):
             self.begin([plan.spec for plan in plans], changing, left_out)
             yield
 
@@ -265,7 +265,7 @@ class Deployer:
             url_check = url_check_of(self.backend, spec, [*self.before.values()])
         deployment = self._unchanged(spec)
         if deployment is None:
-            with self.backend.operations.hold("deploy", spec.name):
+            with self.backend.operations.hold("deploy", spec.name, deploy_id=self.about.deploy_id):
                 deployment = self._change(spec, config, url_check, about or self.about)
         elif url_check:  # the command prints the URL all the same
             url_check.judge_replicas(spec.name, may_sleep=True)
@@ -292,7 +292,9 @@ class Deployer:
         warnings = stale_deploys.check(spec, self.before.get(name), current)
         if warnings:
             warnings += require_replaceable(current, spec, is_named=self.is_named)
-            if self.is_guarded and not self._is_latest(name):
+            if self.is_guarded and not stale_deploys.is_later(
+                about, self.backend.versions(name)[0], current
+            ):
                 raise stale_deploys.stale_error(name)
         self._require_not_rolled_back(spec, current)
         canary = self.backend.deployed_spec(canary_of(name))
@@ -322,9 +324,6 @@ class Deployer:
             if (earlier := read_canary(canary.labels)) and not is_same(earlier.spec, spec):
                 warnings += (f"the canary {canary.name} was removed, so its version gets no calls",)
         return replace(deployment, warnings=(*warnings, *deployment.warnings))
-
-    def _is_latest(self, name: str) -> bool:
-        return name in self._busy
 
     def _remove_temporary(self, spec: FunctionSpec) -> None:
         """Remove the function that `funker dev` runs under the name of a permanent one.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from funker.backends.errors import Overtaken, Removed
 from funker.spec import FunctionSpec
 from funker.spec.access import Access, effects_of
-from funker.spec.versions import is_same
+from funker.spec.versions import DeployInfo, Version, deploy_id_at, is_same
 
 
 def stale_error(name: str, consequence: str = "") -> Overtaken:
@@ -34,3 +34,10 @@ def check(
         effects = effects_of(reopened)
         raise stale_error(spec.name, f", and its access was narrowed. With this deploy, {effects}")
     return (f"{stale_error(spec.name).message}. This deploy replaces that version",)
+
+
+def is_later(about: DeployInfo, latest: Version, current: FunctionSpec | None) -> bool:
+    """Whether a deploy has begun after the command that has written the `current` spec."""
+    # A rollback has the id of the deploy that it restores.
+    other_id = latest.about.deploy_id if not latest.repeats else ""
+    return is_same(latest.spec, current) and about.deploy_id > (other_id or deploy_id_at(latest.at))

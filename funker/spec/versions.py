@@ -124,6 +124,11 @@ class Version:
         )
 
 
+def deploy_id_at(started: float) -> str:
+    """Return the id of a deploy that has begun at this Unix time. Later ones sort after it."""
+    return f"{round(started * 1e6):014x}"
+
+
 def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
     """Whether two specs are the same version from the user's point of view.
 

@@ -15,6 +15,7 @@ import pytest
 
 from tests.backend_cases import local, on_backends, swarm
 from tests.journeys.echo_app import EchoApp
+from tests.ports import free_port
 from tests.waiting import until
 
 TIMEOUT_S = 150
@@ -203,3 +204,60 @@ def test_an_interrupted_deploy_says_what_it_leaves_behind(platform, phase, messa
         app.until(lambda: app.operation() is None and app.version() == version)
         is_reported = f"{app.name} was stopped by a change" in app.funker.ok("ls").stderr
         assert is_reported == (version is None)
+
+
+class ProjectApp(App):
+    """The app has a project file, with a second function that is deployed after it."""
+
+    def deploy_words(self, version):
+        common = {"source": self.name, "command": "python3 app.py", "public": True}
+        env = {"DATA": str(self.data), "VERSION": str(version)}
+        web = {"port": free_port(), "http_host": self.host, "update_order": "stop-first"}
+        web |= {"env": env, "release_command": f"python3 app.py migrate {version}"}
+        other = {"source": self.name, "command": f"echo {version}"}
+        functions = {self.name: common | web, f"{self.name}-other": other}
+        self.file = self.platform.sources / f"{self.name}-{version}.yaml"
+        self.file.write_text(json.dumps({"name": self.name, "functions": functions}))
+        return ["deploy", "--file", self.file]
+
+    def versions(self):
+        return self.version(), int(self.funker.ok("call", f"{self.name}-other").stdout)
+
+
+@pytest.mark.parametrize("phase", ["release command", "starting"])
+@pytest.mark.parametrize(("command", "code", "version"), [("deploy", 0, 4), ("rollback", 1, 2)])
+def test_a_project_changes_as_a_whole(platform, phase, command, code, version):
+    app = ProjectApp(platform, phase)
+    with app.paused_deploy(earlier=(1, 2)) as deploy:
+        words = app.deploy_words(4) if command == "deploy" else ("rollback", "--file", app.file)
+        with app.funker.started(*words) as other:
+            read_until(other, "the deploy by ")
+            app.pause.unlink()
+            assert other.wait(TIMEOUT_S) == 0, other.stderr.read()
+        assert deploy.wait(TIMEOUT_S) == code, deploy.stderr.read()
+        app.until(lambda: app.versions() == (version, version))
+        assert f"for {app.name}" not in app.funker.ok("ls").stderr
+        assert not [event for event in app.events() if "overlap" in event]
+
+
+def test_an_interrupt_reaches_all_threads_of_a_project_s_deploy(platform):
+    app = ProjectApp(platform, "starting")
+    with app.paused_deploy() as deploy:
+        deploy.terminate()
+        read_until(deploy, f"{app.name} was interrupted: it returns to its previous state")
+        read_until(deploy, f"{app.name}-other was interrupted: it keeps its version")
+        assert deploy.wait(TIMEOUT_S) == 130
+        app.pause.unlink()
+        app.until(lambda: app.versions() == (2, 2))
+
+
+def test_keep_keeps_the_options_of_the_deploy_that_it_has_waited_for(platform):
+    app = App(platform, "release command")
+    with (
+        app.paused_deploy(),
+        app.funker.started("deploy", app.source, "--keep", "-e", "A=1") as other,
+    ):
+        read_until(other, "waiting for the deploy by ")
+        app.pause.unlink()
+        assert other.wait(TIMEOUT_S) == 0, other.stderr.read()
+        assert (app.version(), platform.backend.find(app.name).env["A"]) == (3, "1")

@@ -86,7 +86,7 @@ class Operations:
         return {name: record for name, record in records.items() if record.phase != ENDED}
 
     @contextlib.contextmanager
-    def hold(self, kind: str, *names: str) -> Iterator[None]:
+    def hold(self, kind: str, *names: str, deploy_id: str = "") -> Iterator[None]:
         """Hold the records of these functions, by full name, for a change of one of `KINDS`.
 
         Reentrant. Raises `Busy` if it can't wait for another holder.
@@ -97,7 +97,7 @@ class Operations:
             held.users += 1
         try:
             missing = sorted({*names} - outer.keys())
-            with self._taken(kind, missing) if missing else contextlib.nullcontext():
+            with self._taken(kind, missing, deploy_id) if missing else contextlib.nullcontext():
                 yield
         except Exception:
             for held in shared:
@@ -142,7 +142,7 @@ class Operations:
             pause("release command of an earlier deploy")
 
     @contextlib.contextmanager
-    def _taken(self, kind: str, names: Iterable[str]) -> Iterator[None]:
+    def _taken(self, kind: str, names: Iterable[str], deploy_id: str) -> Iterator[None]:
         outer = held_records.get()
         holder, deadline = requester.get() or Requester(user_at_host())
         if KINDS[kind].is_automatic:
@@ -150,7 +150,12 @@ class Operations:
         if outer:
             deadline = min(deadline, time.monotonic() + _NESTED_TIMEOUT_S)
         record = OperationRecord(
-            function="", id=secrets.token_hex(8), holder=holder, process=this_process(), kind=kind
+            function="",
+            id=secrets.token_hex(8),
+            holder=holder,
+            process=this_process(),
+            kind=kind,
+            deploy_id=deploy_id,
         )
         taken: dict[str, HeldRecord] = {}
         is_done = threading.Event()

@@ -67,6 +67,8 @@ class OperationRecord:
     process: str = ""
     kind: str = "change"
     phase: str = "preparing"
+    #: For a deploy, the `deploy_id` of its versions.
+    deploy_id: str = ""
     #: The id of a version whose replicas nobody has seen start. It passes to the next holder.
     unverified: str = ""
     #: Unix times on the holder's clock. `expires` is 0 once the holder has given up.

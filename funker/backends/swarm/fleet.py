@@ -261,7 +261,6 @@ class SwarmFleet:
             placement_problem=placement.why_no_node(service["Spec"]["TaskTemplate"], self._nodes),
             routed=is_routed(service["Spec"], funker_networks),
             updating=is_updating(service) or stop_first.is_stopped(service),
-            is_stopped_for_update=stop_first.has_stop(service),
             problem=missing_reason or function.problem,
             failing=self._missing[name].crash_loop_reason if missing_reason else "",
         )

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
@@ -198,24 +199,64 @@ class _Rollback(NamedTuple):
 
     def undo_last_deploy(self, names: Sequence[str]) -> int:
         """Undo the last deploy of these functions, and return the exit code."""
-        from funker.deploy import app_rollback, pending_deploys
+        from funker.deploy import pending_deploys
         from funker.deploy.ownership import owner_of
 
+        operations = self.backend.operations
         functions = self.backend.functions()
-        histories = {name: self.backend.versions(name) for name in names}
-        self._hide_values_of([version for history in histories.values() for version in history])
-        plan = app_rollback.plan(histories, functions)
-        for target in plan.targets.values():
-            assert target.spec is not None
-            self.backend.preview(target.spec)  # raises if a secret is gone, for example
-        if code := self._apply(plan, histories):
-            return code
+        deploys = [each for each in operations.unfinished().values() if each.kind == "deploy"]
+        ids = {record.deploy_id for record in deploys if record.function in names}
+        unfinished = {
+            record.function: record.deploy_id
+            for record in deploys
+            if record.function in names or record.deploy_id in ids - {""}
+        }
+        for function in functions:  # its deploy was interrupted during the release command
+            if function.name in names and function.is_stopped_for_update:
+                unfinished.setdefault(function.name, "")
+        plan, histories = self._plan(names, unfinished.values())
+        with self._holding({*unfinished, *plan.targets, *plan.created}):
+            if unfinished:  # that deploy may have got further until it was cancelled
+                names = sorted({*names, *unfinished} & self.backend.deployed().keys())
+                plan, histories = self._plan(names, unfinished.values())
+            if code := self._apply(plan, histories):
+                return code
+            for name in sorted(unfinished.keys() - {*plan.targets, *plan.created}):
+                if operations.leftovers.is_stopped(name):
+                    operations.leftovers.clear_release(name)
+                    operations.leftovers.recover(name)
+                output.note(f"{name} keeps its version, because the last deploy hadn't replaced it")
         # If the deploy has failed halfway, the app is no longer incomplete.
         owners = {owner_of(function.labels) for function in functions if function.name in names}
         for name, owner in pending_deploys.read(self.backend).items():
             if name in names or (owner.project and owner in owners):
                 self.backend.clear_pending_deploy(name)
         return exit_codes.OK
+
+    def _plan(
+        self, names: Sequence[str], unfinished: Collection[str]
+    ) -> tuple[Plan, dict[str, Sequence[Version]]]:
+        """Return the plan, and the histories of the functions. Raises if a target can't run."""
+        from funker.deploy import app_rollback
+
+        histories = {name: self.backend.versions(name) for name in names}
+        self._hide_values_of([version for history in histories.values() for version in history])
+        plan = app_rollback.plan(histories, self.backend.functions(), unfinished)
+        for target in plan.targets.values():
+            assert target.spec is not None
+            self.backend.preview(target.spec)  # raises if a secret is gone, for example
+        return plan, histories
+
+    @contextlib.contextmanager
+    def _holding(self, names: Collection[str]) -> Iterator[None]:
+        """Hold the operation records, and show the messages of taking and releasing them."""
+        with contextlib.ExitStack() as display, contextlib.ExitStack() as records:
+            with output.progress():
+                records.enter_context(self.backend.operations.hold("rollback", *names))
+            try:
+                yield
+            finally:
+                display.enter_context(output.progress())
 
     def roll_back_function(self, name: str, number: int | None, secrets_from: int | None) -> None:
         from dataclasses import replace
@@ -268,7 +309,6 @@ class _Rollback(NamedTuple):
         for name in plan.canaries:
             self._abort_canary(name)
         errors: dict[str, FunkerError] = {}
-        # Not in parallel: only in the main thread does Ctrl-C bring the replaced version back.
         for name, target in targets.items():
             try:
                 self._restore(target)

@@ -49,8 +49,6 @@ class LiveStatus(NamedTuple):
     is_unreachable: bool = False
     #: The change in progress, or an interrupted one that nobody has cleaned up after.
     operation: OperationRecord | None = None
-    #: Whether a `stop-first` change has scaled it to zero.
-    is_stopped: bool = False
 
     @property
     def recent(self) -> RecentCalls:
@@ -126,7 +124,7 @@ class LiveStatus(NamedTuple):
             )
         if self.operation:
             notes.insert(0, f"{'' if self.operation.expires else 'interrupted '}{self.operation}")
-        if function.pinned and not self.is_stopped:
+        if function.pinned and not function.is_stopped_for_update:
             notes.append(f"pinned at {function.wanted}")
         if self.outdated:
             notes.append("outdated")
@@ -261,8 +259,7 @@ def _with_operations(operations: Operations, states: list[LiveStatus]) -> list[L
     marked = []
     for state in states:
         function, record = state.function, records.get(state.function.name)
-        has_fixed_zero = not function.wanted and (function.pinned or function.spec.scale is None)
-        is_stopped = has_fixed_zero and operations.leftovers.is_stopped(function.name)
+        is_stopped = function.is_stopped_for_update and not function.wanted
         if is_stopped and not (record and record.expires):
             count = "1" if function.spec.scale is None else "auto"
             output.warn(
@@ -270,7 +267,7 @@ def _with_operations(operations: Operations, states: list[LiveStatus]) -> list[L
                 "release command, check the app's data. Then deploy again, or start the old "
                 f"version: `funker scale {function.name}={count}`"
             )
-        marked.append(state._replace(operation=record, is_stopped=is_stopped))
+        marked.append(state._replace(operation=record))
     return marked
 
 

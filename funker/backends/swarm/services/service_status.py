@@ -30,7 +30,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.tasks import error_of, state_of
 from funker.names.lookup import short
-from funker.spec.labels import KEY_LABEL
+from funker.spec.labels import KEY_LABEL, STOPPED_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
 
 
@@ -56,6 +56,7 @@ def deployed_function(service: Service) -> DeployedFunction:
         wanted=int(counts.get("DesiredTasks") or 0),
         running=int(counts.get("RunningTasks") or 0),
         pinned=policies.pinned,
+        is_stopped_for_update=STOPPED_LABEL in labels_of(service),
         needs_router=bool(labels_of(service).get(KEY_LABEL)),
         warnings=warnings,
         problem="; ".join(warnings),
