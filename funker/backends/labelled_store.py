@@ -122,7 +122,7 @@ class Revisions(NamedTuple):
         numbers = sorted(revisions)
         for older in numbers[:-1]:
             self.store.remove(revisions[older])
-        return numbers[-1:] == [number]
+        return numbers[-1:] == [number] and revisions[number].content == content
 
     def remove_up_to(self, last: int) -> None:
         for number, item in sorted(self.read().items()):

@@ -18,6 +18,7 @@ procfile_workers      finds the deployed workers of a Procfile
 smoke_tests           calls that a new version must pass before it gets traffic
 replay_check          finds the waiting jobs that a new version would break
 ownership             decides whether a deploy may replace an existing function
+stale_deploys         decides whether it may replace what was changed during its build
 pending_deploys       tracks incomplete project deploys
 endpoints             the URLs, access and schedules of deployed functions
 app_url               gives a web app its own URL

@@ -99,6 +99,12 @@ class FileStore:
                     self._write_versions(function, versions)
             else:
                 file = self._file(item.kind, item.name, item.labels)
+                if (
+                    OPERATION_LABEL in item.labels
+                    and file.exists()
+                    and file.read_bytes() != item.content
+                ):
+                    return  # the next operation has got the same name
                 file.unlink(missing_ok=True)
                 _digest_file(file).unlink(missing_ok=True)
 

@@ -184,17 +184,20 @@ class Operations:
         name = record.function
         pause = _Wait(name, deadline)
         while True:
-            other = (
-                self.store.observe(time.monotonic()).get(name) if self.store.read(name) else None
-            )
+            seen = self.store.read(name)
+            other = self.store.observe(time.monotonic()).get(name) if seen else None
             unfinished = other if other and other.phase != ENDED else None
             if unfinished and unfinished.expires and unfinished.priority >= record.priority:
                 pause(str(unfinished))
                 continue
+            if seen and self.store.read(name) != seen:  # released just before its holder exited
+                continue
             now, revision = time.time(), other.revision if other else 0
             record = replace(record, started=now, expires=now + LEASE_S, revision=revision)
-            if unfinished and record.priority <= KINDS["rollback"].priority:  # replicas will run
-                record = replace(record, unverified=unfinished.unverified)
+            keeps_replicas = record.priority <= KINDS["rollback"].priority
+            record = replace(
+                record, unverified=unfinished.unverified if unfinished and keeps_replicas else ""
+            )
             if self.store.save(record):
                 break
         if unfinished and unfinished.expires and unfinished.priority:
