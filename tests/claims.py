@@ -65,7 +65,7 @@ NODE_REPORT = (
 )
 BROKEN_CHANGE = "contract/test_rollouts.py", "a_broken_change_leaves_the_working_version"
 OVERTAKEN = "contract/test_versions.py", "an_overtaken_command_does_not_report_what_it_has_written"
-CONCURRENT_CHANGES = "unit/backends/swarm/rollout/test_concurrent_changes.py"
+CONCURRENT_CHANGES = "unit/backends/swarm/rollout/test_outside_changes.py"
 OUTCOMES = "contract/test_changes.py", "a_deploy_reports_created_unchanged_or_updated"
 
 #: Exit code 0, and the success lines.
@@ -503,7 +503,7 @@ ROLLOUT_OUTCOMES: Table = {
     "rolled_back": {
         "the earlier version has started": (
             ROLLOUT_STEPS,
-            "a_rollback_that_does_not_start_or_meets_a_deploy_is_not_retried",
+            "a_rollback_that_does_not_start_is_not_retried",
         ),
     },
     "withdrawn": {

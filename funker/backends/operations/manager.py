@@ -211,7 +211,7 @@ class Operations:
         )
 
     def _prepare(self, held: HeldRecord, deadline: float) -> None:
-        """Deal with the leftovers of earlier commands, including those of earlier releases."""
+        """Deal with the leftovers of earlier commands, whether or not they had a record."""
         name, kind = held.record.function, KINDS[held.record.kind]
         state = self.leftovers.release_state(name)
         if state != "none" and self.leftovers.is_stopped(name):
