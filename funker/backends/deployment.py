@@ -215,6 +215,8 @@ def deploy(
             error.add_hint(_restore(rollout, progress, versions, operations))
         elif progress.phase == "release command":
             error.add_hint("The release command may still be running.")
+        elif progress.is_written and not progress.is_verified:
+            error.add_hint("The new version was written, but not verified.")
         if progress.has_migrated:
             error.add_hint("The release command has run, and isn't undone.")
         raise

@@ -700,7 +700,7 @@ def _with_new(existing: Sequence[F], requested: Sequence[F], new_names: set[str]
 def _serving(backend: FunctionLocator) -> dict[str, DeployedFunction]:
     """Return the functions whose replicas are serving calls, or that are scaled to zero.
 
-    Functions that are pinned or have restricted access are excluded. Without a controller the
+    Functions that are pinned, stopped or restricted are excluded. Without a controller the
     result is empty, because only the router has this information.
     """
     try:
@@ -714,6 +714,7 @@ def _serving(backend: FunctionLocator) -> dict[str, DeployedFunction]:
         and (live.free or live.busy or not function.wanted)
         and (live.version or 0) >= version_number_of(function.labels)
         and not (live.failing or function.pinned or function.updating)
+        and not function.is_stopped_for_update
         and RESTRICTED_ACCESS not in function.labels
     }
 

@@ -48,10 +48,11 @@ class App(EchoApp):
         super().__init__(platform, f"{command}{next(_numbers)}", website="pausing")
         self.funker = platform.funker
         self.phase = phase
+        self.scaling = ("--min", "1")
         self.pause = self.data / f"pause {PHASES[phase][0]}"
 
     def deploy_words(self, version):
-        words = ["deploy", *self.arguments, "--public", "--secret", self.name, "--min", "1"]
+        words = ["deploy", *self.arguments, "--public", "--secret", self.name, *self.scaling]
         words += ["-e", f"VERSION={version}", "--stop-timeout", "4m"]
         words += ["-e", f"FUNKER_LOAD_TIMEOUT={TIMEOUT_S}s"]
         if self.phase != "preflight":  # which `stop-first` rules out
@@ -204,6 +205,18 @@ def test_an_interrupted_deploy_says_what_it_leaves_behind(platform, phase, messa
         app.until(lambda: app.operation() is None and app.version() == version)
         is_reported = f"{app.name} was stopped by a change" in app.funker.ok("ls").stderr
         assert is_reported == (version is None)
+
+
+@on_backends(["option"], [local("--min"), local("--replicas"), swarm("--replicas")])
+def test_a_deploy_of_the_old_version_starts_an_app_whose_migration_was_cut_off(platform, option):
+    app = App(platform, "release command")
+    app.scaling = (option, "1")
+    with app.paused_deploy() as deploy:
+        deploy.kill()
+        app.pause.unlink()
+        app.until(lambda: app.operation() is None)
+        assert "updated: 1 replica" in app.funker.ok(*app.deploy_words(2)).stderr
+        assert app.version() == 2
 
 
 class ProjectApp(App):

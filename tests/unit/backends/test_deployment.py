@@ -224,7 +224,8 @@ def test_another_user_s_change_stays_after_a_failed_deploy() -> None:
     overtaken = FakeRollout(Overtaken("changed", hint="Look."))
     with pytest.raises(Overtaken) as caught:
         deploy(spec(), overtaken, store(), network="")
-    assert (overtaken.steps, caught.value.hint) == (["write", "wait"], "Look.")
+    assert overtaken.steps == ["write", "wait"]
+    assert caught.value.hint == "Look. The new version was written, but not verified."
 
 
 @pytest.mark.parametrize(
