@@ -59,6 +59,7 @@ from funker.spec.versions import (
     NO_DEPLOY_INFO,
     DeployInfo,
     find_rolled_back,
+    has_same_code,
     is_same,
     version_number_of,
 )
@@ -297,6 +298,12 @@ class Deployer:
             ):
                 raise stale_deploys.stale_error(name)
         self._require_not_rolled_back(spec, current)
+        # Other settings may be the fix for that code, so this is no error.
+        history = (
+            self.backend.versions(name) if current and not has_same_code(current, spec) else ()
+        )
+        if version := find_rolled_back(history, spec, has_same_code):
+            warnings += (f"{name} has the code of version {version.number}, which was rolled back",)
         canary = self.backend.deployed_spec(canary_of(name))
         canary = canary if canary and is_canary(canary.labels) else None
         is_current = is_same(current, spec)

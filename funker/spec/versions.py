@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
@@ -143,6 +143,10 @@ def image_identity(spec: FunctionSpec) -> str:
     """Return a reference that is equal for images with the same contents."""
     # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
     return f"sha256:{spec.image_name}" if _CONTENT_TAG.search(spec.image_name) else spec.image
+
+
+def has_same_code(first: FunctionSpec | None, second: FunctionSpec) -> bool:
+    return first is not None and image_identity(first) == image_identity(second)
 
 
 def _comparable(spec: FunctionSpec) -> FunctionSpec:
@@ -354,11 +358,15 @@ def original_of(version: Version, versions: Sequence[Version]) -> Version:
     return version if has_other_values else original
 
 
-def find_rolled_back(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
-    """Return the version equal to `spec`, if it was rolled back since the last deploy."""
+def find_rolled_back(
+    versions: Sequence[Version],
+    spec: FunctionSpec,
+    matches: Callable[[FunctionSpec | None, FunctionSpec], bool] = is_same,
+) -> Version | None:
+    """Return the version that matches `spec`, if it was rolled back since the last deploy."""
     rolled_back: set[int] = set()
     for version in versions:
-        if version.number in rolled_back and is_same(version.spec, spec):
+        if version.number in rolled_back and matches(version.spec, spec):
             return version
         if version.gives_up:
             rolled_back.add(version.gives_up)

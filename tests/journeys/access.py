@@ -166,7 +166,8 @@ class Reconciler:
                     for process in container.top()["Processes"]
                     if "tini" not in process[-1] and "docker-init" not in process[-1]
                 ]
-        os.kill(pid, signal.SIGSTOP)
+        with self._platform.no_writes():
+            os.kill(pid, signal.SIGSTOP)
         self._resume = pid
 
     def resume(self, how=signal.SIGCONT):

@@ -31,6 +31,10 @@ class Platform:
 
     write = Machine.write
 
+    def no_writes(self) -> contextlib.AbstractContextManager[None]:
+        """Suspend processes in this block. One that has the local write lock blocks all others."""
+        return self.state.write_lock() if isinstance(self, Machine) else contextlib.nullcontext()
+
     def request(
         self, path: str, body: str | bytes | None = None, content_type: str = "", *, token: str = ""
     ) -> tuple[int, str]:

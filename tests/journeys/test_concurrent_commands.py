@@ -116,7 +116,8 @@ def check_cell(platform, phase, command, ending):
     with app.paused_deploy(earlier) as deploy, contextlib.ExitStack() as stack:
         codes = {deploy: deploy_code}
         if ending == "is killed" and command in PREEMPTING:  # or it would exit by itself first
-            deploy.send_signal(signal.SIGSTOP)
+            with platform.no_writes():
+                deploy.send_signal(signal.SIGSTOP)
         if words := COMMANDS[command]:
             other = stack.enter_context(app.funker.started(*words(app)))
             codes[other] = other_code
@@ -217,6 +218,19 @@ def test_a_deploy_of_the_old_version_starts_an_app_whose_migration_was_cut_off(p
         app.until(lambda: app.operation() is None)
         assert "updated: 1 replica" in app.funker.ok(*app.deploy_words(2)).stderr
         assert app.version() == 2
+
+
+def test_a_suspended_deploy_loses_its_record_and_changes_nothing_afterwards(platform):
+    app = App(platform, "release command")
+    with app.paused_deploy() as deploy:
+        with platform.no_writes():
+            deploy.send_signal(signal.SIGSTOP)
+        try:
+            app.pause.unlink()
+            app.funker.ok(*app.deploy_words(4), timeout=TIMEOUT_S)
+        finally:
+            deploy.send_signal(signal.SIGCONT)
+        assert (deploy.wait(TIMEOUT_S), app.version()) == (1, 4)
 
 
 class ProjectApp(App):

@@ -18,6 +18,8 @@ from funker.backends.operations.record import ENDED, OperationRecord
 
 #: How long a record lasts without a renewal. Longer than a leader election of the swarm.
 LEASE_S = 30.0
+#: The state of a process that has exited, but whose parent hasn't waited for it.
+ZOMBIE = "Z"
 #: The ids of the records that this process holds.
 own_ids: set[str] = set()
 
@@ -88,7 +90,12 @@ def _has_exited(record: OperationRecord) -> bool:
         return False
     if pid == str(os.getpid()):
         return record.id not in own_ids
+    return process_state(pid) in ("", ZOMBIE)
+
+
+def process_state(pid: str) -> str:
+    """Return the letter for a process's state, as `ps` shows it. Empty if there is no process."""
     try:
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"Z")
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][:1].decode()
     except (FileNotFoundError, ProcessLookupError):
-        return True
+        return ""

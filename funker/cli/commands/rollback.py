@@ -115,6 +115,12 @@ def rollback(
             help="Take the values of secrets and hidden variables from this version.",
         ),
     ] = None,
+    keep_secrets: Annotated[
+        bool,
+        typer.Option(
+            "--keep-secrets", help="Keep the current values of secrets and hidden variables."
+        ),
+    ] = False,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
     message: options.Message = None,
@@ -125,11 +131,13 @@ def rollback(
     The current version gets no new calls; they wait for a replica of the earlier one. If a function
     has a canary, only the canary is removed. A function that the deploy created is stopped. All
     settings return, so warnings name what becomes public, and each secret whose value goes back.
-    Redeploying the project doesn't restore a version that was rolled back.
+    Redeploying a funker.yaml doesn't restore a version that was rolled back.
     """
     if secrets_from is not None and version is None:
-        hint = "Write it like `funker rollback shop 1 --secrets-from 2`."
+        hint = "Write it like `funker rollback shop 1 --secrets-from 2`, or use --keep-secrets."
         raise UsageError("--secrets-from needs a function and a version", hint=hint)
+    if secrets_from is not None and keep_secrets:
+        raise UsageError("--secrets-from and --keep-secrets exclude each other", hint="Choose one.")
     session: Session = ctx.obj
     # The variables for these options are meant for deploys, and don't change what a name means.
     is_typed = any(_is_typed(ctx, option) for option in ("file", "environment"))
@@ -137,7 +145,9 @@ def rollback(
     command = ["funker", "rollback"]
     if project and project.context:  # the name alone would refer to another swarm
         command += ["--file", str(project.path), "--environment", environment or ""]
-    run = _Rollback(session.backend(), deploy_metadata(message), shlex.join(command), show_secrets)
+    run = _Rollback(
+        session.backend(), deploy_metadata(message), shlex.join(command), show_secrets, keep_secrets
+    )
     if name is None:
         names = _app_functions(run.backend, project, environment)
         raise typer.Exit(run.undo_last_deploy(names))
@@ -196,6 +206,7 @@ class _Rollback(NamedTuple):
     #: The beginning of the commands that messages suggest.
     command: str
     show_secrets: bool
+    keep_secrets: bool
 
     def undo_last_deploy(self, names: Sequence[str]) -> int:
         """Undo the last deploy of these functions, and return the exit code."""
@@ -219,12 +230,16 @@ class _Rollback(NamedTuple):
             if unfinished:  # that deploy may have got further until it was cancelled
                 names = sorted({*names, *unfinished} & self.backend.deployed().keys())
                 plan, histories = self._plan(names, unfinished.values())
+            if plan.targets:  # a later deploy may have failed before it changed anything
+                last = histories[min(plan.targets)][0]
+                output.note(f"undoing the last change, from {age(time.time() - last.at)} ago")
             if code := self._apply(plan, histories):
                 return code
             for name in sorted(unfinished.keys() - {*plan.targets, *plan.created}):
                 if operations.leftovers.is_stopped(name):
                     operations.leftovers.clear_release(name)
                     operations.leftovers.recover(name)
+                    output.warn(f"a release command may have changed the data of {name}")
                 output.note(f"{name} keeps its version, because the last deploy hadn't replaced it")
         # If the deploy has failed halfway, the app is no longer incomplete.
         owners = {owner_of(function.labels) for function in functions if function.name in names}
@@ -242,6 +257,11 @@ class _Rollback(NamedTuple):
         histories = {name: self.backend.versions(name) for name in names}
         self._hide_values_of([version for history in histories.values() for version in history])
         plan = app_rollback.plan(histories, self.backend.functions(), unfinished)
+        if self.keep_secrets:
+            targets = plan.targets.items()
+            plan = plan._replace(
+                targets={name: _with_secrets_of(histories[name][0], each) for name, each in targets}
+            )
         for target in plan.targets.values():
             assert target.spec is not None
             self.backend.preview(target.spec)  # raises if a secret is gone, for example
@@ -259,9 +279,8 @@ class _Rollback(NamedTuple):
                 display.enter_context(output.progress())
 
     def roll_back_function(self, name: str, number: int | None, secrets_from: int | None) -> None:
-        from dataclasses import replace
 
-        from funker.deploy import app_rollback, secret_values
+        from funker.deploy import app_rollback
         from funker.spec.versions import rollback_target
 
         function = self.backend.find(name)
@@ -273,11 +292,10 @@ class _Rollback(NamedTuple):
             target = history[0]
         else:
             target = rollback_target(name, history, number)
-            if secrets_from is not None:
-                source = rollback_target(name, history, secrets_from)
-                assert target.spec is not None
-                assert source.spec is not None
-                target = replace(target, spec=secret_values.copied(target.spec, source.spec))
+            if self.keep_secrets:
+                target = _with_secrets_of(history[0], target)
+            elif secrets_from is not None:
+                target = _with_secrets_of(rollback_target(name, history, secrets_from), target)
             plan = app_rollback.Plan({name: target})
             self._apply(plan, {name: history} if secrets_from is None else {})
         known, unknown = app_rollback.left_behind(function, history, target, functions)
@@ -320,7 +338,8 @@ class _Rollback(NamedTuple):
         if errors:  # a function that keeps its version may depend on the created ones
             output.warn(
                 "the rollback is incomplete: the deploy still runs in "
-                f"{', '.join([*errors, *plan.created])}. Fix the cause, and repeat the command"
+                f"{', '.join([*errors, *plan.created])}. Fix the cause, and repeat the command. "
+                "If an old secret no longer works, add --keep-secrets"
             )
             return next(iter(errors.values())).exit_code
         for name, stopped in plan.created.items():
@@ -399,6 +418,17 @@ class _Rollback(NamedTuple):
                 origins.marked(export_settings(spec), spec), spec.name, {}
             )
         )
+
+
+def _with_secrets_of(source: Version, target: Version) -> Version:
+    from dataclasses import replace
+
+    from funker.deploy import secret_values
+
+    assert target.spec is not None
+    if source.spec is None:
+        raise UsageError(f"version {source.number} needs a later funker", hint="Upgrade Funker.")
+    return replace(target, spec=secret_values.copied(target.spec, source.spec))
 
 
 def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:

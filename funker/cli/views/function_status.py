@@ -281,8 +281,11 @@ def _with_incomplete_deploys(
     functions = [(state.function.name, state.function.labels) for state in states]
     marks = pending_deploys.read(backend)
     for state in states:
-        if state.operation and state.operation.unverified == version_id(state.function.labels):
-            marks.pop(state.function.name, None)  # it has the new version
+        if (record := state.operation) is None:
+            continue
+        is_running = record.kind == "deploy" and record.expires
+        if is_running or record.unverified == version_id(state.function.labels):
+            marks.pop(record.function, None)
     affected = pending_deploys.incomplete(marks, functions)
     for owner, pending in dict(affected.values()).items():
         output.warn(

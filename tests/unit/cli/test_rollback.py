@@ -192,6 +192,25 @@ def test_keep_keeps_the_secret_that_was_taken_from_another_version(ok, fake_back
     assert [secret.source for secret in fake_backend.specs["a"].secrets] == ["new"]
 
 
+@pytest.mark.parametrize("names", [(), ("shop",)])
+def test_a_rollback_can_keep_the_current_secrets(ok, fake_backend, names):
+    Path("Procfile").write_text(WEB + MAIL)
+    for mode, password in (("good", "revoked"), ("bad", "new")):
+        ok("deploy", "-e", f"MODE={mode}", "-e", f"PASSWORD={password}")
+    assert "old value" not in ok("rollback", *names, "--keep-secrets")
+    for name in names or ("shop", "shop-mail"):
+        assert fake_backend.specs[name].env == {"MODE": "good", "PASSWORD": "new"}
+
+
+def test_a_deploy_says_that_it_brings_back_code_that_was_rolled_back(ok):
+    for image in ("sha256:1", "sha256:2"):
+        assert "rolled back" not in ok("deploy", "--image", image, "a")
+    ok("rollback", "a")
+    assert "code of version 2, which was rolled back" in ok(
+        "deploy", "--image", image, "a", "-e", "A=1"
+    )
+
+
 def test_another_hidden_setting_is_named(ok):
     for value in ("revoked", "new"):
         ok("deploy", "--image", "add:1", "a", "--label", f"password={value}")

@@ -9,6 +9,7 @@ from funker.backends.local.fleet import notify_agent, update_record
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.operations.manager import ReleaseState
+from funker.backends.operations.store import ZOMBIE, process_state
 
 
 class LocalLeftovers:
@@ -18,12 +19,18 @@ class LocalLeftovers:
         self._state = state
 
     def release_state(self, name: str) -> ReleaseState:
-        with self._state.translate_errors(), contextlib.suppress(FileNotFoundError):
+        path = self._state.releases / f"{name}.lock"
+        with (
+            self._state.translate_errors(),
+            contextlib.suppress(FileNotFoundError),
+            path.open() as lock,
+        ):
             try:
-                with (self._state.releases / f"{name}.lock").open() as lock:
-                    fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
-                return "running"
+                # A suspended deploy keeps the lock after its command has exited.
+                if process_state(lock.read().strip() or "0") != ZOMBIE:
+                    return "running"
         return "ended" if (self._state.releases / name).exists() else "none"
 
     def is_stopped(self, name: str) -> bool:

@@ -40,9 +40,12 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
     """Run the spec's release command, and report its output. Raises `ReleaseCommandFailed`."""
     function = main_function(spec.name, spec.labels)
     scratch = state.releases / function
+    require_held(spec.name)
     with state.translate_errors():
         state.releases.mkdir(mode=0o700, exist_ok=True)
-        lock = (state.releases / f"{function}.lock").open("w")
+        path = state.releases / f"{function}.lock"
+        path.unlink(missing_ok=True)  # a suspended deploy may still have it locked
+        lock = path.open("w")
     with lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         require_held(spec.name)  # from here on, a command that preempts this one sees the lock
@@ -57,6 +60,7 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
         except OSError as error:
             remove_tree(scratch)
             raise ReleaseCommandFailed(function, f"can't be started: {error}") from None
+        print(process.pid, file=lock, flush=True)
         failure, tail = _wait(spec.name, process, scratch / "output", hidden)
         if warning := database_warning(scratch, started_at):
             report_warning(warning)

@@ -80,6 +80,13 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
     except (DeployFailed, ImageMissing, NoNodeFits):  # it can't start
         services.remove(service, quietly=True)
         raise
+    if task and state_of(task) == "orphaned":  # the service stays, and so does any stop
+        error = ReleaseCommandFailed(function, "may still be running on a node that is down")
+        error.add_hint(
+            "The next deploy waits for that node. If it is gone for good, run "
+            f"`docker service rm {spec['Name']}`, which also lets the old version start."
+        )
+        raise error
     if task and (container := (task["Status"].get("ContainerStatus") or {}).get("ContainerID")):
         warn_of_databases(engine, spec, container)
     services.remove(service, quietly=True)
@@ -143,7 +150,7 @@ def one_off_spec(
 
 
 def release_state(engine: Engine, function: str) -> ReleaseState:
-    """A command that has exceeded its timeout is stopped, as its deploy would have done."""
+    """A command on a node that is down counts as running. Any is stopped after its timeout."""
     services = Services(engine)
     for service in _services_of(engine, function):
         with contextlib.suppress(Removed), engine.errors():
@@ -151,7 +158,9 @@ def release_state(engine: Engine, function: str) -> ReleaseState:
             is_late = time.time() > unix_time(service["CreatedAt"]) + RELEASE_COMMAND_TIMEOUT_S
             if is_late and states - {*TERMINAL_STATES}:
                 services.scale(service, 0)
-            has_ended = states <= {*TERMINAL_STATES} and (states or is_late)
+            has_ended = states <= {*TERMINAL_STATES} and (
+                is_late or (states and "orphaned" not in states)
+            )
             return "ended" if has_ended else "running"
     return "none"
 

@@ -46,7 +46,7 @@ from funker.backends.swarm.services.service_spec import service_spec, specs_equa
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
 from funker.backends.url_check import UrlCheck
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.labels import CREATED_LABEL
 
@@ -66,6 +66,7 @@ class ServiceRollout:
         self._subnet = subnet
         self._before: Service | None = None
         self._is_unchanged = False
+        self._has_stopped = False
         self._affinity = contextlib.ExitStack()
 
     def close(self) -> None:
@@ -133,10 +134,14 @@ class ServiceRollout:
 
     def stop(self) -> None:
         self._run(self._change.stop)
+        self._has_stopped = True
 
     def run_release_command(self) -> None:
         arguments = self._spec.release_command_arguments
         self._run(lambda: run_release_command(self._engine, self._change.desired_spec, arguments))
+        name = self._spec.name
+        if self._has_stopped and not stop_first.is_stopped(self._services.existing(name)):
+            report_warning(f"another client has started {name} during its release command")
 
     def preflight(self, url_check: UrlCheck | None) -> bool:
         self._run(lambda: self._change.verify(url_check=url_check))

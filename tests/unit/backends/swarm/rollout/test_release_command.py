@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends.errors import ReleaseCommandFailed
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.rollout import release_command
+from funker.backends.swarm.rollout import release_command, stop_first
 from funker.backends.swarm.rollout.release_command import (
     one_off_spec,
     release_state,
@@ -66,6 +66,19 @@ def test_a_failed_release_command_reports_its_reason_and_its_output(swarm, statu
     assert raised.value.message == f"the release command of app {reason}"
     assert raised.value.output_tail == "no such column"
     assert not swarm.services
+
+
+def test_an_app_stays_stopped_if_the_node_of_its_release_command_goes_down(swarm):
+    swarm.add(stop_first.stopped_spec(app(1)))
+    swarm.nodes[0]["Status"]["State"] = "down"
+    with pytest.raises(ReleaseCommandFailed, match="may still be running on a node that is down"):
+        run_release_command(swarm.engine, app(2), ["migrate"])
+    assert release_state(swarm.engine, "app") == "running"
+    swarm.nodes[0]["Status"]["State"] = "ready"
+    swarm.task_overrides["node-1"] = ("shutdown", "")
+    assert release_state(swarm.engine, "app") == "ended"
+    stop_first.resume(swarm.engine, "app")
+    assert stop_first.is_stopped(swarm.services["service-1"])
 
 
 def test_a_line_is_printed_once_although_the_engine_sends_it_in_each_poll(swarm):
