@@ -36,7 +36,7 @@ from funker.images.errors import SourceError
 from funker.images.source.build_inputs import located, without_secrets
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
-from funker.progress_log import progress_prefix, report_progress, report_warning
+from funker.progress_log import progress_prefix, report_note, report_progress, report_warning
 from funker.project import last_applied, origins
 from funker.project.contents import ContentCache, with_contents
 from funker.project.reader import DesiredFunction, Project
@@ -299,11 +299,11 @@ class Deployer:
                 raise stale_deploys.stale_error(name)
         self._require_not_rolled_back(spec, current)
         # Other settings may be the fix for that code, so this is no error.
-        history = (
-            self.backend.versions(name) if current and not has_same_code(current, spec) else ()
-        )
-        if version := find_rolled_back(history, spec, has_same_code):
-            warnings += (f"{name} has the code of version {version.number}, which was rolled back",)
+        is_new_code = current and not has_same_code(current, spec)
+        if is_new_code and (
+            old := find_rolled_back(self.backend.versions(name), spec, has_same_code)
+        ):
+            report_warning(f"{name} has the code of version {old.number}, which was rolled back")
         canary = self.backend.deployed_spec(canary_of(name))
         canary = canary if canary and is_canary(canary.labels) else None
         is_current = is_same(current, spec)
@@ -315,6 +315,7 @@ class Deployer:
         if canary and is_current:
             withdraw_canary(self.backend, name)
         elif canary and spec.stops_first:  # its replicas must exit, too
+            report_note(f"removing {canary.name}, which must not run beside the new version")
             self.backend.remove(canary.name)
         if is_current and (canary or name in self._busy):  # it needs neither checks nor a canary
             deployment = self.backend.deploy(spec, about=about, url_check=url_check)

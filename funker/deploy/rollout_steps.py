@@ -31,6 +31,7 @@ from funker.backends.interfaces.rollouts import RolloutRecords
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy.app_url import with_url
 from funker.deploy.rollback_target import automatic_target, with_access_limit
+from funker.deploy.secret_values import rollback_warnings
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import FunctionSpec, SpecError
@@ -224,14 +225,16 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
 
 
 def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float) -> None:
-    target = automatic_target(record.function, backend.versions(record.function), now)
+    history = backend.versions(record.function)
+    target = automatic_target(record.function, history, now)
     assert target.spec is not None
     withheld = Access.of(target.spec).beyond(record.access)
     spec = with_access_limit(target.spec, record.access)
     require_free_address(spec, backend.functions())
     if spec.port is not None:
         spec = with_url(backend, spec, backend.deployed())
-    about = DeployInfo(by=AUTHOR, message=_with_access_note(record.reason, withheld))
+    reason = "; ".join([*rollback_warnings(record.function, target, history[0]), record.reason])
+    about = DeployInfo(by=AUTHOR, message=_with_access_note(reason, withheld))
     backend.roll_back(replace(target, spec=spec), about=about)
 
 

@@ -12,10 +12,31 @@ from funker.project import last_applied, origins
 from funker.spec import FunctionSpec, Secret
 from funker.spec.export import differences, export_settings
 from funker.spec.parse.masking import Hidden, hidden_values
+from funker.spec.versions import Version
 from funker.util.redaction import is_credential_name, passwords_in
 
 #: The other settings that may hand a password to a running function.
 _TEXT_FIELDS = ("command", "labels", "mounts")
+
+
+def rollback_warnings(
+    name: str, target: Version, replaced: Version, command: str = "funker rollback"
+) -> Iterator[str]:
+    """Name the values that a rollback takes back, and how to get the current ones."""
+    if target.spec is None or replaced.spec is None:
+        yield f"can't tell whether secrets of {name} go back: that needs a later funker"
+        return
+    if secrets := differing(target.spec, replaced.spec):
+        yield (
+            f"{name} goes back to the old value of {', '.join(secrets)}. To run version "
+            f"{target.number} with the current value: "
+            f"`{command} {name} {target.number} --secrets-from {replaced.number}`"
+        )
+    if paths := differing_settings(target.spec, replaced.spec):
+        yield (
+            f"{name} goes back to the old value of its hidden setting {', '.join(paths)}. For "
+            "the current value, check out the earlier code, and deploy it"
+        )
 
 
 def differing(spec: FunctionSpec, other: FunctionSpec) -> list[str]:

@@ -216,6 +216,12 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     assert (status, response["version"]) == (200, 1)
     assert versions(gateway, token, shop.price) == [3, 2, 1]
     assert funker.ok("call", *shop.order("c5")).stdout == "6\n"
+    for password in ("revoked", "valid"):
+        deploy(shop.price, PRICE % 3, "--record", "-e", f"DB_PASSWORD={password}")
+    listed = gateway.call("page", token, do="function", name=shop.price)[1]["versions"]
+    (warning,) = listed[1]["warnings"]
+    assert "the old value of the variable DB_PASSWORD" in warning
+    assert gateway.call("fleet", token, **rollback)[1]["warnings"] == [warning]
 
 
 def versions(gateway: Gateway, token: str, function: str) -> list[int]:

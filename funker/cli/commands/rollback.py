@@ -390,20 +390,8 @@ class _Rollback(NamedTuple):
     def _warn_of_secrets(self, name: str, target: Version, replaced: Version) -> None:
         from funker.deploy import secret_values
 
-        if target.spec is None or replaced.spec is None:
-            output.warn(f"can't tell whether secrets of {name} go back: that needs a later funker")
-            return
-        if secrets := secret_values.differing(target.spec, replaced.spec):
-            output.warn(
-                f"{name} goes back to the old value of {', '.join(secrets)}. To run version "
-                f"{target.number} with the current value: "
-                f"`{self.command} {name} {target.number} --secrets-from {replaced.number}`"
-            )
-        if paths := secret_values.differing_settings(target.spec, replaced.spec):
-            output.warn(
-                f"{name} goes back to the old value of its hidden setting {', '.join(paths)}. For "
-                "the current value, check out the earlier code, and deploy it"
-            )
+        for warning in secret_values.rollback_warnings(name, target, replaced, self.command):
+            output.warn(warning)
 
     def _hide_values_of(self, history: Sequence[Version]) -> None:
         """Mask the versions' hidden values in the messages that follow."""

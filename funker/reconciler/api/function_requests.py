@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import platform
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any
@@ -15,7 +15,7 @@ from funker import __version__
 from funker.backends.adopted_names import find_any
 from funker.backends.errors import NoPolicy, NotAFunction
 from funker.backends.models import DeployedFunction, LogLine
-from funker.deploy import pending_deploys, rollback
+from funker.deploy import app_rollback, pending_deploys, rollback, secret_values
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound
@@ -194,8 +194,10 @@ class Versions(_FunctionRequest):
         versions = fleet.backend.versions(function.name)
         rolled_back = rolled_back_numbers(versions)
         access = Access.of(function.http)
+        functions = fleet.backend.functions() if len(versions) > 1 else []
         return [
             _describe_version(version, access, is_rolled_back=version.number in rolled_back)
+            | {"warnings": _rollback_warnings(function, versions, version, functions)}
             for version in versions
         ]
 
@@ -212,8 +214,10 @@ class Rollback(_FunctionRequest):
 
     def handle(self, fleet: FleetContext) -> object:
         backend = fleet.backend
-        name = fleet.find(self.name).name
-        target = rollback_target(name, backend.versions(name), self.version)
+        function = fleet.find(self.name)
+        name, history = function.name, backend.versions(function.name)
+        target = rollback_target(name, history, self.version)
+        warnings = _rollback_warnings(function, history, target, backend.functions())
         opened = rollback.check(backend, target)
         fleet.deploys.cancel(name)
         metadata = DeployInfo(by=self.by, message=self.message)
@@ -222,7 +226,7 @@ class Rollback(_FunctionRequest):
             "version": target.number,
             "replicas": deployment.replicas,
             "opens": [exposure.effect for exposure in opened],
-            "warnings": list(deployment.warnings),
+            "warnings": [*warnings, *deployment.warnings],
         }
 
 
@@ -271,6 +275,18 @@ def describe_function(
         "http": function.http.to_json(),
         "problem": function.problem or (deploy.problem if deploy else ""),
     }
+
+
+def _rollback_warnings(
+    function: DeployedFunction,
+    history: Sequence[Version],
+    target: Version,
+    functions: Sequence[DeployedFunction],
+) -> list[str]:
+    warnings = [*secret_values.rollback_warnings(function.name, target, history[0])]
+    if newer := app_rollback.left_behind(function, history, target, functions)[0]:
+        warnings.append(f"the newer deploy goes on running in {', '.join(newer)}")
+    return warnings
 
 
 def _describe_version(version: Version, access: Access, *, is_rolled_back: bool) -> dict[str, Any]:

@@ -64,8 +64,8 @@ def decide_promotion(backend, **settings):
     return record.decide("promoting", "0 of 100 calls failed", NOW)
 
 
-def decide_rollback(backend):
-    backend.deploy(version("new"))
+def decide_rollback(backend, **settings):
+    backend.deploy(version("new", **settings))
     id = version_id(backend.specs["add"].labels)
     record = RolloutRecord(function="add", kind="deploy", id=id, phase="watching", started=NOW)
     return record.decide("rolling_back", "crash loop", NOW)
@@ -265,6 +265,13 @@ def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend
     assert (images(backend), backend.specs["add"].public) == ({"add": "open"}, False)
     assert (ended.outcome, ended.id) == ("rolled_back", version_id(backend.specs["add"].labels))
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
+
+
+def test_a_rollback_names_the_secret_whose_value_goes_back(backend):
+    backend.deploy(version("good", env={"DB_PASSWORD": "revoked"}))
+    reason = finish(backend, decide_rollback(backend, env={"DB_PASSWORD": "valid"})).reason
+    assert reason.startswith("add goes back to the old value of the variable DB_PASSWORD")
+    assert reason.endswith("`funker rollback add 2 --secrets-from 3`; crash loop")
 
 
 def test_a_repeated_rollback_verifies_the_version_that_it_has_written(backend, monkeypatch):
