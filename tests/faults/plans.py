@@ -68,7 +68,8 @@ def stress(harness: Harness, seed: int) -> Plan:
         {target: {"replicas": 2}},
         kinds=[kind for kind in harness.kinds if kind in (*KILLS, ENGINE, PARTITION)],
         rate=STRESS_RATE,
-        load={"callers": 16, "takes": (0.0, 0.02), "pause": 0.0},
+        # On a busy machine, the calls that one kill may cost would exceed 1 % of too few.
+        load={"callers": 16, "takes": (0.0, 0.02), "pause": 0.0, "min_calls_per_caller": 60},
         rules=Rules(outcome_timeout_s=OUTCOME_TIMEOUT_S),
     )
 
