@@ -99,7 +99,7 @@ class Inspection:
     volumes: tuple[str, ...] = ()
     #: The files outside of volumes that were written after `InspectedContainer.ready_at`.
     files: tuple[str, ...] = ()
-    #: A program like `redis-server`, if it has no volume to which it could save its memory.
+    #: A program like `redis-server`, if it has no volume to which it saves its memory.
     memory_store: str = ""
     #: Why a container couldn't be inspected. Empty if all were.
     error: str = ""

@@ -1,5 +1,6 @@
 """The inspector, on containers of the engine that it is connected to."""
 
+import io
 import os
 import secrets
 import time
@@ -9,6 +10,7 @@ import pytest
 from docker.types import Mount
 
 from funker.backends.models import InspectedContainer, InspectionRequest
+from funker.backends.swarm.adopted import container_check
 from funker.backends.swarm.adopted.inspector import Inspector
 from funker.backends.swarm.engine.client import connect
 from tests.image_names import local_image
@@ -72,3 +74,83 @@ def test_anonymous_volumes_and_files_written_after_readiness_are_found(engine, c
         container.kill()
         container.wait()
         assert inspect() == ((), (), "the container has stopped")
+
+
+def findings(engine, container, ready_at):
+    found = container_check.run(engine.api, container_check.Check(container.id, ready_at))
+    assert not found.error
+    return found
+
+
+def ready():
+    ready_at = time.time()
+    time.sleep(CLOCK_TICK_S)
+    return ready_at
+
+
+#: By the path that the check has to name.
+BACKDATED_WRITES = {
+    "/srv/new ü": "touch -d 2001-01-01 '/srv/new ü'",
+    "/app/settings": "echo new > /app/settings && touch -d 2001-01-01 /app/settings",
+    "/etc/issue": "cp -p /etc/debian_version /etc/issue",
+    "/opt/a/b/c": "mkdir -p /opt/a/b && touch -d 2001-01-01 /opt/a/b/c /opt/a/b /opt/a /opt",
+    "/mnt/renamed": "mv /mnt/file /mnt/renamed",
+    "/home/renamed": "mv /home/tree /home/renamed",
+    "/root/future": "touch -d 2099-01-01 /root/future",
+    "/media/a\nb": "touch -d 2001-01-01 '/media/a\nb'",
+}
+
+
+@pytest.mark.parametrize("has_stat", [True, False])
+def test_a_written_file_is_found_whatever_its_date(engine, container, has_stat, monkeypatch):
+    monkeypatch.setattr(container_check, "MAX_PATHS", 20)
+    run(container, "mkdir /home/tree && touch /mnt/file /home/tree/file")
+    if not has_stat:
+        run(container, "rm /usr/bin/stat")
+    ready_at = ready()
+    assert findings(engine, container, ready_at).files == ()
+    run(container, " && ".join(BACKDATED_WRITES.values()))
+    container.put_archive("/var/opt", b"".join(container.get_archive("/etc/debian_version")[0]))
+    written = {*BACKDATED_WRITES, "/var/opt/debian_version"}
+    assert {*findings(engine, container, ready_at).files} == written
+
+
+def test_files_from_the_start_are_no_data_whatever_their_date(engine, container):
+    run(container, "cp -a /etc /app && chown -R 33 /usr/share/doc && touch -d 2099-01-01 /app/x")
+    run(container, "touch /srv/settings")
+    ready_at = ready()
+    run(container, "mkdir /srv/__pycache__ && cat /app/etc/passwd")
+    assert findings(engine, container, ready_at).files == ()
+
+
+@pytest.fixture(scope="module")
+def redis_image(engine):
+    dockerfile = (
+        f"FROM {os.environ['FUNKER_BASE']}\n"
+        "RUN apt-get update && apt-get install -y --no-install-recommends redis-server\n"
+    )
+    image = local_image("inspected-redis")
+    engine.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=image, rm=True)
+    return image
+
+
+@pytest.mark.parametrize(("directory", "store"), [("/data", ""), ("/srv", "redis-server")])
+def test_a_redis_needs_its_volume_where_its_configuration_file_makes_it_save(
+    engine, redis_image, name, directory, store
+):
+    script = (
+        f"echo dir {directory} > /redis.conf && "
+        "exec setpriv --reuid redis --regid redis --clear-groups redis-server /redis.conf"
+    )
+    container = engine.containers.run(
+        redis_image,
+        ["sh", "-c", script],
+        name=name,
+        mounts=[Mount("/data", name)],
+        working_dir="/data",
+        network_mode="none",
+        detach=True,
+    )
+    until(lambda: b"Ready to accept" in container.logs())
+    assert findings(engine, container, ready()).memory_store == store
+    container.remove(force=True)

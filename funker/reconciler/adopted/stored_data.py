@@ -117,8 +117,9 @@ class ContainerData:
             )
         if refusal.memory_store:
             return (
-                f"{effect}: {refusal.memory_store} has no volume, so {removal} would delete the "
-                f"data in its memory. Mount one, or add the label {DISPOSABLE}=/data to a cache"
+                f"{effect}: {refusal.memory_store} has no volume that it saves to, so {removal} "
+                "would delete the data in its memory. Mount one at its `dir`, with `save` or "
+                f"`appendonly` on. Or add the label {DISPOSABLE}=/data to a cache"
             )
         return (
             f"{effect}: Funker can't check its container for data ({refusal.error}). If it "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,10 @@ from funker.spec.adoption.images import TRANSIENT_PATHS, may_hold_data, memory_s
 TRANSIENT_NAMES = frozenset({"__pycache__"})
 #: Images of Redis and its relatives expose this port, also if a script starts the server.
 REDIS_PORT = "6379/tcp"
+#: Where the engine mounts its init program, without listing the mount.
+_INIT_PATHS = ("/sbin/docker-init", "/usr/sbin/docker-init")
+#: Matches a command that turns off Redis's snapshots, and doesn't turn on its append-only file.
+_never_saves = re.compile(r"""(?!.*--appendonly\W+yes).*--save (""|''|)( |$)""", re.DOTALL).match
 
 #: The values of `Kind` in the engine's list of changes.
 MODIFIED, ADDED, DELETED = 0, 1, 2
@@ -73,15 +78,48 @@ def anonymous_volumes(container: ContainerDetails, disposable_paths: Iterable[st
     return sorted(path for path in paths if path not in ignored)
 
 
-def unsaved_memory_store(container: ContainerDetails, disposable_paths: Iterable[str]) -> str:
-    """Return the container's program if it keeps data in memory, and has nowhere to save it."""
-    mounts = (mount for mount in container["Mounts"] or [] if mount["Type"] != "tmpfs")
-    places = (*disposable_paths, *(mount["Destination"] for mount in mounts if mount["RW"]))
-    command = (container.get("Path", ""), *(container.get("Args") or ()))
-    if any(map(may_hold_data, places)):
-        return ""
+def memory_store_of(container: ContainerDetails) -> str:
+    """Return the container's program if it keeps data in memory."""
     has_redis_port = REDIS_PORT in (container["Config"].get("ExposedPorts") or {})
-    return memory_store(command) or ("its Redis server" if has_redis_port else "")
+    return memory_store([_command(container)]) or ("its Redis server" if has_redis_port else "")
+
+
+def unsaved_memory_store(
+    container: ContainerDetails, disposable_paths: Iterable[str], directories: Sequence[str] = ()
+) -> str:
+    """Return the container's program if it keeps data in memory, and doesn't save it to a volume.
+
+    `directories` are where its running servers save, if the container can tell.
+    """
+    if any(map(may_hold_data, disposable_paths)):
+        return ""
+    is_saved = not _never_saves(_command(container)) and all(
+        directory.startswith("/") and _is_on_volume(container, _normalized(directory))
+        for directory in directories or [_configured_directory(container)]
+    )
+    return "" if is_saved else memory_store_of(container)
+
+
+def _command(container: ContainerDetails) -> str:
+    return " ".join((container.get("Path", ""), *(container.get("Args") or ())))
+
+
+def _configured_directory(container: ContainerDetails) -> str:
+    """Return where a memory store's command makes it save, or "" if a file may decide that."""
+    command = _command(container)
+    working_directory: str = container["Config"].get("WorkingDir") or "/"
+    if options := re.findall(r"--dir[ =](\S+)", command):
+        return posixpath.join(working_directory, options[-1]) if options[-1][0] in "./" else ""
+    return "" if ".conf" in command else working_directory
+
+
+def _is_on_volume(container: ContainerDetails, directory: str) -> bool:
+    is_kept = {
+        _normalized(mount["Destination"]): mount["Type"] != "tmpfs" and mount["RW"]
+        for mount in container["Mounts"] or []
+    }
+    innermost_first = (directory, *parents(directory))
+    return next((is_kept[path] for path in innermost_first if path in is_kept), False)
 
 
 def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) -> IgnoredPaths:
@@ -93,7 +131,8 @@ def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) 
     if host.get("ReadonlyRootfs"):
         return IgnoredPaths.including(["/"])
     mount_points = [mount["Destination"] for mount in container["Mounts"] or []]
-    return IgnoredPaths.including([*disposable_paths, *mount_points, *(host.get("Tmpfs") or {})])
+    mount_points += [*(host.get("Tmpfs") or {}), *_INIT_PATHS]
+    return IgnoredPaths.including([*disposable_paths, *mount_points])
 
 
 def possible_data(changes: Sequence[Change], ignored: IgnoredPaths) -> list[Change]:
@@ -114,11 +153,16 @@ def possible_data(changes: Sequence[Change], ignored: IgnoredPaths) -> list[Chan
     return [*sorted(leaves, key=_depth), *sorted(added, key=_depth, reverse=True)]
 
 
-def is_data(change: Change, status: FileStatus | None, ready_at: float) -> bool:
+def is_data(
+    change: Change, status: FileStatus | None, ready_at: float, changed_at: float | None
+) -> bool:
     """Whether a path was written after the container became ready.
 
     `status` is None if the engine can't find the path. That counts: either it has just been
     renamed or removed, or its name isn't UTF-8, and its time is unknown.
+
+    `changed_at` is the inode's change time. No program can set that, unlike the modification time.
+    If it is unknown, the path counts, too.
     """
     if status is None:
         return True
@@ -126,7 +170,20 @@ def is_data(change: Change, status: FileStatus | None, ready_at: float) -> bool:
         return False
     if status.mode & DIRECTORY and change.kind != ADDED:
         return False
-    return status.modified_at > ready_at
+    return changed_at is None or changed_at > ready_at
+
+
+def estimated_change_time(
+    status: FileStatus | None, directory: FileStatus | None, created_at: float
+) -> float | None:
+    """Return when a path has last changed, judging by modification times. None if unknown.
+
+    A time from before the container was created was set by a program, and so proves nothing. The
+    directory's time covers a later upload or rename.
+    """
+    if status is None or directory is None or status.modified_at < created_at:
+        return None
+    return max(status.modified_at, directory.modified_at)
 
 
 def busiest_directory(changes: Sequence[Change]) -> str:

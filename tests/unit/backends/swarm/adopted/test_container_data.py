@@ -1,5 +1,7 @@
 """Which volumes and files of a container count as data."""
 
+import shlex
+
 import pytest
 
 from funker.backends.swarm.adopted.container_data import (
@@ -14,6 +16,7 @@ from funker.backends.swarm.adopted.container_data import (
     FileStatus,
     anonymous_volumes,
     busiest_directory,
+    estimated_change_time,
     ignored_files,
     is_data,
     possible_data,
@@ -130,11 +133,13 @@ def test_a_read_only_container_has_no_files_to_check():
         (ADDED, FileStatus(SOCKET, 101), False),
         (ADDED, FileStatus(NAMED_PIPE, 101), False),
         (ADDED, FileStatus(DEVICE, 101), False),
+        (MODIFIED, FileStatus(0o644, 89), True),
         (ADDED, None, True),
     ],
 )
 def test_files_and_added_directories_count_unless_they_predate_readiness(kind, status, counts):
-    assert is_data(Change("/path", kind), status, ready_at=100) == counts
+    changed_at = estimated_change_time(status, FileStatus(DIRECTORY, 99), created_at=90)
+    assert is_data(Change("/path", kind), status, ready_at=100, changed_at=changed_at) == counts
 
 
 @pytest.mark.parametrize(
@@ -143,13 +148,23 @@ def test_files_and_added_directories_count_unless_they_predate_readiness(kind, s
         ("/usr/bin/redis-server --dir /data", [], [], "redis-server"),
         ("entrypoint.sh valkey-server", [volume("conf", "/etc/valkey")], [], "valkey-server"),
         ("redis-server", [volume("data", "/data")], [], ""),
+        ("redis-server", [volume("data", "/var/lib/redis")], [], "redis-server"),
+        ("redis-server", [volume("data", "/data/below")], [], "redis-server"),
+        ("redis-server", [volume("data", "/data", RW=False)], [], "redis-server"),
+        ("redis-server", [volume("", "/data", Type="tmpfs")], [], "redis-server"),
+        ("redis-server --dir /srv", [volume("data", "/data")], [], "redis-server"),
+        ("redis-server --dir /srv/redis", [volume("data", "/srv")], [], ""),
+        ("redis-server /etc/redis.conf", [volume("data", "/data")], [], "redis-server"),
+        ("redis-server --save ''", [volume("data", "/data")], [], "redis-server"),
+        ("redis-server --save '' --appendonly yes", [volume("data", "/data")], [], ""),
+        ("redis-server --save 60 1", [volume("data", "/data")], [], ""),
         ("redis-server", [], ["/data"], ""),
         ("worker --url redis://redis-server:6379", [], [], ""),
     ],
 )
 def test_a_store_in_memory_needs_a_place_to_save_it(command, mounts, disposable, store):
-    path, *arguments = command.split()
-    details = {"Path": path, "Args": arguments, "Mounts": mounts, "Config": {}}
+    path, *arguments = shlex.split(command)
+    details = {"Path": path, "Args": arguments, "Mounts": mounts, "Config": {"WorkingDir": "/data"}}
     assert unsaved_memory_store(details, disposable) == store
 
 

@@ -25,6 +25,7 @@ from tests.waiting import until
 
 READY_AT = 1_700_000_000.0
 BEFORE, AFTER = "2023-11-14T22:13:19.999999999Z", "2023-11-15T00:13:20.000001234+02:00"
+CREATED = "2023-11-14T22:13:00Z"
 RECONCILER = {"Spec": {"TaskTemplate": {"ContainerSpec": {"Mounts": []}}}}
 
 
@@ -70,17 +71,21 @@ class Handler(BaseHTTPRequestHandler):
                 self.send({"message": f"No such container: {id}"}, 404)
             case ["containers", id, "json"]:
                 state = {"Running": id not in engine.stopped}
-                self.send({"State": state, "Mounts": engine.mounts, "HostConfig": {}, "Config": {}})
+                details = {"State": state, "Created": CREATED, "Mounts": engine.mounts}
+                self.send({**details, "HostConfig": {}, "Config": {}})
+            case ["containers", id, "exec"]:
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.send({"message": "executable file not found"}, 400)
             case ["containers", id, "changes"]:
                 self.send([{"Path": path, "Kind": 1} for path in engine.files[id]] or None)
             case ["containers", id, "archive"]:
-                status = {"mode": 0o644, "mtime": engine.files[id][query["path"]]}
+                status = {"mode": 0o644, "mtime": engine.files[id].get(query["path"], BEFORE)}
                 self.send_response(200)
                 encoded = base64.b64encode(json.dumps(status).encode()).decode()
                 self.send_header("X-Docker-Container-Path-Stat", encoded)
                 self.end_headers()
 
-    do_GET = do_HEAD = do_DELETE = respond  # noqa: N815
+    do_GET = do_POST = do_HEAD = do_DELETE = respond  # noqa: N815
 
     def send(self, body, status=200):
         self.send_response(status)
