@@ -242,8 +242,8 @@ COMMANDS: Table = {
             "a_command_has_the_functions_settings_its_streams_and_its_exit_code",
         ),
         "the command has seen the function's data": (
-            "unit/backends/swarm/exec_command/test_node.py",
-            "a_command_never_gets_the_volume_of_another_node",
+            "swarm/test_exec_on_worker.py",
+            "a_command_runs_nowhere_else_while_its_node_takes_no_tasks",
         ),
     },
     "wake": {

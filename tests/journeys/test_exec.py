@@ -80,12 +80,18 @@ def test_a_command_gets_secret_variables_unless_an_option_replaces_them(platform
 
 
 def test_an_interactive_command_gets_the_terminal_and_its_ctrl_c(platform, shop):
+    check_terminal(["--backend", platform.backend.name, "exec", shop], os.environ)
+
+
+def check_terminal(words, environment):
     master, terminal = os.openpty()
     termios.tcsetwinsize(terminal, (20, 111))
     mode = termios.tcgetattr(terminal)
     login = "import os, sys; os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"
-    arguments = ["--backend", platform.backend.name, "exec", shop, "--", "python3", "-c", PROMPT]
-    process = subprocess.Popen([sys.executable, "-c", login, FUNKER, *arguments], stdin=terminal)
+    arguments = [*words, "--", "python3", "-c", PROMPT]
+    process = subprocess.Popen(
+        [sys.executable, "-c", login, FUNKER, *arguments], stdin=terminal, env=environment
+    )
     screen = b""
     try:
         for prompt, keys in ((b"Password: ", b"hunter2\r"), (b"columns.", b"\x03")):

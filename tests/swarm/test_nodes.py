@@ -14,7 +14,7 @@ import docker
 import pytest
 
 from funker.backends import restarts
-from funker.backends.errors import ImageMissing, NoNodeFits, NotAManager, SubnetClash
+from funker.backends.errors import ImageMissing, NotAManager, SubnetClash
 from funker.backends.models import OneOffCommand
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
@@ -126,9 +126,6 @@ def test_exec_runs_only_on_the_node_of_the_functions_volume(
     swarm.deploy(spec.changed(constraints=[f"node.hostname=={own}"]))
     swarm.scale(spec.name, 0)
     assert swarm.execute(spec.name, command) == 7
-    swarm.deploy(spec.changed(constraints=[f"node.hostname!={own}"]))
-    with pytest.raises(NoNodeFits, match=f"may not run on {own}"):
-        swarm.execute(spec.name, command)
 
 
 @pytest.mark.parametrize("mount", [{"source": "ledger"}, {"type": "bind", "source": "/tmp"}])

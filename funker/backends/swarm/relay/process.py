@@ -14,7 +14,7 @@ import secrets
 import socket
 import struct
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 import docker.errors
@@ -56,13 +56,21 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
     Raises `NetworkUnusable` if no relay can reach the function, `NodeUnavailable` on a drained
     node, or `ImageMissing` if no image can run a relay.
     """
-    variables = _variables(service)
+    return RelayClient(start_on_network(engine, service, _COMMAND, _variables(service)))
+
+
+def start_on_network(
+    engine: Engine, service: Service | None, command: Sequence[str], variables: Mapping[str, str]
+) -> RelayStream:
+    """Start a process on this node that can reach the function. Raises like `open_relay`."""
     with engine.errors():
         networks: list[Network] = engine.api.networks()
         # Raises for functions that no relay can reach, with or without an anchor.
-        network = _network(service, networks)
+        network = relay_network(service, networks)
         funker_networks = {net["Id"] for net in networks if is_funker_network(net)} & {network}
-        stream: RelayStream | None = _open_anchored(engine, networks=funker_networks, env=variables)
+        stream: RelayStream | None = _open_anchored(
+            engine, command, networks=funker_networks, env=variables
+        )
         if stream is None:
             require_undrained(engine)
         if stream is None and funker_networks:
@@ -71,11 +79,11 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
             deadline = time.monotonic() + _START_TIMEOUT_S
             while is_anchor_starting(engine) and time.monotonic() < deadline:
                 time.sleep(_RETRY_DELAY_S)
-            stream = _open_anchored(engine, networks=funker_networks, env=variables)
+            stream = _open_anchored(engine, command, networks=funker_networks, env=variables)
         if stream is None:
             image = relay_image(engine, service)
-            stream = RelayContainer(engine, image=image, network=network, env=variables)
-    return RelayClient(stream)
+            stream = RelayContainer(engine, command, image=image, network=network, env=variables)
+    return stream
 
 
 def open_controller(engine: Engine) -> RelayClient:
@@ -85,7 +93,7 @@ def open_controller(engine: Engine) -> RelayClient:
         networks = [
             network["Id"] for network in engine.api.networks() if is_funker_network(network)
         ]
-    stream = _open_anchored(engine, networks=networks, env={})
+    stream = _open_anchored(engine, _COMMAND, networks=networks, env={})
     if stream is None:
         raise_no_anchor(engine)
     return RelayClient(stream)
@@ -105,7 +113,7 @@ def _variables(service: Service | None) -> dict[str, str]:
     return variables
 
 
-def _network(service: Service | None, networks: list[Network]) -> str:
+def relay_network(service: Service | None, networks: list[Network]) -> str:
     if service is None:
         return funker_network_id(networks)
     return attachable_network_id(
@@ -114,7 +122,7 @@ def _network(service: Service | None, networks: list[Network]) -> str:
 
 
 def _open_anchored(
-    engine: Engine, *, networks: Collection[str], env: Mapping[str, str]
+    engine: Engine, command: Sequence[str], *, networks: Collection[str], env: Mapping[str, str]
 ) -> AnchoredRelay | None:
     """Open a relay in the anchor on this engine's node. Returns None if there is no such anchor.
 
@@ -127,7 +135,7 @@ def _open_anchored(
             if attachment.get("NetworkID") not in networks:
                 continue
             try:
-                return AnchoredRelay(engine, container["Id"], env)
+                return AnchoredRelay(engine, container["Id"], command, env)
             except docker.errors.APIError as exc:
                 if exc.status_code not in _CONTAINER_GONE_STATUSES:
                     raise
@@ -182,8 +190,17 @@ class AttachedStream:
 class RelayContainer(AttachedStream):
     """A relay in its own container."""
 
-    def __init__(self, engine: Engine, *, image: str, network: str, env: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        command: Sequence[str],
+        *,
+        image: str,
+        network: str,
+        env: Mapping[str, str],
+    ) -> None:
         self._engine = engine
+        self._command = command
         with engine.errors():
             deadline = time.monotonic() + _START_TIMEOUT_S
             while True:
@@ -196,7 +213,7 @@ class RelayContainer(AttachedStream):
 
     def _start(self, image: str, network: str, env: Mapping[str, str]) -> None:
         api = self._engine.api
-        self.id = _create(self._engine, image, network, env)
+        self.id = _create(self._engine, self._command, image, network, env)
         with contextlib.ExitStack() as undo:
             undo.callback(self.remove)
             # Attach before starting the container, so that no output is lost.
@@ -216,11 +233,13 @@ def _is_network_missing(exc: docker.errors.APIError) -> bool:
     return "network" in message and "not found" in message
 
 
-def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) -> str:
+def _create(
+    engine: Engine, command: Sequence[str], image: str, network: str, env: Mapping[str, str]
+) -> str:
     api = engine.api
     container = api.create_container(
         image,
-        entrypoint=["/usr/bin/tini", "--", *_COMMAND],
+        entrypoint=["/usr/bin/tini", "--", *command],
         command=[],
         name=f"funker-relay-{secrets.token_hex(6)}",
         environment=dict(env),
@@ -245,8 +264,10 @@ def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) ->
 class AnchoredRelay(AttachedStream):
     """A relay that runs as an `exec` in the anchor container."""
 
-    def __init__(self, engine: Engine, container: str, env: Mapping[str, str]) -> None:
-        process = engine.api.exec_create(container, _COMMAND, stdin=True, environment=dict(env))
+    def __init__(
+        self, engine: Engine, container: str, command: Sequence[str], env: Mapping[str, str]
+    ) -> None:
+        process = engine.api.exec_create(container, [*command], stdin=True, environment=dict(env))
         super().__init__(engine.api.exec_start(process["Id"], socket=True))
 
     def remove(self) -> None:
