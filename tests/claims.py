@@ -286,6 +286,24 @@ COMMANDS: Table = {
     "inspect": {"no warning: nothing is wrong": UNREPORTED},
     "calls": {"no call is missing": STALLED_JOB_SERVICE},
     "replay": {"the call has succeeded": JOB_ERROR_STATUS},
+    "volume ls": {
+        "`ok`: its home is available, and has it": (
+            "swarm/test_volumes.py",
+            "an_app_and_its_worker_wait_for_their_node_and_everybody_is_told",
+        ),
+    },
+    "volume home": {
+        "the node has files, or the user wants none": (
+            "swarm/test_volumes.py",
+            "nothing_starts_on_a_volume_that_was_pruned_on_a_drained_node",
+        ),
+    },
+    "volume move": {
+        "the copy is complete": (
+            "swarm/test_volumes.py",
+            "a_failed_move_leaves_the_home_and_can_be_repeated",
+        ),
+    },
     "nodes": {
         "a node has the images that it needs": NODE_REPORT,
         "`ready`": STALLED_AGENT,

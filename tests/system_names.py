@@ -35,7 +35,8 @@ PORTABLE = {
 #: Every build for Linux has these, because glibc 2.17 does. Builds for macOS may lack them.
 ON_LINUX = {
     "fcntl": "F_SETPIPE_SZ",
-    "os": "CLD_EXITED O_NOATIME O_PATH P_PID WEXITED WNOWAIT sched_getaffinity waitid",
+    "os": "CLD_EXITED O_NOATIME O_PATH P_PID SEEK_DATA WEXITED WNOWAIT getxattr listxattr "
+    "removexattr sched_getaffinity waitid",
     "select": "EPOLLHUP EPOLLIN EPOLLOUT POLLIN POLLOUT POLLRDHUP epoll poll",
     "socket": "TCP_KEEPIDLE",
 }

@@ -15,6 +15,7 @@ from funker.backends.interfaces.holds import HoldManager
 from funker.backends.interfaces.replicas import ReplicaManager
 from funker.backends.interfaces.secrets import SecretStore
 from funker.backends.interfaces.services import ServiceManager
+from funker.backends.interfaces.volumes import VolumeManager
 
 
 class Backend(
@@ -26,6 +27,7 @@ class Backend(
     ControllerManager,
     ServiceManager,
     BackupManager,
+    VolumeManager,
     Protocol,
 ):
     """For code that opens a backend and passes it on. Other code takes one of the parts."""

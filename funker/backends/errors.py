@@ -153,6 +153,10 @@ class NoNodeFits(BackendError):
     """Raised when the scheduler finds no node for the function's replicas."""
 
 
+class VolumeUnavailable(NoNodeFits):
+    """A volume can't be used or moved without a risk to its data."""
+
+
 class JobsOnSeveralNodes(BackendError):
     """Raised when several nodes have a job database, and `up` was run without `--jobs-on`."""
 

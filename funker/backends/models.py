@@ -17,7 +17,6 @@ from funker.spec.labels import read_http
 from funker.spec.policies.http_settings import HttpSettings
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
-    from funker.spec.adoption.data_node import Candidate
     from funker.spec.adoption.settings import Adoption
 
 
@@ -152,8 +151,12 @@ class AdoptedService:
     subnets: tuple[str, ...] = ()
     tasks: tuple[AdoptedTask, ...] = ()
     version: AdoptedVersion = AdoptedVersion()  # immutable
-    #: All nodes of the swarm. Empty unless it has local data.
-    nodes: tuple[Candidate, ...] = ()
+    #: Why a new task could start without its data. Empty if none could.
+    wake_obstacle: str = ""
+    #: The IDs of the nodes on which a task would have a volume without its data.
+    wrong_nodes: frozenset[str] = frozenset()
+    #: Why its volumes wouldn't be safe during sleep. Empty if they would.
+    unheld: str = ""
     #: As it is stored.
     record: AdoptionRecord = AdoptionRecord()  # noqa: RUF009  # immutable
     #: The result of the latest inspection of its containers. None while that is pending.
@@ -242,6 +245,8 @@ class DeployedFunction:
     failing: str = ""
     #: Why no node could start a replica now. Empty if one could.
     placement_problem: str = ""
+    #: Whether that problem is a volume's, so that calls needn't wait for a replica.
+    waits_for_volume: bool = False
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.
@@ -431,3 +436,27 @@ class NodeReport:
     large_packets: PacketStatus | None = None
     #: What that test has found, with the remedy, or why it has failed.
     network_problem: str = ""
+    #: Why functions and adopted services can't start with their volumes on this node.
+    waiting: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeReport:
+    """A volume whose data is on one node. Nodes are given by their host names."""
+
+    #: Its name, or a bind mount's path.
+    name: str
+    homes: tuple[str, ...]
+    #: The functions and other services that mount it.
+    users: tuple[str, ...]
+    #: The other nodes that have a volume of this name.
+    copies: tuple[str, ...] = ()
+    #: Those of them whose copy is from a cancelled move.
+    incomplete: tuple[str, ...] = ()
+    status: str = "ok"
+    #: Why it is unavailable, with the ways out.
+    problem: str = ""
+    #: The placement constraint with which any service follows the home.
+    constraint: str = ""
+    #: On the local backend, the directory with its files.
+    directory: str = ""

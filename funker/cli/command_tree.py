@@ -57,7 +57,7 @@ COMMAND_GROUPS = {
         "exec": "exec_command:execute",
         "calls": "calls:calls",
         "replay": "replay:replay",
-        "nodes": "nodes:nodes",
+        "nodes": "placement.nodes:nodes",
     },
     "Secrets and access": {
         "secret": "secret:app",
@@ -66,6 +66,7 @@ COMMAND_GROUPS = {
         "mcp": "mcp:mcp",
     },
     "Backups and migration": {
+        "volume": "placement.volume:app",
         "backup": "backup:backup",
         "restore": "backup:restore",
         "adopt": "adopt:adopt",

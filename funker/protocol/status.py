@@ -253,6 +253,8 @@ class FunctionStatus:
     problem: str | None = _reported("")
     #: Why a call wouldn't get a replica now, although the function may sleep. Empty if it would.
     cannot_wake: str | None = _reported("")
+    #: Whether the reason is that one of its volumes is unavailable.
+    waits_for_volume: bool | None = _reported(False)
     #: Advice on how to serve the calls better. Empty if there is none.
     hint: str | None = _reported("")
     #: Whether `problem` is only a warning about settings, which doesn't keep replicas from

@@ -452,7 +452,7 @@ class _FunctionState:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""
         previous = self.function
         self.function = function
-        if function.running or function.image != previous.image:
+        if function.running or function.waits_for_volume or function.image != previous.image:
             self.start_error = ""
         elif function.wanted and not function.adopted:  # an adopted service has it in its record
             self.start_error = "" if function.has_only_warnings else function.problem
@@ -574,6 +574,7 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         "updating": function.updating,
         "routed": function.routed,
         "problem": function.problem,
+        **({"waits_for_volume": True} if function.waits_for_volume else {}),
         "sleeps": scale is not None and not scale.min and not function.pinned,
         "timeout_s": float(function.spec.timeout),
         "http": function.http.to_json(),

@@ -103,7 +103,8 @@ class SwarmHarness(Harness):
     @property
     def settings(self) -> dict[str, Any]:
         mount = {"type": "bind", "source": str(self.directory), "target": LEDGER_MOUNT}
-        return {"mounts": [mount]}
+        # All nodes are on this machine, so they have the same files.
+        return {"mounts": [mount], "labels": {"funker.shared-volumes": "true"}}
 
     @property
     def ledger_path(self) -> str:

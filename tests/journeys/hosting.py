@@ -95,6 +95,7 @@ class SwarmHosting:
         return (
             *("--image", tag, source.name, "--port", PORTS[app], *user),
             *("--mount", f"type=bind,source={ledger.parent},target=/orders"),
+            *("--label", "funker.shared-volumes=true"),  # all nodes are on this machine
             *("-e", f"ORDERS=/orders/{ledger.name}"),
         )
 

@@ -1,7 +1,7 @@
 """Tells the reconciler's temporary services from all others.
 
-The reconciler creates them on its own schedule: to check or pull the images of a node, and to prune
-old images. So a test that compares or counts all services has to leave them out.
+The reconciler creates them on its own schedule: to check or pull the images of a node, to prune old
+images, and to hold volumes. So a test that compares or counts all services has to leave them out.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from docker.models.services import Service
 
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.volumes import holder
 
 
 def lasting_services(manager: DockerClient) -> list[Service]:
@@ -23,5 +24,5 @@ def lasting_services(manager: DockerClient) -> list[Service]:
 
 
 def is_temporary(name: str) -> bool:
-    """Whether a service, container or config belongs to a check of images or to the pruning job."""
-    return name.startswith((node_jobs.NAME, pruning_job.NAME))
+    """Whether a service, container or config belongs to one of those services."""
+    return name.startswith((node_jobs.NAME, pruning_job.NAME, holder.NAME))

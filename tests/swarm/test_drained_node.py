@@ -18,6 +18,7 @@ def test_a_server_on_a_drained_node_gets_its_stop_timeout_to_shut_down(two_nodes
     funker.ok("up", "--registry", two_nodes.registry, env=two_nodes.env)
     options = ["--port", "8000", "--command", "python3 app.py", "-e", "STOP_S=8"]
     options += ["-e", "DATA=/data", "--mount", f"type=bind,source={tmp_path},target=/data"]
+    options += ["--label", "funker.shared-volumes=true"]  # all nodes are on this machine
     options += ["--constraint", "node.hostname==node2"]
     funker.ok("deploy", ECHO_APP, "slow", *options, env=two_nodes.env)
     with closing(docker.DockerClient(base_url=two_nodes.hosts[0])) as manager:

@@ -14,14 +14,17 @@ import docker
 import pytest
 
 from funker.backends import restarts
-from funker.backends.errors import ImageMissing, NotAManager, SubnetClash
+from funker.backends.errors import (
+    ImageMissing,
+    NotAManager,
+    SubnetClash,
+    VolumeUnavailable,
+)
 from funker.backends.models import OneOffCommand
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
-from funker.backends.swarm.rollout import volume_affinity
-from funker.backends.swarm.rollout.service_change import ServiceChange
-from funker.backends.swarm.services.exclusion_label import labels_on
+from funker.backends.swarm.volumes.store import VOLUME_LABEL
 from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
 from funker.spec import FunctionSpec
@@ -40,10 +43,8 @@ def manager(cluster) -> Iterator[docker.DockerClient]:
     yield client
     for service in lasting_services(client):
         service.remove()
-    for node in client.nodes.list():  # the records of volumes outlive their functions
-        labels = node.attrs["Spec"]["Labels"].items()
-        kept = {name: text for name, text in labels if not name.startswith("funker.data.")}
-        node.update({**node.attrs["Spec"], "Labels": kept})
+    for record in client.configs.list(filters={"label": VOLUME_LABEL}):  # it outlives its users
+        record.remove()
     client.close()
 
 
@@ -104,18 +105,6 @@ def test_a_pushed_image_runs_on_all_nodes(swarm: Swarm, pushed: FunctionSpec) ->
     assert _call(swarm, pushed.name) == b"2"
 
 
-def test_a_deploy_warns_if_a_function_can_move_away_from_its_local_volume(
-    swarm: Swarm, pushed: FunctionSpec
-) -> None:
-    with_volume = pushed.changed(mounts=[{"source": "ledger", "target": "/ledger"}], replicas=1)
-    (warning,) = swarm.deploy(with_volume).warnings
-    assert warning.startswith("each node has a volume ledger of its own")
-    (node,) = _nodes(swarm, with_volume.name)
-    assert f"--constraint node.hostname=={node}`" in warning
-    assert warning in swarm.inspect(with_volume.name)["warnings"]
-    assert swarm.deploy(with_volume.changed(constraints=[f"node.hostname=={node}"])).warnings == ()
-
-
 def test_exec_runs_only_on_the_node_of_the_functions_volume(
     swarm: Swarm, pushed: FunctionSpec, manager: docker.DockerClient
 ) -> None:
@@ -145,37 +134,11 @@ def test_changes_keep_a_function_with_its_local_volume(
     swarm.roll_back(swarm.versions(name)[1], about=NO_DEPLOY_INFO)
     assert {task["node"] for task in swarm.inspect(name)["tasks"]} - {""} == {node}
     assert swarm.deploy(spec).outcome == "unchanged"
-    assert f"--constraint node.hostname=={node}`" in swarm.functions()[0].warnings[0]
-    assert not any(map(labels_on, manager.api.nodes()))
     other = "node2" if node == "node1" else "node1"
-    swarm.deploy(spec.changed(constraints=[f"node.hostname=={other}"]))
-    assert _nodes(swarm, name) == {other}
+    with pytest.raises(VolumeUnavailable, match=f"is on {node}, which its constraints"):
+        swarm.deploy(spec.changed(constraints=[f"node.hostname=={other}"]))
+    assert _nodes(swarm, name) == {node}
     assert swarm.functions()[0].warnings == ()
-
-
-@pytest.mark.parametrize("step", ["verify", "write"])
-def test_a_deploy_goes_on_if_the_node_with_its_volume_is_lost_meanwhile(
-    swarm: Swarm, pushed: FunctionSpec, manager: docker.DockerClient, monkeypatch, step
-) -> None:
-    def set_availability(availability):
-        node = manager.nodes.get("node2")
-        node.update({**node.attrs["Spec"], "Availability": availability})
-
-    def after_draining(*arguments, original=getattr(ServiceChange, step), **options):  # noqa: B008
-        set_availability("drain")
-        return original(*arguments, **options)
-
-    spec = pushed.changed(mounts=[{"source": "lost", "target": "/data"}], replicas=1)
-    swarm.deploy(spec.changed(constraints=["node.hostname==node2"]))
-    warnings = []
-    monkeypatch.setattr(volume_affinity, "report_warning", warnings.append)
-    monkeypatch.setattr(ServiceChange, step, after_draining)
-    try:
-        swarm.deploy(spec.changed(env={"VERSION": "2"}))
-    finally:
-        set_availability("active")
-    assert warnings == [f"{spec.name} starts without its data in a volume lost, which is on node2"]
-    assert _call(swarm, spec.name) == b"2"
 
 
 NOTES = """
@@ -192,7 +155,7 @@ def handle():
 """
 
 
-def test_a_function_stays_with_its_volume_until_its_node_is_drained(
+def test_a_function_stays_with_its_volume_through_crashes_sleep_and_a_drain(
     cluster, manager: docker.DockerClient, swarm: Swarm, funker, tmp_path: Path
 ) -> None:
     """The data is on node1, which has most of the controller, so the swarm would prefer node2."""
@@ -230,11 +193,9 @@ def test_a_function_stays_with_its_volume_until_its_node_is_drained(
         assert swarm.functions()[0].warnings == ()
 
         set_availability("drain")  # which also stops the only reconciler
-        until(lambda: "has moved" in swarm.functions()[0].problem, "a replica on node2")
+        until(lambda: "node1, which is drained" in swarm.functions()[0].problem, "its stop")
         set_availability("active")
-        (warning,) = swarm.functions()[0].warnings
-        assert warning.startswith("notes has moved to node2")
-        assert "its earlier data is on node1" in warning
+        assert until(lambda: funker("call", "notes", env=cluster.env).stdout) == "node1 xxxx"
     finally:
         set_availability("active")
         funker("rm", "-y", "notes", env=cluster.env)  # or the keys would stay for the next tests

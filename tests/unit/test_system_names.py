@@ -11,7 +11,13 @@ from tests.system_names import IN_SOME_BUILDS, ON_LINUX, PORTABLE, names
 
 ROOT = Path(__file__).parents[2]
 #: The code that runs only in a controller or a replica.
-NEEDS_LINUX = ("funker/backends/local/", "funker/gateway/", "funker/router/", "runtime/")
+NEEDS_LINUX = (
+    "funker/backends/swarm/volumes/copy_program.py",
+    "funker/backends/local/",
+    "funker/gateway/",
+    "funker/router/",
+    "runtime/",
+)
 
 
 def used_names(file):

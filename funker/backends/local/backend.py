@@ -25,6 +25,7 @@ from funker.backends.interfaces.connections import Controller, Transport
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, is_running, logs
 from funker.backends.local.backup import files as backup_files
+from funker.backends.local.builder import volumes
 from funker.backends.local.control_plane import (
     lifecycle,
     saved_settings,
@@ -49,6 +50,7 @@ from funker.backends.models import (
     OneOffCommand,
     PreparedImage,
     SecretChange,
+    VolumeReport,
 )
 from funker.backends.operations.held import enter_phase
 from funker.backends.operations.manager import Operations
@@ -319,6 +321,17 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         return [
             NodeReport(name=socket.gethostname(), state="ready", role="alone", functions=running)
         ]
+
+    def volumes(self) -> list[VolumeReport]:
+        return volumes.reports(self._state, self.deployed().values())
+
+    def move_volume(self, name: str, node: str, **_: object) -> NoReturn:
+        raise BackendError(
+            f"the local backend has one node, so {name} can't go to {node}",
+            hint="`funker volume ls -o json` shows its directory.",
+        )
+
+    set_volume_home = move_volume
 
     def inspect(self, name: str) -> dict[str, object]:
         record = self._record(name)

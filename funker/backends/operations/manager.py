@@ -59,7 +59,7 @@ class Leftovers(Protocol):
         """Remove what is left of a release command that has ended."""
 
     def recover(self, name: str) -> None:
-        """Remove any preflight, and undo the stop unless a release command is left."""
+        """End any preflight or move, and undo the stop unless a release command is left."""
 
 
 class Requester(NamedTuple):
@@ -187,7 +187,7 @@ class Operations:
             seen = self.store.read(name)
             other = self.store.observe(time.monotonic()).get(name) if seen else None
             unfinished = other if other and other.phase != ENDED else None
-            if unfinished and unfinished.expires and unfinished.priority >= record.priority:
+            if unfinished and unfinished.blocks(record):
                 pause(str(unfinished))
                 continue
             if seen and self.store.read(name) != seen:  # released just before its holder exited

@@ -20,6 +20,8 @@ class Kind(NamedTuple):
     after_migration: Literal["ignore", "wait", "refuse"]
     #: Whether the reconciler makes it. The reconciler doesn't wait, but tries again later.
     is_automatic: bool = False
+    #: Whether an urgent change may preempt it.
+    is_preemptible: bool = True
 
 
 #: Changes with a higher priority are urgent.
@@ -37,6 +39,8 @@ KINDS = {
     "rebuild": Kind(1, "refuse"),
     "key rotation": Kind(1, "refuse"),
     "secret replacement": Kind(1, "refuse"),
+    "change of a volume's home": Kind(1, "ignore"),
+    "volume move": Kind(1, "refuse", is_preemptible=False),
     "rollback": Kind(2, "wait"),
     "scaling to zero": Kind(3, "ignore"),
     "removal": Kind(4, "ignore"),
@@ -50,6 +54,7 @@ LEFT_BEHIND = {
     "preflight": "it keeps its version",
     "writing": "it may have been changed: see `funker ls`",
     "starting": "it was changed, and its new replicas go on starting: see `funker ls`",
+    "moving": "it starts again with the complete copy: see `funker volume ls`",
     "restoring": "it returns to its previous state: see `funker ls`",
 }
 #: The phase of a record that stays only to tell a preempted command who has preempted it.
@@ -79,6 +84,11 @@ class OperationRecord:
     @property
     def priority(self) -> int:
         return KINDS[self.kind].priority if self.kind in KINDS else NORMAL_PRIORITY
+
+    def blocks(self, other: OperationRecord) -> bool:
+        """Whether the other change has to wait for this one."""
+        is_preemptible = self.kind not in KINDS or KINDS[self.kind].is_preemptible
+        return bool(self.expires) and not (is_preemptible and other.priority > self.priority)
 
     def __str__(self) -> str:
         return f"{self.kind} by {self.holder} ({self.phase})"

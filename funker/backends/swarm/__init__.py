@@ -8,6 +8,7 @@ services            translates between function specs and Docker services
 adopted             reads and scales adopted services, and hands them back
 rollout             rolling updates of functions: preflight, update, readiness, rollback
 control_plane       runs the router, gateway, reconciler and job service as a stack
+volumes             the homes of local volumes, and `funker volume`
 exec_command        `funker exec`
 mtu                 tests whether large packets pass between nodes
 relay               tunnels calls from the CLI into the overlay network

@@ -29,6 +29,7 @@ from funker.backends.models import (
     OneOffCommand,
     PreparedImage,
     SecretChange,
+    VolumeReport,
 )
 from funker.backends.operations.held import enter_phase
 from funker.backends.operations.manager import Operations
@@ -42,7 +43,7 @@ from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.relay.process import open_controller, open_relay
-from funker.backends.swarm.rollout import preflight, service_change, version_update, volume_affinity
+from funker.backends.swarm.rollout import preflight, service_change, version_update
 from funker.backends.swarm.rollout.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.release_command import remove_release_commands
 from funker.backends.swarm.rollout.stop_first import resumed_spec
@@ -63,6 +64,11 @@ from funker.backends.swarm.services.service_status import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import old_replicas
+from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import store as volume_store
+from funker.backends.swarm.volumes.claim import claimed
+from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.rule import Homes, local_mounts
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import AccessState
 from funker.spec.adoption.inventory import Inventory
@@ -210,7 +216,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         from funker.backends.swarm.exec_command import service
 
         with self._engine.errors():
-            return service.run(self._engine, self._services.function(name), command)
+            function = claimed(self._engine, self._services.function(name))
+            return service.run(self._engine, function, command)
 
     def deployed(self) -> dict[str, FunctionSpec]:
         with self._engine.errors():
@@ -263,7 +270,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         rollout = steps(self._engine, spec, subnet=self._subnet)
 
         def run() -> Deployment:
-            with self._engine.errors(), contextlib.closing(rollout):
+            with self._engine.errors():
                 return deployment.deploy(
                     spec,
                     rollout,
@@ -276,18 +283,27 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
 
         result = access_change.deploy(self, spec, run)
         if spec.mounts and (service := self._services.named(spec.name)):
-            warnings = volume_affinity.warnings(self._engine, service)
+            Keeper(self._engine, local_mounts(service["Spec"])).settle()
+            warnings = self._homes([service]).warnings(service["Spec"])
             return replace(result, warnings=(*result.warnings, *warnings))
         return result
 
     def functions(self) -> list[DeployedFunction]:
-        functions = map(self._with_warnings, self._services.functions())
+        services = self._services.functions()
+        homes = self._homes(services)
+        functions = (self._with_warnings(service, homes) for service in services)
         return with_owners(sorted(functions, key=lambda function: function.name))
 
-    def _with_warnings(self, service: Service) -> DeployedFunction:
+    def _homes(self, services: Sequence[Service]) -> Homes:
+        has_volumes = any(local_mounts(service["Spec"]) for service in services)
+        return volume_store.load(self._engine) if has_volumes else Homes()
+
+    def _with_warnings(self, service: Service, homes: Homes) -> DeployedFunction:
         """Return the function, with the warnings that depend on its nodes or its image."""
         function = deployed_function(service)
-        warnings = (*function.warnings, *volume_affinity.warnings(self._engine, service))
+        warnings = (*function.warnings, *homes.warnings(service["Spec"]))
+        if not function.running and (obstacle := homes.obstacle(service["Spec"])):
+            warnings += (str(obstacle),)
         if function.stack and function.spec.secret_variables:  # its image may be too old for them
             with self._engine.errors():
                 image = image_config(self._engine, service["Spec"])
@@ -328,7 +344,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             api = self._engine.api
             nodes, tasks, info = api.nodes(), api.tasks(), api.info()
             require_no_mtu_change(nodes)
-            reports = node_reports(nodes, api.services(), tasks)
+            reports = node_reports(nodes, api.services(), tasks, volume_store.load(self._engine))
             results = probe(self._engine, info, nodes, tasks)
         return with_findings(reports, results, local_node=info["Name"])
 
@@ -348,7 +364,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
                 networks,
                 has_key=has_client_key(self._engine),
                 image=image_config(self._engine, service["Spec"]),
-                volume_warnings=volume_affinity.warnings(self._engine, service),
+                volume_warnings=[*self._homes([service]).warnings(service["Spec"])],
             )
 
     def _inspect_adopted(self, service: Service) -> dict[str, object]:
@@ -385,9 +401,12 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             # Delete the version history first. If the rest is interrupted, a new function with
             # this name must not inherit it.
             self._versions.remove_all(name)
+            mounts = local_mounts(service["Spec"])
+            holders = holder.services(self._engine) if mounts else []
             self._services.remove(service, wait=wait)
-            with self._engine.errors():
-                volume_affinity.lift(self._engine, service["Spec"])
+            if wait and mounts:
+                Keeper(self._engine, mounts).settle()
+                holder.wait_until_released(self._engine, [service, *holders])
             function_keys.remove(self._engine, name)
             self.remove_rollouts(name)
             self.hold_awake(name, 0)
@@ -556,6 +575,30 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         with self._holding("key rotation", name) as service:
             self.require_ready()
             return key_rotation.rotate(self._engine, service)
+
+    # -- volumes -------------------------------------------------------------------------------
+
+    def volumes(self) -> list[VolumeReport]:
+        from funker.backends.swarm.volumes import commands
+
+        with self._engine.errors():
+            return commands.list_volumes(self._engine)
+
+    def set_volume_home(self, name: str, node: str, *, empty: bool) -> None:
+        from funker.backends.swarm.volumes import commands
+
+        with self._engine.errors():
+            commands.set_home(self._engine, self.operations, name, node, empty=empty)
+
+    def move_volume(
+        self, name: str, node: str, *, replace: bool, on_progress: Callable[[int, int], None]
+    ) -> list[str]:
+        from funker.backends.swarm.volumes.move import move
+
+        with self._engine.errors():
+            return move(
+                self._engine, self.operations, name, node, replace=replace, on_progress=on_progress
+            )
 
     # -- backups -------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ import functools
 import threading
 import time
 from collections.abc import Collection, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, NamedTuple
@@ -27,7 +28,7 @@ from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, Task
 from funker.backends.swarm.node_exclusion import Rejections
-from funker.backends.swarm.rollout import stop_first, volume_affinity
+from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_services import Services
@@ -52,6 +53,10 @@ from funker.backends.swarm.stack_versions import StackVersions, template_of, ver
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.backends.swarm.temporary_service import remove_ended_commands
+from funker.backends.swarm.volumes import store as volume_store
+from funker.backends.swarm.volumes import survey
+from funker.backends.swarm.volumes.keeper import STARTING, Keeper
+from funker.backends.swarm.volumes.rule import Homes, local_mounts
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import HealthReport
@@ -86,12 +91,18 @@ class SwarmFleet:
         self._engine = engine
         self._services = Services(engine)
         self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
-        self._adopted = AdoptedFleet(engine, lambda: self._events.count, trusted_traefiks)
+        self._keeper = Keeper(engine)
+        #: Reading a holder's log blocks for as long as its node is cut off, but not yet down.
+        self._keeper_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-volumes")
+        self._keeper_pass: Future[None] | None = None
+        self._homes = Homes()
+        self._adopted = AdoptedFleet(
+            engine, lambda: self._events.count, trusted_traefiks, keeper=self._keeper
+        )
         self._storage = StorageMonitor(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
         self._rejections = Rejections(engine)
-        self._volume_keeper = volume_affinity.Keeper(engine)
         self._errors = ErrorLog(engine)
         self._missing: dict[str, _MissingReplicas] = {}
         #: The observed services, by name.
@@ -116,8 +127,7 @@ class SwarmFleet:
         self._observed_services = services = {
             service["Spec"]["Name"]: service for service in self._services.functions()
         }
-        with self._errors.attempt("keep functions with their volumes"):
-            self._volume_keeper.update(services)
+        self._observe_volumes()
         self._clean_up()
         self._read_networks(list(services.values()))
         if any(policies_of(service).active_scale for service in services.values()):
@@ -128,7 +138,7 @@ class SwarmFleet:
         self._rejections.keep_only(services)
         self._versions = {name: each for name, each in self._versions.items() if name in services}
         # Reuse unchanged observations: among a thousand functions, few change between two polls.
-        cluster_state = (self._nodes, self._networks)
+        cluster_state = (self._nodes, self._networks, self._homes, self._keeper.unheld)
         previous = self._observations
         self._observations = {
             name: previous[name]
@@ -137,6 +147,18 @@ class SwarmFleet:
             for name, service in sorted(services.items())
         }
         return [observation.function for observation in self._observations.values()]
+
+    def _observe_volumes(self) -> None:
+        has_volumes = any(local_mounts(each["Spec"]) for each in self._observed_services.values())
+        self._homes = volume_store.load(self._engine) if has_volumes else Homes()
+        latest = self._keeper_pass
+        is_queued = latest is not None and not (latest.running() or latest.done())
+        if not is_queued and (has_volumes or self._adopted.has_volumes or self._keeper.has_work):
+            self._keeper_pass = self._keeper_thread.submit(self._keep_volumes)
+
+    def _keep_volumes(self) -> None:
+        with self._errors.attempt("keep services with their volumes"):
+            self._keeper.update()
 
     def observe_adopted(self) -> AdoptedObservation:
         return self._adopted.observe()
@@ -190,6 +212,8 @@ class SwarmFleet:
                 with self._engine.errors():
                     service = self._observed_services.get(name) or self._services.existing(name)
                     self._require_stopped(service)
+                    if desired_replicas(service["Spec"]) == 0:
+                        self._keeper.require_checked(service["Spec"])
                     self._services.autoscale(service, replicas)
             except FunkerError as error:
                 errors[name] = error
@@ -220,6 +244,7 @@ class SwarmFleet:
             return None
 
     def close(self) -> None:
+        self._keeper_thread.shutdown(wait=False, cancel_futures=True)
         self._adopted.close()
         self._storage.close()
         if self._image_events is not None:
@@ -232,6 +257,7 @@ class SwarmFleet:
             jobs_node.label_node_unattended(self._engine)
             remove_abandoned_preflights(self._engine)
             remove_ended_commands(self._engine)
+            survey.remove_abandoned(self._engine)
             function_keys.remove_unused(
                 self._engine, self._observed_services, _UNUSED_KEY_MIN_AGE_S
             )
@@ -245,8 +271,14 @@ class SwarmFleet:
 
     def _observe_function(self, name: str, service: Service) -> DeployedFunction:
         function = deployed_function(service)
+        if (unheld := self._keeper.unheld.get(name, "")) not in ("", STARTING):
+            warnings = (*function.warnings, unheld)
+            function = replace(function, warnings=warnings, problem="; ".join(warnings))
+        obstacle = str(self._homes.obstacle(service["Spec"]) or "")
+        nodes = self._homes.nodes or self._nodes  # the cached ones may lack a home's label
+        is_waiting = obstacle and function.running < function.wanted
         missing_reason = ""
-        if function.running < function.wanted:
+        if function.running < function.wanted and not obstacle:
             missing_reason = self._missing_reason(name, service)
         else:
             self._missing.pop(name, None)
@@ -257,11 +289,13 @@ class SwarmFleet:
             function = self._with_stack_version(function, service)
         return replace(
             function,
-            cores=placement.cores(service["Spec"]["TaskTemplate"], self._nodes),
-            placement_problem=placement.why_no_node(service["Spec"]["TaskTemplate"], self._nodes),
+            cores=placement.cores(service["Spec"]["TaskTemplate"], nodes),
+            placement_problem=obstacle
+            or placement.why_no_node(service["Spec"]["TaskTemplate"], nodes),
+            waits_for_volume=bool(obstacle),
             routed=is_routed(service["Spec"], funker_networks),
             updating=is_updating(service) or stop_first.is_stopped(service),
-            problem=missing_reason or function.problem,
+            problem=obstacle if is_waiting else missing_reason or function.problem,
             failing=self._missing[name].crash_loop_reason if missing_reason else "",
         )
 
@@ -312,11 +346,11 @@ class _Observation(NamedTuple):
     """A cached function state, with the inputs that it was computed from."""
 
     service: Service
-    #: The swarm's nodes and the names of its networks.
-    cluster_state: tuple[object, object]
+    #: The swarm's nodes, networks and volumes.
+    cluster_state: tuple[object, ...]
     function: DeployedFunction
 
-    def is_valid_for(self, service: Service, cluster_state: tuple[object, object]) -> bool:
+    def is_valid_for(self, service: Service, cluster_state: tuple[object, ...]) -> bool:
         """Whether observing these inputs would give the same result."""
         function = self.function
         depends_on_tasks = function.running < function.wanted or function.access_limits

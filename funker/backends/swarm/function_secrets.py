@@ -105,8 +105,6 @@ def put(
             new_ids.add(staged.id)
             try:
                 edits = _edits(engine, old, staged)
-                for edit in edits:
-                    stack.enter_context(edit.kept_with_volumes())
                 changes = restarts.with_url_checks(edits, url_backend)
                 if not force:
                     with restarts.with_old_value_hint(name):

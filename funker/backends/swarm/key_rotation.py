@@ -48,10 +48,9 @@ def rotate(engine: Engine, service: Service) -> str:
     key_reference["SecretName"] = new.name
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
-        with edit.kept_with_volumes():
-            restarts.verify_all([edit])
-            report_progress(f"{name}: replacing its replicas to switch to a new key")
-            restarts.apply_all([edit])
+        restarts.verify_all([edit])
+        report_progress(f"{name}: replacing its replicas to switch to a new key")
+        restarts.apply_all([edit])
     except BackendError as error:
         error.add_hint(f"{name} keeps its old key.")
         if is_new_rotation:

@@ -24,7 +24,6 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services import node_images, node_labels
 from funker.backends.swarm.services.exclusion_label import (
-    affinity_label_of,
     constraint_of,
     image_labels_on,
     label_of,
@@ -67,7 +66,6 @@ def has_other_node(function: ServiceSpec, nodes: Sequence[Node], lacking: Collec
     template = function["TaskTemplate"]
     return any(
         node["ID"] not in lacking
-        and affinity_label_of(function) not in labels_on(node)  # it lacks the function's data
         and node_images.has_image(node, template["ContainerSpec"]["Image"])
         for node in eligible_nodes(template, nodes)
     )

@@ -17,7 +17,7 @@ scaling         scale, restart, wake: set the number of replicas, or keep some a
 logs            logs: the output of functions
 exec_command    exec: a one-off command with a function's image and settings
 calls           calls: call history and traces
-nodes           nodes: the nodes and their replicas
+placement       nodes, volume: where replicas and their data are
 open_dashboard  open: opens the dashboard or a web app in a browser
 invite          invite: sign-in links for web apps
 mcp             mcp: a key and client configuration for a language model

@@ -75,6 +75,7 @@ COMMANDS = {
         Equivalent("emit event", "publish"),
         Equivalent("node machines", "nodes"),
         Equivalent("secrets", "secret"),
+        Equivalent("volumes", "volume"),
         Equivalent("key token tokens", "keys"),
         Equivalent("job queue tasks workflows", "jobs"),
         Equivalent("result wait", "jobs result"),
@@ -143,16 +144,20 @@ COMMANDS = {
             "`funker deploy SRC --http-host HOST` sets a domain, and `funker up --https` gets "
             "certificates.",
         ),
-        Equivalent(
-            "volume volumes",
-            "Mount a volume with `funker deploy SRC --mount type=volume,source=NAME,target=/data`.",
-        ),
         Equivalent("images image pull", "To deploy an image: `funker deploy --image IMAGE NAME`."),
         Equivalent(
             "compose stack",
             "`funker deploy` deploys the functions in funker.yaml, and `funker config --compose` "
             "prints them as a stack file.",
         ),
+    ),
+    "volume": (
+        Equivalent("list inspect", "volume ls"),
+        Equivalent(
+            "create add",
+            "Mount a volume with `funker deploy SRC --mount type=volume,source=NAME,target=/data`.",
+        ),
+        Equivalent("rm remove delete prune", "Run `docker volume rm NAME` on its node."),
     ),
     "secret": (
         Equivalent("set add put new", "secret create"),

@@ -1,12 +1,7 @@
-"""Keeps a service from losing its data by scaling down, or by waking on another node. Pure.
+"""Keeps a service from losing the data in its containers by scaling down. Pure.
 
-Invariants:
-
-- Running containers are removed only after an inspection that has found no data, and that began
-  after their last request.
-- A service with local data falls asleep only once its record names the node.
-- From then until it runs there again, Funker starts it only if no other node could get it. If
-  somebody else starts it, and it lands on another node, it gets no requests and is stopped again.
+Running containers are removed only after an inspection that has found no data, and that began after
+their last request.
 """
 
 from __future__ import annotations
@@ -18,9 +13,7 @@ from dataclasses import dataclass
 
 from funker.backends.models import AdoptedService, InspectedContainer, Inspection, InspectionRequest
 from funker.reconciler.adopted.drain import tasks_to_stop
-from funker.spec.adoption.data_node import data_node
 from funker.spec.adoption.labels import DISPOSABLE
-from funker.spec.adoption.record import AdoptionRecord
 
 #: After a failed inspection, the containers keep running for this many seconds before the next.
 RETRY_DELAY_S = 60.0
@@ -136,37 +129,3 @@ def _replicas_to_keep(service: AdoptedService, containers: Sequence[InspectedCon
         for replicas in itertools.count()
         if tasks.isdisjoint(tasks_to_stop(service.tasks, replicas))
     )
-
-
-def with_data_node(
-    record: AdoptionRecord, service: AdoptedService, *, has_replicas: bool, keeps_replicas: bool
-) -> AdoptionRecord:
-    """Return the record with the node that the service must return to, or with none."""
-    without_node = record._replace(node_id="", node_name="")
-    if not service.settings.has_local_data:
-        return without_node
-    is_awake = has_replicas and keeps_replicas
-    if not record.node_id:
-        matches = [node for node in service.nodes if node.is_match]
-        if is_awake or len(matches) != 1:
-            return record
-        return record._replace(node_id=matches[0].id, node_name=matches[0].name)
-    own = data_node(record, service.nodes)
-    placed = [task for task in service.tasks if task.is_wanted and task.node_id]
-    # Its owner has started it, and has either excluded that node or taken over the count.
-    is_moved = not (own and own.is_match) and any(node.is_match for node in service.nodes)
-    if has_replicas and (is_moved or (service.settings.is_pinned and placed)):
-        return without_node
-    is_back = own is not None and any(task.is_running and task.node_id == own.id for task in placed)
-    return without_node if is_awake and is_back else record
-
-
-def misplaced_tasks(record: AdoptionRecord, service: AdoptedService) -> frozenset[str]:
-    """Return the IDs of the tasks that have started without their data since the service slept."""
-    own = data_node(record, service.nodes) if record.node_id else None
-    if own is None or not own.is_match:
-        return frozenset()
-    placed = [task for task in service.tasks if task.is_wanted and task.node_id]
-    if any(task.node_id == own.id for task in placed):
-        return frozenset()
-    return frozenset(task.id for task in placed)

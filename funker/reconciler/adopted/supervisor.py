@@ -4,6 +4,7 @@ A service sleeps only if Funker has seen that it can. Floors keep it from scalin
 
 - its routes aren't known to lead to the gateway, or to be safe without a task (`routes`),
 - its version hasn't served (`new_version`), or its container has data (`stored_data`),
+- nothing holds its volumes, or it couldn't wake with them,
 - a service that needs it is awake,
 - its query has a positive value, or has no complete value.
 
@@ -45,11 +46,10 @@ from funker.reconciler.adopted.prometheus import Reading
 from funker.reconciler.adopted.report import upstream_field
 from funker.reconciler.adopted.routes import Routes, selectors_hash
 from funker.reconciler.adopted.starts import Starts
-from funker.reconciler.adopted.stored_data import ContainerData, misplaced_tasks, with_data_node
+from funker.reconciler.adopted.stored_data import ContainerData
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
 from funker.reconciler.commands import ActOnAdopted, Command, LogMessage, SetReplicas
-from funker.spec.adoption.data_node import wake_obstacle
 from funker.spec.adoption.record import AdoptionRecord
 
 #: A service starts without its companions if they aren't running after this many seconds.
@@ -113,8 +113,13 @@ class _State:
         return [task for task in self.service.tasks if self.starts.is_ready(self.service, task)]
 
     @property
+    def volume_problem(self) -> str:
+        """Why its running tasks have to stay, for the sake of their volumes."""
+        return (self.service.wake_obstacle or self.service.unheld) if self.function.running else ""
+
+    @property
     def is_recorded(self) -> bool:
-        """Whether the stored record is current, so that a later reconciler would find its data."""
+        """Whether the stored record is current."""
         return self.record == self.service.record
 
     @property
@@ -257,14 +262,10 @@ class Supervisor:
         if state is None or not state.is_woken_by_funker:
             return ""
         service = state.service
-        # With a recorded node, it is asleep, or somebody else has started it and it isn't back yet.
-        is_away = state.record.node_id or not self._autoscaler.desired_replicas(name)
-        if (
-            service.settings.has_local_data
-            and is_away
-            and (obstacle := wake_obstacle(name, state.record, service.nodes))
-        ):
-            return str(obstacle)
+        is_placed = any(task.is_wanted and task.node_id for task in service.tasks)
+        is_awake = self._autoscaler.desired_replicas(name) and (is_placed or not service.has_slept)
+        if service.wake_obstacle and (not is_awake or self._misplaced_tasks(state)):
+            return service.wake_obstacle
         blocked = next(filter(self.blocker, service.settings.companions), "")
         return blocked and f"it needs {blocked}, which could start without its data"
 
@@ -327,6 +328,8 @@ class Supervisor:
             yield f"the engine refuses a request about it: {state.action_error}"
         if state.data.problem:
             yield state.data.problem
+        if policy is not None and not policy.min and state.volume_problem:
+            yield f"it stays awake: {state.volume_problem}"
         if policy is not None and settings.metric:
             if problem := self._reading(settings.metric.query, now).problem:
                 yield f"its query has no complete value, so it doesn't scale down: {problem}"
@@ -351,6 +354,8 @@ class Supervisor:
             yield Floor(1, "its version hasn't served yet")
         if replicas := state.data.min_replicas(now):
             yield Floor(replicas, "a container may have data")
+        if current and state.volume_problem:
+            yield Floor(1, "its volumes aren't safe during sleep")
         if dependent := next(filter(self._is_awake, self._dependents[state.name]), ""):
             assert settings.scale is not None
             replicas = settings.scale.max if settings.kind == "companion" else 1
@@ -410,9 +415,6 @@ class Supervisor:
         replacement = self._replacement(state, current)
         command = replacement or (command and _next_step(command, state, current, now))
         replicas = current if command is None else command.replicas
-        state.record = with_data_node(
-            state.record, state.service, has_replicas=bool(current), keeps_replicas=bool(replicas)
-        )
         if replicas >= current:
             self._end_drain(state, current, now)
             state.data.cancel()
@@ -465,7 +467,11 @@ class Supervisor:
             yield ActOnAdopted(state.name, Rollback(state.function.template))
 
     def _misplaced_tasks(self, state: _State) -> frozenset[str]:
-        return misplaced_tasks(state.record, state.service) if state.is_scaled else frozenset()
+        """Return the IDs of the tasks, if all have started without their data."""
+        service = state.service
+        placed = [task for task in service.tasks if task.is_wanted and task.node_id]
+        is_misplaced = state.is_scaled and {task.node_id for task in placed} <= service.wrong_nodes
+        return frozenset(task.id for task in placed if is_misplaced)
 
     def _replacement(self, state: _State, current: int) -> SetReplicas | None:
         """Return the scale-down that stops only the tasks without a network, if there are any."""
@@ -481,8 +487,7 @@ class Supervisor:
         replicas = current - len(unreachable)
         if not (unreachable and gets_no_requests and may_write) or replicas < 0:
             return None
-        could_move = service.settings.has_local_data and sum(n.is_match for n in service.nodes) > 1
-        if could_move or tasks_to_stop(service.tasks, replicas) != unreachable:
+        if service.wake_obstacle or tasks_to_stop(service.tasks, replicas) != unreachable:
             return None
         return SetReplicas(state.name, replicas, "the gateway has never reached its address")
 

@@ -537,6 +537,7 @@ class Router:
         if not self._is_catalogue_cached:
             self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._lookup.jobs_problem = catalogue.jobs_problem
+        self._lookup.without_volume = catalogue.without_volume
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
         self._calls.actions += self._call_leases.recall_invalid(now)

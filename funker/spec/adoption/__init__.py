@@ -5,7 +5,6 @@ labels        parses the labels of one service
 dependencies  finds which services need or call each other
 traefik       reads Traefik's labels, and copies them for its HTTP provider
 images        recognizes well-known software
-data_node     keeps a sleeping service with the node that has its data
 record        what Funker stores about a service
 finding       a limit on what Funker does with a service, and how to remove it
 settings      decides from all of these what Funker may do with each service

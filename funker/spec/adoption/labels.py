@@ -160,6 +160,11 @@ def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if name.startswith("funker.")}
 
 
+def shares_volumes(labels: Mapping[str, str]) -> bool:
+    """Whether a function or a service may use the volumes of whichever node it runs on."""
+    return labels.get(SHARED_VOLUMES, "").strip().lower() in _TRUE
+
+
 def read_needs(labels: Mapping[str, str]) -> list[str]:
     """Return the names in `funker.needs`, which any service may have."""
     return split_list(labels.get(NEEDS, "").replace(" ", ","))

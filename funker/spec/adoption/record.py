@@ -15,7 +15,7 @@ FORMAT = 1
 
 
 class AdoptionRecord(NamedTuple):
-    #: The node with its local data, from the time that it falls asleep until it runs there again.
+    #: Up to release 0.3.0, the node with its data during sleep. It becomes its volumes' home.
     node_id: str = ""
     node_name: str = ""
     #: The hash and the image of the last task template that has served.

@@ -39,6 +39,9 @@ def test_deploy_dev_and_run_each_keep_their_own_volume(machine, dev):
         server.stop()
         assert f"its own volume db: {machine.root}/dev-data/" in server.output
     assert machine.funker.ok("call", "add", BY_VARIABLE).stdout == "2\n"
+    (volume,) = machine.funker.ok("volume", "ls", "--json").json
+    assert (volume["users"], volume["directory"]) == (["add"], f"{machine.root}/volumes/db")
+    assert "has one node" in machine.funker("volume", "move", "db", "node2").stderr
     assert f"the volumes stay: {machine.root}/volumes" in machine.down()
     assert (machine.root / "volumes/db/calls.db").exists()
 

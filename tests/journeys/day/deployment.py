@@ -60,7 +60,7 @@ class Deployment(Platform):
         self.ledger_options: tuple[str, ...] = ("-e", f"LEDGER={harness.ledger_path}")
         for mount in harness.settings.get("mounts", ()):
             words = ",".join(f"{name}={value}" for name, value in mount.items())
-            self.ledger_options += ("--mount", words)
+            self.ledger_options += ("--mount", words, "--label", "funker.shared-volumes=true")
         self.funker("keys", "rm", "users")  # of an earlier run on the same swarm
         created = self.funker.ok("keys", "create", "users", "--call", "*,funker.jobs")
         self.token = next(word for word in created.stderr.split() if word.startswith("funker_"))

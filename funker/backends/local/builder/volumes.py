@@ -6,14 +6,16 @@
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from funker.backends.errors import MissingResource, Unsupported
 from funker.backends.local.builder import runtime_files
 from funker.backends.local.builder.snapshot import Snapshot
 from funker.backends.local.state import StateDirectory
+from funker.backends.models import VolumeReport
 from funker.spec import FunctionSpec, Mount
 from funker.spec.attachments import volume_variables
 from funker_runtime.storage import volumes
@@ -89,6 +91,26 @@ def warnings(state: StateDirectory, spec: FunctionSpec, image: Snapshot) -> list
         f"in the variable {names.get(mount.target, volumes.VARIABLE)}"
         for mount in spec.mounts
         if mount.target in json.loads(output)
+    ]
+
+
+def reports(state: StateDirectory, specs: Iterable[FunctionSpec]) -> list[VolumeReport]:
+    """Return the volumes that functions mount, and those that removed functions have left."""
+    users: dict[tuple[str, Path], set[str]] = {
+        (path.name, path): set() for path in state.volumes.glob("*/")
+    }
+    for spec in specs:
+        for mount in spec.mounts:
+            users.setdefault((mount.source, directory_of(state, mount)), set()).add(spec.name)
+    return [
+        VolumeReport(
+            name=name,
+            homes=(socket.gethostname(),),
+            users=tuple(sorted(names)),
+            status="ok" if directory.is_dir() else "missing",
+            directory=str(directory),
+        )
+        for (name, directory), names in sorted(users.items())
     ]
 
 

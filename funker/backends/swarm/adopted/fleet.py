@@ -36,6 +36,8 @@ from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.backends.swarm.volumes.keeper import STARTING, Keeper
+from funker.backends.swarm.volumes.rule import local_mounts
 from funker.protocol.upstreams import ReportedTraefik
 from funker.spec.adoption.labels import ENABLE
 from funker.spec.adoption.record import AdoptionRecord
@@ -73,11 +75,17 @@ class _Observed:
 
 class AdoptedFleet:
     def __init__(
-        self, engine: Engine, event_count: Callable[[], int], trusted_traefiks: Collection[str] = ()
+        self,
+        engine: Engine,
+        event_count: Callable[[], int],
+        trusted_traefiks: Collection[str] = (),
+        *,
+        keeper: Keeper,
     ) -> None:
         """`event_count` returns a number that changes with each event of a service or a node."""
         self._engine = engine
         self._event_count = event_count
+        self._keeper = keeper
         self._trusted_traefiks = trusted_traefiks
         self._leaving = LeavingServices()
         self._inspector = Inspector(engine)
@@ -97,6 +105,10 @@ class AdoptedFleet:
 
     def __contains__(self, name: str) -> bool:
         return name in self._observed
+
+    @property
+    def has_volumes(self) -> bool:
+        return any(local_mounts(each.service["Spec"]) for each in self._observed.values())
 
     def observe(self) -> AdoptedObservation:
         now = time.monotonic()
@@ -121,6 +133,8 @@ class AdoptedFleet:
             return {**latest["Spec"], "Mode": None} == expected and not is_locked(latest)
 
         with self._engine.errors():
+            if desired_replicas(service["Spec"]) == 0:
+                self._keeper.require_checked(service["Spec"])
             Services(self._engine).set_replicas_if(service, replicas, is_unchanged)
 
     def act(self, name: str, action: AdoptedAction) -> None:
@@ -239,10 +253,12 @@ class AdoptedFleet:
     def _current(self, observed: _Observed, now: float) -> DeployedFunction:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
+        unchecked = STARTING if local_mounts(observed.service["Spec"]) else ""
         adopted = replace(
             function.adopted,
             record=self._records.get(observed.service["ID"], AdoptionRecord()),
             inspection=self._inspector.result(function.name),
+            unheld=self._keeper.unheld.get(function.name, unchecked),
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,
         )

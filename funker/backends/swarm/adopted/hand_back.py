@@ -16,7 +16,6 @@ from funker.backends.proxy_setup import UPSTREAM
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, START_TIMEOUT_S
 from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import describe
-from funker.backends.swarm.adopted.records import load_records
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_controller
@@ -27,9 +26,7 @@ from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_wanted, sta
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
-from funker.spec.adoption.data_node import wake_obstacle
 from funker.spec.adoption.dependencies import all_needs
-from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.settings import Adoption, read_adoptions
 from funker.spec.adoption.traefik.instances import is_traefik
 
@@ -101,16 +98,13 @@ class _HandBack:
         self._failures: dict[str, str] = {}
 
     def _find_blocked(self, services: Mapping[str, Service]) -> Iterator[tuple[str, str]]:
-        records = load_records(self._engine)
         stopped = {
             name: services[name]
             for name, adoption in self._adoptions.items()
             if _has_no_replicas(services[name]) and not adoption.is_pinned
         }
         obstacles = {
-            name: wake_obstacle(
-                name, records.get(service["ID"], AdoptionRecord()), self._layout.candidates(service)
-            )
+            name: self._layout.homes.for_adopted(service["Spec"]).obstacle
             for name, service in stopped.items()
             if self._adoptions[name].has_local_data and self._adoptions[name].scale is not None
         }

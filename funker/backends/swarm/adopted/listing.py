@@ -9,9 +9,12 @@ from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.placement import is_down
 from funker.backends.swarm.services.service_reader import networks_of
 from funker.backends.swarm.services.tasks import mark_orphaned
+from funker.backends.swarm.volumes import store as volume_store
+from funker.backends.swarm.volumes.rule import Homes, local_mounts
 from funker.spec.adoption.settings import is_adopted, read_adoptions
 
 
@@ -32,7 +35,9 @@ def list_swarm(engine: Engine, previous: SwarmLayout | None = None) -> SwarmList
             listed = engine.api.networks(filters={"scope": "swarm"})
             networks = {network["Id"]: network for network in listed}
         nodes = sorted(engine.api.nodes(), key=lambda node: str(node["ID"]))
-        return SwarmListing(services, SwarmLayout(nodes, networks))
+    has_volumes = any(is_adoptable(s) and local_mounts(s["Spec"]) for s in services.values())
+    homes = volume_store.load(engine) if has_volumes else Homes()
+    return SwarmListing(services, SwarmLayout(nodes, networks, homes))
 
 
 def list_tasks(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
 from funker.backends.swarm.adopted.versions import is_current, read_version, template_hash
@@ -39,7 +39,7 @@ from funker.backends.swarm.services.tasks import (
     missing_replicas_reason,
     state_of,
 )
-from funker.spec.adoption.data_node import Candidate
+from funker.backends.swarm.volumes.rule import AdoptedPlacement, Homes
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import STICKY, is_enable_label
 from funker.spec.adoption.service import DataMount, ServiceDescription
@@ -62,6 +62,7 @@ class SwarmLayout:
     nodes: Sequence[Node]
     #: By ID.
     networks: Mapping[str, Network]
+    homes: Homes = field(default_factory=Homes)
 
     def network_names(self, service: Service) -> tuple[str, ...]:
         """Return the names of the service's networks, with `funker` last."""
@@ -83,13 +84,6 @@ class SwarmLayout:
             if network["Name"] in names and network.get("Driver") == "overlay"
             for config in (network.get("IPAM") or {}).get("Config") or []
             if config.get("Subnet")
-        )
-
-    def candidates(self, service: Service) -> tuple[Candidate, ...]:
-        matching = placement.matching_nodes(service["Spec"]["TaskTemplate"], self.nodes)
-        return tuple(
-            Candidate(node["ID"], placement.hostname(node), is_match=node in matching)
-            for node in self.nodes
         )
 
     def hostname(self, node_id: str) -> str:
@@ -186,6 +180,10 @@ def adopted_function(
     is_scheduled = any(task.get("DesiredState") != "remove" for task in tasks)
     problem = missing_replicas_reason(spec, tasks) if running < wanted and is_scheduled else ""
     is_failing = problem and (crash_loop_reason(tasks) or not any(map(is_wanted, tasks)))
+    has_slept = 0 in (replicas, desired_replicas(service.get("PreviousSpec") or spec))
+    data = AdoptedPlacement()
+    if adoption.has_local_data:
+        data = layout.homes.for_adopted(spec, has_slept=has_slept)
     return DeployedFunction(
         spec=FunctionSettings(
             name=spec["Name"],
@@ -218,9 +216,10 @@ def adopted_function(
             subnets=layout.subnets(web.networks) if web else (),
             tasks=tuple(live),
             version=read_version(service, tasks),
-            nodes=layout.candidates(service) if adoption.has_local_data else (),
+            wake_obstacle=str(data.obstacle or ""),
+            wrong_nodes=data.wrong_nodes,
             is_locked=is_locked(service),
-            has_slept=0 in (replicas, desired_replicas(service.get("PreviousSpec") or spec)),
+            has_slept=has_slept,
         ),
     )
 

@@ -39,6 +39,7 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
 )
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.volumes.store import MOVE_LABEL
 from funker.backup.archive_format import Summary
 from funker.backup.errors import BackupError
 from funker.backup.restore_state import require_complete
@@ -54,6 +55,7 @@ _TRANSIENT_LABELS = {
     records.MARKER_LABEL,
     ROLLOUT_LABEL,
     HOLD_LABEL,
+    MOVE_LABEL,
     OPERATION_LABEL,
     RECORD_LABEL,
 }

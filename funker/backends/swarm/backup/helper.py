@@ -17,6 +17,7 @@ import io
 import os
 import sys
 import tarfile
+from collections.abc import Callable
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -102,24 +103,29 @@ def _new_context() -> "zmq.Context[zmq.Socket[bytes]]":
 
 
 def send(host: str, component: str) -> None:
+    if component == "jobs":
+        upload(host, lambda output: write_job_store(output, Path(VOLUME, "jobs.db")))
+    else:
+        upload(host, lambda output: write_files(output, Path(VOLUME)))
+
+
+def upload(host: str, write: Callable[[IO[bytes]], None]) -> None:
+    """Send what `write` writes to the receiver on `host`."""
     socket = _new_context().socket(zmq.REQ)
     socket.curve_serverkey = os.environ[KEY_VARIABLE].encode()
     socket.curve_publickey, socket.curve_secretkey = zmq.curve_keypair()
     socket.rcvtimeo = _TIMEOUT_MS
     socket.linger = 0
     socket.connect(f"tcp://{host}:{_PORT}")
-    upload = _Upload(socket)
-    output = io.BufferedWriter(upload, _CHUNK_BYTES)
+    channel = _Upload(socket)
+    output = io.BufferedWriter(channel, _CHUNK_BYTES)
     try:
-        if component == "jobs":
-            write_job_store(output, Path(VOLUME, "jobs.db"))
-        else:
-            write_files(output, Path(VOLUME))
+        write(output)
         output.flush()
     except Exception as error:  # noqa: BLE001 - the receiver reports it
-        upload.send(b"error", str(error).encode())
+        channel.send(b"error", str(error).encode())
     else:
-        upload.send(b"end")
+        channel.send(b"end")
 
 
 def receive(output: IO[bytes]) -> None:

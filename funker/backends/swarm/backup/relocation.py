@@ -16,9 +16,11 @@ from typing import Any, cast
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
+from funker.backends.swarm.services.exclusion_label import home_constraints, set_home_constraints
 from funker.backends.swarm.services.network import DEFAULT_MTU
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
+from funker.backends.swarm.volumes.rule import Homes
 from funker.notifications import stored_state
 
 _NODE_CONSTRAINT = "node.id=="
@@ -66,10 +68,17 @@ class Relocation:
         for config in template["ContainerSpec"].get("Configs") or ():
             config["ConfigID"] = ids["Config"][config["ConfigName"]]
         self._attach(spec, ids["Network"])
+        homes = home_constraints(spec)
         image = archived["TaskTemplate"]["ContainerSpec"]["Image"]
         if image.startswith("sha256:") or image in self._state.images:
             self._pin_to_local_node(spec)
-        if not eligible_nodes(template, self._nodes):
+        set_home_constraints(spec, homes)
+        if homes:
+            self.warnings.append(
+                f"{spec['Name']} waits unless its node still has its volumes. After you have "
+                "restored their files, run `funker volume home NAME NODE`"
+            )
+        if not eligible_nodes({}, Homes(nodes=self._nodes).allowed(spec)):
             requirements = " and ".join(constraints_of(spec)) or "its platform"
             self.warnings.append(f"{spec['Name']} can't run until a node matches {requirements}")
         return spec

@@ -3,7 +3,7 @@
 That node gets the label `funker.jobs`, which a constraint in compose.yaml requires. So the service
 never starts on another node, however the stack is deployed, even if the node is lost. `funker up`
 sets the label, and the reconciler does for manually deployed stacks. If jobs are stored in
-PostgreSQL, all eligible nodes get the label.
+PostgreSQL, all nodes that match its constraints get the label, whatever their state.
 """
 
 from __future__ import annotations
@@ -31,10 +31,17 @@ from funker.backends.swarm.services.placement import (
     eligible_nodes,
     hostname,
     is_down,
+    matching_nodes,
     node_state,
 )
-from funker.backends.swarm.services.service_reader import constraints_of, unix_time, variables_of
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    container_of,
+    unix_time,
+    variables_of,
+)
 from funker.backends.swarm.services.tasks import error_of, state_of
+from funker.backends.swarm.volumes.record import Home, VolumeRecord
 
 log = logging.getLogger(__name__)
 
@@ -89,7 +96,7 @@ def label_node(engine: Engine, specs: Mapping[str, ServiceSpec], choice: StoreCh
     with engine.errors():
         nodes: list[Node] = engine.api.nodes()
         if in_database(jobs):
-            _set_labels(engine, nodes, _eligible_for(specs, nodes, "router"))
+            _set_labels(engine, nodes, _matching(specs, nodes, "router"))
             return []
         local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
         labelled = [node for node in nodes if _has_label(node)]
@@ -121,9 +128,19 @@ def label_node_unattended(engine: Engine) -> None:
 
 
 def assign(engine: Engine, node: Node) -> None:
-    """Make the next `up` use the store on this node, which a restore has put there."""
+    """Make the next `up` use the store on this node, which a restore or a move has put there."""
     _save_node(engine, node)
     _set_labels(engine, engine.api.nodes(), [node])
+
+
+def volume_record(engine: Engine) -> VolumeRecord | None:
+    """Return the home of the store's volume. It is saved where every release's `up` reads it."""
+    jobs = components.services_by_component(engine).get("jobs")
+    saved = saved_settings.load(engine).get("jobs")
+    if not (jobs and saved) or in_database(jobs["Spec"]):
+        return None
+    home = Home(node_id=saved["node"], hostname=saved["hostname"])
+    return VolumeRecord(source=container_of(jobs)["Mounts"][0]["Source"], homes=(home,))
 
 
 def node_for_volume(engine: Engine, specs: Mapping[str, ServiceSpec], choice: StoreChoice) -> Node:
@@ -239,10 +256,11 @@ def _read_cluster_state(
         task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN_STATES and task.get("NodeID")
     ]
     saved_node_id = str(saved.get("node", ""))
+    available = eligible_nodes({}, nodes)
     eligible = (
-        _eligible_for(specs, nodes, "reconciler")
-        or _eligible_for(specs, nodes, "router")
-        or eligible_nodes({}, nodes)
+        _matching(specs, available, "reconciler")
+        or _matching(specs, available, "router")
+        or available
     )
     return ClusterState(
         nodes=nodes,
@@ -254,11 +272,11 @@ def _read_cluster_state(
     )
 
 
-def _eligible_for(
+def _matching(
     specs: Mapping[str, ServiceSpec], nodes: Sequence[Node], component: str
 ) -> list[Node]:
     constraints = [*_constraints(specs["jobs"]), *_constraints(specs[component])]
-    return eligible_nodes({"Placement": {"Constraints": constraints}}, nodes)
+    return matching_nodes({"Placement": {"Constraints": constraints}}, nodes)
 
 
 def _constraints(spec: ServiceSpec) -> list[str]:

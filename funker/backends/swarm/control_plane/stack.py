@@ -43,6 +43,8 @@ from funker.backends.swarm.services.service_reader import (
     policies_of,
 )
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes.keeper import Keeper
 from funker.progress_log import report_progress
 from funker.protocol.key_files import CLIENT_FILE
 
@@ -59,6 +61,7 @@ def down(engine: Engine) -> list[str]:
     services = Services(engine)
     with engine.errors():
         mtu_change.finish(engine)  # or the functions would stay stopped
+        Keeper(engine).update()  # a controller up to release 0.3.0 has recorded no homes
         existing = engine.api.services()
     registry_users = builtin_registry.dependent_services(existing)
     all_services = components.services(engine)
@@ -97,6 +100,8 @@ def down(engine: Engine) -> list[str]:
         job_store_helper.remove_leftover(engine)
         node_affinity.clear(engine)
         node_exclusion.lift_all(engine)  # without a reconciler, they would never end
+        Keeper(engine).release()
+        _remove_network(engine, holder.NAME)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
             lines.append(f"the registry stays: {_abbreviate(registry_users)} may need its images")

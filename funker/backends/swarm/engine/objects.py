@@ -62,6 +62,7 @@ class BindOptions(TypedDict, total=False):
 
 class VolumeOptions(TypedDict, total=False):
     NoCopy: bool
+    Subpath: str
     Labels: Labels
     DriverConfig: Driver
 

@@ -1,4 +1,4 @@
-"""What an unfinished change can leave on a swarm: a preflight, a release command or a stop."""
+"""What an unfinished change can leave on a swarm: a preflight, release command, move or stop."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from funker.backends.operations.manager import ReleaseState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout import preflight, release_command, stop_first
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.volumes import store as volume_store
 
 
 class SwarmLeftovers:
@@ -27,4 +28,8 @@ class SwarmLeftovers:
     def recover(self, name: str) -> None:
         preflight.remove_preflights(self._engine, name)
         with self._engine.errors():
+            if volume_store.moves(self._engine):
+                from funker.backends.swarm.volumes import move  # it loads slowly
+
+                move.conclude(self._engine, name)
             stop_first.resume(self._engine, name)

@@ -97,9 +97,8 @@ def _deploy(
     container["StopGracePeriod"] = round(grace * NANOSECONDS)
     log_rotation.apply(engine, desired_spec)
     spec = spec_of({"Spec": desired_spec}, network_names(engine))
-    with change.kept_with_volumes():
-        rollout = _EditRollout(engine, spec, change)
-        return deployment.deploy(spec, rollout, versions, operations, network=NETWORK)
+    rollout = _EditRollout(engine, spec, change)
+    return deployment.deploy(spec, rollout, versions, operations, network=NETWORK)
 
 
 class _EditRollout(ServiceRollout):

@@ -10,13 +10,12 @@ import contextlib
 import copy
 import functools
 from collections.abc import Callable
-from typing import TypeVar
 
 from funker.backends import restarts
 from funker.backends.errors import BackendError, ChangedOutside, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
-from funker.backends.swarm.rollout import stop_first, volume_affinity
+from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.outside_changes import require_unchanged, reread
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
@@ -33,11 +32,10 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
+from funker.backends.swarm.volumes.claim import claim, claimed
 from funker.backends.url_check import CheckedBackend, UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.util.interrupt_guard import interrupt_guard
-
-T = TypeVar("T")
 
 
 class ServiceChange:
@@ -67,10 +65,6 @@ class ServiceChange:
             self.before["Spec"], self.desired_spec
         )
 
-    def kept_with_volumes(self) -> contextlib.AbstractContextManager[None]:
-        """Keep replicas with their local volumes. Enclose all steps of a change in this."""
-        return volume_affinity.applied(self._engine, self.before, self.desired_spec)
-
     def verify(self, *, stable_s: float = 0.0, url_check: UrlCheck | None = None) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
 
@@ -87,14 +81,12 @@ class ServiceChange:
                 desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
             return
         try:
-            pong = self._despite_lost_nodes(
-                lambda: run_preflight(
-                    self._engine,
-                    desired_spec,
-                    stable_s=stable_s,
-                    is_of_stack=is_of_stack,
-                    url_check=url_check,
-                )
+            pong = run_preflight(
+                self._engine,
+                desired_spec,
+                stable_s=stable_s,
+                is_of_stack=is_of_stack,
+                url_check=url_check,
             )
         except NoNodeFits as error:
             frees_resources = reserves_generic_resources(
@@ -147,9 +139,6 @@ class ServiceChange:
                 self.before["ID"], self.desired_spec, restart=self.is_forced, check=check
             )
             self.after = self._services.existing(self.name)
-        old_replicas = desired_replicas(self.before["Spec"]) if self.before else 0
-        if (desired_replicas(self.desired_spec) or 0) > (old_replicas or 1):
-            volume_affinity.wait_for_assignment(self._engine, self.name)
 
     def _must_stop(self, spec: ServiceSpec) -> bool:
         """Whether writing the spec could start a replica while another one has to exit first."""
@@ -171,7 +160,7 @@ class ServiceChange:
     def wait(self) -> None:
         """Wait until the new replicas serve. Raises the same errors as `wait_for_update`."""
         with self._engine.errors():
-            self._despite_lost_nodes(lambda: wait_for_update(self._engine, self.after))
+            wait_for_update(self._engine, self.after)
 
     def restore(self) -> None:
         """Undo `stop` and `write`. Raises `Overtaken` if the service has changed since."""
@@ -183,15 +172,6 @@ class ServiceChange:
                 function_keys.remove(self._engine, self.name)
             else:
                 self._restore_spec(self.before)
-
-    def _despite_lost_nodes(self, step: Callable[[], T]) -> T:
-        """Run a step, and repeat it if the nodes with the function's data were lost meanwhile."""
-        try:
-            return step()
-        except NoNodeFits:
-            if not volume_affinity.leave_lost_nodes(self._engine, self.desired_spec):
-                raise
-        return step()
 
     def _restore_spec(self, before: Service) -> None:
         order = (self.after["Spec"].get("UpdateConfig") or {}).get("Order")
@@ -211,7 +191,7 @@ class ServiceChange:
         # Unless they have stopped first, the old replicas are still running.
         if stops_first and desired_replicas(restored["Spec"]) != 0:
             try:
-                self._despite_lost_nodes(lambda: wait_for_update(self._engine, restored))
+                wait_for_update(self._engine, restored)
             except BackendError as error:
                 report_warning(f"the restored version doesn't start either: {error.message}")
 
@@ -226,11 +206,14 @@ class ServiceEdit(ServiceChange):
     before: Service
 
     def __init__(self, engine: Engine, service: Service) -> None:
+        if is_function(service):
+            service = claimed(engine, service, starts_now=False)
         super().__init__(engine, service, copy.deepcopy(service["Spec"]))
 
     def verify(self, *, stable_s: float = 0.0, url_check: UrlCheck | None = None) -> None:
         if is_function(self.before):
             require_undrained(self._engine)
+            claim(self._engine, self.desired_spec)
             with self._engine.errors():
                 super().verify(stable_s=stable_s, url_check=url_check)
 
@@ -259,9 +242,8 @@ def restart(
         return 0
     edit = ServiceEdit(engine, service)
     edit.is_forced = True
-    with edit.kept_with_volumes():
-        if not restarts.restart_one(edit, only_if, url_backend):
-            return 0
+    if not restarts.restart_one(edit, only_if, url_backend):
+        return 0
     replicas = desired_replicas(Services(engine).existing(edit.name)["Spec"])
     if replicas is None:  # a global service
         with engine.errors():

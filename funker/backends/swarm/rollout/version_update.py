@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import functools
 from collections.abc import Callable, Collection, Sequence
@@ -20,7 +19,7 @@ from funker.backends.operations.held import enter_phase
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec, Task
-from funker.backends.swarm.rollout import one_off, stop_first, volume_affinity
+from funker.backends.swarm.rollout import one_off, stop_first
 from funker.backends.swarm.rollout.outside_changes import reread
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.release_command import (
@@ -43,8 +42,9 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
 )
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
-from funker.backends.swarm.services.tasks import TaskWatch
+from funker.backends.swarm.services.tasks import TaskWatch, state_of
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
+from funker.backends.swarm.volumes.claim import claim, claimed
 from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec, SpecError
@@ -52,7 +52,7 @@ from funker.spec.labels import CREATED_LABEL
 
 
 class ServiceRollout:
-    """Implements `deployment.Rollout`. After `prepare`, the caller must `close` it."""
+    """Implements `deployment.Rollout`."""
 
     _pull_timeout_s = image_distribution.COMMAND_TIMEOUT_S
     #: Set by `prepare`.
@@ -67,11 +67,6 @@ class ServiceRollout:
         self._before: Service | None = None
         self._is_unchanged = False
         self._has_stopped = False
-        self._affinity = contextlib.ExitStack()
-
-    def close(self) -> None:
-        """Leave it to the reconciler to keep the function with its data."""
-        self._affinity.close()
 
     def preview(self) -> tuple[FunctionSpec | None, FunctionSpec]:
         """Return the function's current spec, and the spec that `write` would give it."""
@@ -91,14 +86,15 @@ class ServiceRollout:
         info = self._engine.require_manager()
         self._before = self._services.existing(self._spec.name)
         desired_spec = self._planned_spec(self._spec, info)
-        with volume_affinity.applied(self._engine, self._before, desired_spec):
-            return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
+        claim(self._engine, desired_spec)
+        return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
 
     def prepare(self) -> RolloutPlan:
         info = self._engine.require_manager()
         before = self._before = self._services.named(self._spec.name)
         if before is not None:
             _require_deployable(self._spec.name, before)
+            before = self._before = claimed(self._engine, before, starts_now=False)
         resumed = stop_first.resumed_spec(before["Spec"]) if before else None
         spec = with_replicas(self._spec, desired_replicas(resumed) if resumed else None)
         desired_spec, warnings = retry_without_removed_networks(
@@ -110,8 +106,8 @@ class ServiceRollout:
         ):
             log_rotation.apply(self._engine, desired_spec)
         self._change = ServiceChange(self._engine, before, desired_spec)
-        self._affinity.enter_context(self._change.kept_with_volumes())
         if before is None or resumed is None:
+            claim(self._engine, desired_spec)
             warnings += self._distribute_image(desired_spec)
             return RolloutPlan(old=None, outcome="created", restarted=True, warnings=warnings)
         current = before["Spec"]
@@ -122,6 +118,8 @@ class ServiceRollout:
                 del desired_spec["UpdateConfig"]
                 if update_config := current.get("UpdateConfig"):
                     desired_spec["UpdateConfig"] = update_config
+        is_running = any(state_of(task) == "running" for task in self._services.tasks(before))
+        claim(self._engine, desired_spec, starts_now=restarted or not is_running)
         self._is_unchanged = specs_equal(desired_spec, current)
         running = running_version(self._engine, before)
         return RolloutPlan(
@@ -249,16 +247,15 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
     """Set the number of replicas. With `wait`, block until exactly that many are running."""
     services = Services(engine)
     name = service["Spec"]["Name"]
+    is_growth = replicas > (desired_replicas(service["Spec"]) or 0)
+    service = claimed(engine, service, starts_now=is_growth)
     enter_phase(name, "writing")
-    with volume_affinity.applied(engine, service, service["Spec"]):
-        if stop_first.has_stop(service):
-            services.change_spec(service, lambda spec: stop_first.scaled_spec(spec, replicas))
-        if services.scale(service, replicas):
-            report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
-        service = services.existing(name)
-        services.revive(service)  # scaling up doesn't refill dead slots
-        if wait:
-            volume_affinity.wait_for_assignment(engine, name)
+    if stop_first.has_stop(service):
+        services.change_spec(service, lambda spec: stop_first.scaled_spec(spec, replicas))
+    if services.scale(service, replicas):
+        report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
+    service = services.existing(name)
+    services.revive(service)  # scaling up doesn't refill dead slots
     if not wait:
         return
 

@@ -7,7 +7,6 @@ service_status     the status of functions
 node_status        the status of nodes
 node_loss          predicts what the loss of a node would take down
 node_images        records which images each node has
-data_record        records which nodes have the data of a function's volumes
 exclusion_label    names the labels that keep a function off a node without its image or data
 availability       detects that a command's own node is drained
 function_services  lists, creates, updates, scales and removes services

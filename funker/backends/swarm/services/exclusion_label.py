@@ -1,8 +1,7 @@
 """Names the node labels that keep a function off a node without its image or its data. Pure.
 
-The service has the constraint `node.labels.LABEL!=true`, which is no setting of the function:
-readers of specs skip it. It stays until the next version, and has no effect while no node has the
-label. `node_exclusion` sets both for an image, and `rollout.volume_affinity` for a volume.
+Their constraints are no settings of the function: readers of specs skip them. `node_exclusion`
+labels the nodes without an image, and `volumes` those with a volume.
 """
 
 from __future__ import annotations
@@ -12,22 +11,16 @@ from funker.backends.swarm.engine.objects import Node, ServiceSpec
 #: Followed by the function's name and its image's short digest. `v1` is the format's version.
 _PREFIX = "funker.no-image.v1."
 _DIGEST_CHARS = 12
-#: Followed by the function's name.
-_AFFINITY_PREFIX = "funker.no-volume.v1."
-_PREFIXES = (_PREFIX, _AFFINITY_PREFIX)
+#: Followed by the key of a volume's record.
+HOME_PREFIX = "funker.home.v1."
+#: Followed by the function's name. Up to release 0.3.0, it marks the nodes without its data.
+OLD_AFFINITY_PREFIX = "funker.no-volume.v1."
+_PREFIXES = (_PREFIX, OLD_AFFINITY_PREFIX)
 
 
 def label_of(function: ServiceSpec) -> str:
     digest = function["TaskTemplate"]["ContainerSpec"]["Image"].rpartition(":")[2]
     return f"{_PREFIX}{function['Name']}.{digest[:_DIGEST_CHARS]}"
-
-
-def affinity_label_of(function: ServiceSpec) -> str:
-    return f"{_AFFINITY_PREFIX}{function['Name']}"
-
-
-def affinity_constraint_of(function: ServiceSpec) -> str:
-    return f"node.labels.{affinity_label_of(function)}!=true"
 
 
 def labels_on(node: Node) -> set[str]:
@@ -47,3 +40,26 @@ def is_exclusion(value: object) -> bool:
     return isinstance(value, str) and value.startswith(
         tuple(f"node.labels.{prefix}" for prefix in _PREFIXES)
     )
+
+
+def is_automatic(value: object) -> bool:
+    """Whether the value is a constraint for an image or a volume."""
+    return is_exclusion(value) or _is_home(value)
+
+
+def home_constraints(spec: ServiceSpec) -> set[str]:
+    constraints = (spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ()
+    return {text.replace(" ", "") for text in constraints if _is_home(text)}
+
+
+def set_home_constraints(spec: ServiceSpec, constraints: set[str]) -> None:
+    if constraints != home_constraints(spec):
+        placement = spec["TaskTemplate"].get("Placement") or {}
+        others = [text for text in placement.get("Constraints") or () if not _is_home(text)]
+        spec["TaskTemplate"]["Placement"] = placement | {
+            "Constraints": others + sorted(constraints)
+        }
+
+
+def _is_home(value: object) -> bool:
+    return isinstance(value, str) and value.startswith(f"node.labels.{HOME_PREFIX}")

@@ -10,22 +10,20 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from funker.backends.models import EVERYTHING
 from funker.backends.swarm.engine.objects import Node, Service, Task
-from funker.backends.swarm.services import components, data_record
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.node_images import has_image
 from funker.backends.swarm.services.placement import (
-    describe_volume,
     eligible_nodes,
     matching_nodes,
-    node_local_volumes,
     node_state,
 )
 from funker.backends.swarm.services.service_reader import (
     container_of,
     is_function,
-    valid_settings,
     variables_of,
 )
 from funker.backends.swarm.services.tasks import has_started, is_wanted, state_of
+from funker.backends.swarm.volumes.rule import Homes, describe
 
 #: The components that run on every node, and serve only that node.
 _NODE_AGENTS = ("anchor", "registry-door")
@@ -33,7 +31,7 @@ _COMPONENT_NAMES = {"caddy": "Caddy", "jobs": "the job service"}
 
 
 def single_points_of_failure(
-    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
+    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task], homes: Homes
 ) -> dict[str, tuple[str, ...]]:
     """Return what the loss of each node would take down, by node ID."""
     if len(nodes) == 1:
@@ -57,7 +55,7 @@ def single_points_of_failure(
             *(
                 loss
                 for function in functions
-                for loss in _function_losses(function, node_id, registry)
+                for loss in _function_losses(function, node_id, registry, homes)
             ),
         )
     return losses
@@ -87,10 +85,8 @@ class _PlacedService:
             for task in running
             if task["Spec"]["ContainerSpec"]["Image"] == self.image
         }
-        #: The nodes with its data. Without a record, those on which it runs or ran last.
+        #: The nodes on which it runs or ran last.
         self.homes = self.running_on or _last_node(tasks)
-        if record := data_record.read(service["Spec"], nodes):
-            self.homes = self.running_on | record.current.keys() or self.homes
         if not self.homes and len(matching := matching_nodes(template, nodes)) == 1:
             self.homes = {matching[0]["ID"]}
 
@@ -131,16 +127,17 @@ def _component_losses(placed: _PlacedService, node_id: str) -> Iterator[str]:
 
 
 def _function_losses(
-    placed: _PlacedService, node_id: str, registry: _PlacedService | None
+    placed: _PlacedService, node_id: str, registry: _PlacedService | None, homes: Homes
 ) -> Iterator[str]:
     """`registry` is the built-in one. Other registries are assumed to outlive the node."""
     is_local = placed.image.startswith("sha256:")
-    if placed.is_confined_to(node_id):
+    spec = placed.service["Spec"]
+    volumes = [record for record in homes.records_of(spec) if node_id in record.node_ids]
+    if placed.is_confined_to(node_id) and not (volumes and len(homes.allowed(spec)) > 1):
         yield f"the image of {placed.name}" if is_local else f"the only node for {placed.name}"
     elif registry and placed.image.startswith(f"{components.BUILTIN_REGISTRY}/"):
         copies = placed.with_image & (placed.eligible | placed.running_on)
         if copies | registry.running_on == {node_id}:
             yield f"the image of {placed.name}"
-    if node_id in placed.homes:
-        for volume in node_local_volumes(valid_settings(placed.service)):
-            yield f"the {describe_volume(volume)} of {placed.name}"
+    for record in volumes:
+        yield f"the {describe(record.source)} of {placed.name}"

@@ -13,13 +13,14 @@ from funker.backends.swarm.services.node_loss import single_points_of_failure
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of, is_function
 from funker.backends.swarm.services.tasks import has_no_image, has_started, state_of
+from funker.backends.swarm.volumes.rule import Homes
 
 #: The global component, which runs on every node that can get the controller's image.
 _GLOBAL_COMPONENT = "anchor"
 
 
 def node_reports(
-    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
+    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task], homes: Homes
 ) -> list[NodeReport]:
     services = list(services)
     tasks = list(tasks)
@@ -52,7 +53,7 @@ def node_reports(
     for service in filter(is_function, services):
         for node in nodes_without_image(service["Spec"]["TaskTemplate"], nodes):
             missing_images[node["ID"]].add(service["ID"])
-    losses = single_points_of_failure(nodes, services, tasks)
+    losses = single_points_of_failure(nodes, services, tasks, homes)
     reports = []
     for node in nodes:
         counts = running[node["ID"]]
@@ -75,6 +76,12 @@ def node_reports(
                 controller=tuple(sorted(name for id, name in components.items() if counts[id])),
                 lacks=tuple(lacks),
                 takes_down=losses[node["ID"]],
+                waiting=tuple(
+                    f"{spec['Name']} can't start: {obstacle}"
+                    for spec in (each["Spec"] for each in services if each["ID"] in functions)
+                    if any(node["ID"] in record.node_ids for record in homes.records_of(spec))
+                    and (obstacle := homes.obstacle(spec))
+                ),
             )
         )
     return sorted(reports, key=lambda report: report.name)

@@ -19,11 +19,8 @@ from funker.backends.swarm.engine.objects import (
     TaskTemplate,
 )
 from funker.backends.swarm.services.exclusion_label import is_exclusion
-from funker.spec import FunctionSpec, Mount
-from funker.spec.attachments import bind_holds_data, is_shared_volume
-from funker.spec.function import FunctionSettings
+from funker.spec import FunctionSpec
 from funker.spec.labels import UNPUSHED_LABEL
-from funker.spec.reserved_names import SHARED_VOLUMES
 
 #: The error hint for an image that exists on only one node.
 REGISTRY_HINT = (
@@ -88,24 +85,6 @@ def architecture_constraint(platform: str, builder: EngineInfo) -> str:
         _normalize_architecture(platform.split("/")[1]) == _normalize_architecture(architecture)
     )
     return f"node.platform.arch=={architecture}" if is_native else ""
-
-
-def node_local_volumes(settings: FunctionSettings) -> list[str]:
-    """Return the volumes' names and the bind mounts' paths whose data is on one node only."""
-    if settings.labels.get(SHARED_VOLUMES, "").lower() == "true":
-        return []
-    return [mount.source for mount in settings.mounts if _has_node_local_data(mount)]
-
-
-def _has_node_local_data(mount: Mount) -> bool:
-    if mount.type == "bind":
-        return bind_holds_data(mount.source, read_only=mount.read_only)
-    return bool(mount.source) and not is_shared_volume(mount.volume_driver, mount.volume_options)
-
-
-def describe_volume(source: str) -> str:
-    """Return `volume NAME`, or `path /PATH` for a bind mount."""
-    return f"path {source}" if source.startswith("/") else f"volume {source}"
 
 
 def fits(spec: FunctionSpec, node: Node) -> bool:

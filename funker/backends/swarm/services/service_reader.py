@@ -18,7 +18,7 @@ from funker.backends.swarm.engine.objects import (
     Service,
     ServiceSpec,
 )
-from funker.backends.swarm.services.exclusion_label import is_exclusion
+from funker.backends.swarm.services.exclusion_label import is_automatic
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_settings import (
     read_constraints,
@@ -212,7 +212,7 @@ def aliases_of(spec: ServiceSpec) -> set[str]:
 
 def constraints_of(spec: ServiceSpec) -> list[str]:
     placement = (spec.get("TaskTemplate") or {}).get("Placement") or {}
-    return [text for text in placement.get("Constraints") or [] if not is_exclusion(text)]
+    return [text for text in placement.get("Constraints") or [] if not is_automatic(text)]
 
 
 def reserves_generic_resources(spec: ServiceSpec) -> bool:

@@ -20,7 +20,7 @@ from funker.backends.swarm.engine.objects import (
     PlacementSpec,
     ResourceRequirements,
 )
-from funker.backends.swarm.services.exclusion_label import is_exclusion
+from funker.backends.swarm.services.exclusion_label import is_automatic
 from funker.protocol.defaults import SECRET_VARIABLE_PREFIX
 from funker.spec import Config, FunctionSpec, Mount, Secret, SpecError
 from funker.spec.function import FunctionSettings
@@ -233,7 +233,7 @@ def read_constraints(placement: PlacementSpec, *, is_local: bool) -> list[str]:
         constraint
         for constraint in constraints
         if not (is_local and constraint.startswith(_NODE_CONSTRAINT_PREFIX))
-        and not is_exclusion(constraint)
+        and not is_automatic(constraint)
     ]
 
 

@@ -29,7 +29,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     TaskTemplate,
 )
-from funker.backends.swarm.services.exclusion_label import is_exclusion
+from funker.backends.swarm.services.exclusion_label import is_automatic
 from funker.backends.swarm.services.service_settings import (
     SwarmContext,
     write_container,
@@ -108,7 +108,7 @@ def normalized_spec(value: Any) -> Any:
         }
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
-        return [normalized_spec(item) for item in value if not is_exclusion(item)]
+        return [normalized_spec(item) for item in value if not is_automatic(item)]
     return value
 
 

@@ -88,6 +88,8 @@ class Catalogue(NamedTuple):
     #: The reports on adopted web services that have changed. None if one is gone.
     upstreams: Mapping[str, UpstreamReport | None] = {}
     traefiks: Sequence[ReportedTraefik] = ()
+    #: All functions that can't start, because one of their volumes is unavailable.
+    without_volume: frozenset[str] = frozenset()
 
 
 class CatalogueChanges(NamedTuple):
@@ -101,6 +103,7 @@ class CatalogueChanges(NamedTuple):
     stop_first: Collection[str]
     upstreams: Mapping[str, UpstreamReport | None] = {}
     traefiks: Sequence[ReportedTraefik] = ()
+    without_volume: frozenset[str] = frozenset()
 
 
 class NameResolver:
@@ -220,6 +223,7 @@ class ReconcilerReports:
         #: See `Catalogue.admitted_tags`.
         self.admitted_tags: dict[str, str] = {}
         self._health_reports: list[HealthReport] = []
+        self._without_volume: frozenset[str] = frozenset()
         self._upstreams: dict[str, UpstreamReport] = {}
         self._traefiks: Sequence[ReportedTraefik] = ()
         # The members of the complete SNAPSHOT and of its `functions`, each encoded as JSON.
@@ -264,7 +268,10 @@ class ReconcilerReports:
             for name in covered
             if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
         ]
+        waiting = {name for name, fields in functions.items() if fields["waits_for_volume"]}
+        self._without_volume = self._without_volume.difference(covered) | waiting
         changes = CatalogueChanges(
+            without_volume=self._without_volume,
             desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},
             changed=changed,
@@ -354,7 +361,7 @@ class ReconcilerReports:
         catalogue = self.update(body, 0.0)
         assert isinstance(catalogue, Catalogue)  # a new router refuses changes
         self.received_at = None
-        return catalogue._replace(is_cached=True, jobs_problem=None)
+        return catalogue._replace(is_cached=True, jobs_problem=None, without_volume=frozenset())
 
     def health_reports(self, now: float) -> list[HealthReport]:
         """Return the reconciler's health reports, which list the nodes that are down."""

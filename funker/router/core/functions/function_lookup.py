@@ -34,6 +34,8 @@ class FunctionLookup:
     def __init__(self, *, replicas: Replicas, names: NameResolver, access: Access) -> None:
         #: Functions whose replicas can't join this router.
         self.unrouted: Collection[str] = ()
+        #: Functions that can't start, because one of their volumes is unavailable.
+        self.without_volume: Collection[str] = ()
         #: The error for calls to the job service, if that service can't run.
         self.jobs_problem: Error | None = None
         #: Increases whenever the HTTP settings of a function change, or a key is removed.
@@ -155,13 +157,25 @@ class FunctionLookup:
     @property
     def unserved(self) -> Collection[str]:
         """Functions for which `unserved_error` may return an error."""
-        return (*self.unrouted, *(JOB_SERVICE_FUNCTIONS if self.jobs_problem else ()))
+        return (
+            *self.unrouted,
+            *self.without_volume,
+            *(JOB_SERVICE_FUNCTIONS if self.jobs_problem else ()),
+        )
 
     def unserved_error(self, function: str, now: float) -> Error | None:
         """Return an error if no replica will be able to serve the function, or else None."""
         pool = self._replicas.pools.get(function)
         if self.jobs_problem and function in JOB_SERVICE_FUNCTIONS and not (pool and pool.replicas):
             return self.jobs_problem.replace(function=function)
+        if function in self.without_volume and not (pool and pool.replicas):
+            # Without the node's name, because anonymous visitors get this message, too.
+            return Error(
+                code="router_unavailable",
+                message=f"{function} can't start, because its volume is unavailable",
+                hint="try again later. `funker ls` names its node, and the ways out",
+                function=function,
+            )
         if function not in self.unrouted or (pool is not None and _joined_recently(pool, now)):
             return None
         return Error(

@@ -8,13 +8,11 @@ from funker.protocol.upstreams import UNREACHABLE, ProbeResult
 from funker.reconciler.adopted.starts import UNSEEN_START_S
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
-from funker.spec.adoption.data_node import Candidate, wake_obstacle
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm, scaled_out
 
 NOTES = replace(WEB, has_data=True, has_local_data=True)
-NODE1, NODE2 = (Candidate(name, name, is_match=True) for name in ("node1", "node2"))
-EXCLUDED1, EXCLUDED2 = (node._replace(is_match=False) for node in (NODE1, NODE2))
+OBSTACLE = "its data is on node1, but it could start on node2"
 ON_NODE1 = AdoptionRecord(node_id="node1", node_name="node1")
 
 
@@ -175,8 +173,6 @@ def test_a_container_with_data_keeps_no_replica_that_has_started_after_it():
 
 def asleep_on_node1(**others):
     swarm = Swarm(**(others or {"web": NOTES}))
-    for state in swarm.state.values():
-        state["nodes"] = (NODE1, EXCLUDED2)
     swarm.run(60).writes.clear()
     assert not any(swarm.counts.values())
     for state in swarm.state.values():
@@ -184,15 +180,24 @@ def asleep_on_node1(**others):
     return swarm
 
 
-def test_a_service_with_local_data_sleeps_only_once_its_node_is_stored():
+@pytest.mark.parametrize("field", ["unheld", "wake_obstacle"])
+def test_a_service_sleeps_only_while_its_volumes_are_held_and_it_could_wake_with_them(field):
     swarm = Swarm(web=NOTES)
-    swarm.state["web"]["nodes"] = (NODE1,)
+    swarm.state["web"][field] = "the reason"
+    assert swarm.run(60).writes == []
+    assert "it stays awake: the reason" in swarm.entries["web"]["problem"]
+    assert not swarm.entries["web"]["upstream"]["settings"]["is_blocked"]
+    swarm.state["web"][field] = ""
+    assert swarm.run(60).counts == {"web": 0}
+
+
+def test_a_service_sleeps_only_once_its_record_is_stored():
+    swarm = Swarm(web=NOTES)
     swarm.can_store = False
     assert swarm.run(60).writes == []
     assert "no quorum" in swarm.entries["web"]["problem"]
     swarm.can_store = True
     assert swarm.run(10).counts == {"web": 0}
-    assert swarm.state["web"]["record"].node_id == "node1"
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -209,87 +214,48 @@ def test_a_service_with_local_data_sleeps_only_once_its_node_is_stored():
 )
 def test_nothing_wakes_a_service_while_another_node_could_get_it(reason, restarts):
     swarm = asleep_on_node1()
-    swarm.state["web"]["nodes"] = (NODE1, NODE2)
+    swarm.state["web"]["wake_obstacle"] = OBSTACLE
     reason(swarm)
     if restarts:
         swarm.restart_reconciler()
     assert swarm.run(60).writes == []
-    assert "--constraint-add node.hostname==node1 web" in swarm.entries["web"]["cannot_wake"]
+    assert OBSTACLE in swarm.entries["web"]["cannot_wake"]
     assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"]
     assert not swarm.planner.adopted.is_urgent
-    swarm.state["web"]["nodes"] = (NODE1, EXCLUDED2)
+    swarm.state["web"]["wake_obstacle"] = ""
     assert swarm.run(3).writes == [("web", 1)]
 
 
 def test_a_service_whose_companion_could_start_without_its_data_stays_asleep_too():
     db = replace(COMPANION, has_local_data=True)
     swarm = asleep_on_node1(web=replace(WEB, companions=("db",)), db=db)
-    swarm.state["db"]["nodes"] = (NODE1, NODE2)
+    swarm.state["db"]["wake_obstacle"] = OBSTACLE
     swarm.load["web"] = {"queued": 1}
     assert swarm.run(400).writes == []
     assert "it needs db" in swarm.entries["web"]["cannot_wake"]
 
 
 @pytest.mark.parametrize(
-    ("nodes", "lands_on", "is_pinned", "count"),
+    ("wrong_nodes", "lands_on", "is_pinned", "count"),
     [
-        ((NODE1, NODE2), "node2", False, 0),
-        ((NODE1, NODE2), "node1", False, 1),
-        ((NODE1, NODE2), "node2", True, 1),
-        ((EXCLUDED1, NODE2), "node2", False, 1),
+        ({"node2"}, "node2", False, 0),
+        ({"node2"}, "node1", False, 1),
+        ({"node2"}, "node2", True, 1),
+        (set(), "node2", False, 1),
     ],
 )
 def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_meant_that(
-    nodes, lands_on, is_pinned, count
+    wrong_nodes, lands_on, is_pinned, count
 ):
     swarm = asleep_on_node1()
     swarm.adoptions["web"] = replace(NOTES, scale=ScalePolicy(min=1), is_pinned=is_pinned)
     swarm.fields["web"]["pinned"] = is_pinned
-    swarm.state["web"]["nodes"] = nodes
+    swarm.state["web"] |= {"wake_obstacle": OBSTACLE, "wrong_nodes": wrong_nodes}
     swarm.counts["web"] = 1
     swarm.node = lands_on
     assert swarm.run(1).draining_tasks("web") == ([] if count else ["t1"])
-    assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"] != is_pinned
+    assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"] == (not count)
     assert swarm.run(30).counts == {"web": count}
-    assert swarm.state["web"]["record"].node_id == ("" if count else "node1")
-
-
-def test_scaling_up_after_a_move_counts_even_if_the_task_is_never_placed():
-    swarm = asleep_on_node1()
-    swarm.state["web"]["nodes"] = (EXCLUDED1, NODE2)
-    swarm.run(5).counts["web"] = 1
-    swarm.node = ""
-    assert swarm.run(30).state["web"]["record"].node_id == "node2"
-    assert swarm.entries["web"]["cannot_wake"] == ""
-
-
-@pytest.mark.parametrize(
-    ("nodes", "node_id"), [((NODE1, EXCLUDED2), "node1"), ((NODE1, NODE2), "")]
-)
-def test_a_service_that_is_asleep_without_a_record_gets_the_only_eligible_node(nodes, node_id):
-    swarm = Swarm(web=NOTES)
-    swarm.counts["web"] = 0
-    swarm.state["web"] |= {"nodes": nodes, "has_slept": True}
-    assert swarm.run(20).writes == []
-    assert swarm.state["web"]["record"].node_id == node_id
-    assert bool(swarm.entries["web"]["cannot_wake"]) == (not node_id)
-
-
-@pytest.mark.parametrize(
-    ("nodes", "text"),
-    [
-        ([NODE1, EXCLUDED2], None),
-        ([EXCLUDED1, EXCLUDED2], None),
-        ([NODE1._replace(id="rejoined")], None),
-        ([NODE1, NODE2], "node.hostname==node1"),
-        ([NODE1, NODE2._replace(name="node1")], "node.id==node1"),
-        ([EXCLUDED1, NODE2._replace(name="node1")], "doesn't satisfy its constraints"),
-        ([NODE2], "has left the swarm"),
-    ],
-)
-def test_only_the_recorded_node_may_be_able_to_get_the_service(nodes, text):
-    obstacle = wake_obstacle("web", ON_NODE1, nodes)
-    assert obstacle is None if text is None else text in str(obstacle)
 
 
 def test_a_record_names_its_format_and_survives_unknown_fields_and_damage():

@@ -4,6 +4,8 @@ import pytest
 
 from funker.backends.swarm.services import node_images
 from funker.backends.swarm.services.node_status import node_reports
+from funker.backends.swarm.volumes.record import VolumeRecord
+from funker.backends.swarm.volumes.rule import Homes, home_on, local_mounts
 
 LOCAL = "sha256:" + "a" * 64
 EXTERNAL = "registry.example/add@sha256:" + "b" * 64
@@ -55,10 +57,20 @@ def task(owner, number, state="running", *, error="", desired="running"):
     }
 
 
+def reports_of(nodes, services, tasks):
+    """Writable volumes have their home on the second node."""
+    homes = [*map(home_on, nodes[1:2])]
+    mounts = (mount for each in services for mount in local_mounts(each["Spec"]).values())
+    records = [
+        VolumeRecord(source=m["Source"], homes=homes) for m in mounts if not m.get("ReadOnly")
+    ]
+    return node_reports(nodes, services, tasks, Homes({r.key: r for r in records}, nodes=nodes))
+
+
 def losses(nodes, *placed):
     """`placed` are pairs of a service and the numbers of the nodes that run it."""
     tasks = [task(owner, number) for owner, numbers in placed for number in numbers]
-    reports = node_reports(nodes, [owner for owner, _ in placed], tasks)
+    reports = reports_of(nodes, [owner for owner, _ in placed], tasks)
     return {int(report.name[-1]): [*report.takes_down] for report in reports if report.takes_down}
 
 
@@ -78,15 +90,15 @@ def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks():
         task(service("elsewhere"), 2),
         task(add, 3, desired="shutdown"),
     ]
-    first, second, third = node_reports(nodes, services, tasks)
+    first, second, third = reports_of(nodes, services, tasks)
     assert (first.name, first.state, first.role) == ("node1", "ready", "leader")
     assert (first.functions, first.controller, first.lacks) == ({"add": 2}, ("anchor",), ())
     assert (second.functions, second.lacks) == ({}, ("the image of add",))
     assert (third.state, third.lacks) == ("drain", ())
-    (lonely,) = node_reports([nodes[1]], services, [])
+    (lonely,) = reports_of([nodes[1]], services, [])
     assert lonely.lacks == ("the controller's image",)
     namesake = service("anchor")
-    (mixed,) = node_reports([nodes[1]], [namesake, anchor], [task(namesake, 2)])
+    (mixed,) = reports_of([nodes[1]], [namesake, anchor], [task(namesake, 2)])
     assert (mixed.functions, mixed.controller, mixed.lacks) == ({"anchor": 1}, (), lonely.lacks)
 
 
@@ -94,7 +106,7 @@ def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks():
 def test_a_rejected_task_shows_a_missing_image_until_the_node_has_pulled_it(has_image, lacks):
     add = service("add")
     rejected = task(add, 1, "rejected", error="No such image: add", desired="shutdown")
-    (report,) = node_reports([node(1, has_image=has_image)], [add], [rejected])
+    (report,) = reports_of([node(1, has_image=has_image)], [add], [rejected])
     assert report.lacks == lacks
 
 
@@ -102,13 +114,13 @@ def test_a_rejection_does_not_count_once_a_later_task_has_run_on_the_node():
     anchor = component("anchor")
     rejected = task(anchor, 1, "rejected", error="No such image: funker", desired="shutdown")
     tasks = [rejected, task(anchor, 1, "shutdown", desired="shutdown")]
-    (report,) = node_reports([node(1)], [anchor], tasks)
+    (report,) = reports_of([node(1)], [anchor], tasks)
     assert "the image of anchor" not in report.lacks
 
 
 def test_a_node_does_not_lack_the_image_of_a_function_that_may_not_run_there():
     nodes = [node(1), node(2, has_image=False)]
-    reports = node_reports(nodes, [service("add", constraint="node.id==id1")], [])
+    reports = reports_of(nodes, [service("add", constraint="node.id==id1")], [])
     assert [report.lacks for report in reports] == [(), ()]
 
 
@@ -158,10 +170,10 @@ def test_what_cannot_move_is_lost_with_its_node(owner, numbers, loss):
     assert losses(THREE, (owner, numbers)) == ({2: [loss]} if loss else {})
 
 
-def test_the_volume_of_a_sleeping_function_is_where_it_ran_last():
+def test_the_volume_of_a_sleeping_function_is_at_its_home():
     add = service("add", Mounts=[VOLUME])
-    reports = node_reports(THREE, [add], [task(add, 3, "shutdown", desired="shutdown")])
-    assert [report.takes_down for report in reports] == [(), (), ("the volume data of add",)]
+    reports = reports_of(THREE, [add], [task(add, 3, "shutdown", desired="shutdown")])
+    assert [report.takes_down for report in reports] == [(), ("the volume data of add",), ()]
 
 
 @pytest.mark.parametrize(

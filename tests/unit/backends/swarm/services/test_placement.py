@@ -9,12 +9,10 @@ import pytest
 from funker.backends.errors import ImageMissing, NoNodeFits
 from funker.backends.swarm.services.placement import (
     cores,
-    node_local_volumes,
     place,
     why_no_node,
 )
 from funker.spec import FunctionSpec
-from funker.spec.function import FunctionSettings
 
 ID = "sha256:" + "a" * 64
 DIGEST = "registry.example/add@sha256:" + "b" * 64
@@ -93,30 +91,6 @@ def test_architectures_have_several_names() -> None:
     nodes = [node(1, disk="SSD")]
     requested = spec(platform="linux/amd64", constraints=("node.labels.disk==ssd",))
     assert place(requested, nodes, builder="id1", pinned=False).node == ""
-
-
-LEDGER = {"source": "ledger", "target": "/ledger"}
-
-
-@pytest.mark.parametrize(
-    ("mount", "names"),
-    [
-        (LEDGER, ["ledger"]),
-        (LEDGER | {"volume_options": {"type": "none", "device": "/srv"}}, ["ledger"]),
-        (LEDGER | {"volume_options": {"type": "nfs", "device": ":/ledger"}}, []),
-        (LEDGER | {"volume_options": {"type": "cifs", "device": "//nas/ledger"}}, []),
-        (LEDGER | {"volume_driver": "rexray"}, []),
-        ({"target": "/scratch"}, []),
-        ({"type": "tmpfs", "target": "/tmp"}, []),
-        ({"type": "bind", "source": "/srv", "target": "/srv"}, ["/srv"]),
-        ({"type": "bind", "source": "/srv", "target": "/srv", "read_only": True}, []),
-        ({"type": "bind", "source": "/var/run/app.sock", "target": "/app.sock"}, []),
-    ],
-)
-def test_only_mounts_with_data_on_a_node_s_disk_are_node_local(mount, names) -> None:
-    assert node_local_volumes(FunctionSettings(mounts=[mount])) == names
-    shared = FunctionSettings(mounts=[mount], labels={"funker.shared-volumes": "true"})
-    assert node_local_volumes(shared) == []
 
 
 def node_with_cores(identity: str, cores: float, **fields) -> dict[str, Any]:

@@ -40,6 +40,7 @@ def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json 
     if len(reports) < 2:
         del columns["LARGE PACKETS"]
     output.data(output.render(items, output_format, columns=columns))
-    for problem in dict.fromkeys(report.network_problem for report in reports):
+    problems = (text for report in reports for text in (report.network_problem, *report.waiting))
+    for problem in dict.fromkeys(problems):
         if problem:
             output.warn(problem)

@@ -1,0 +1,18 @@
+"""Whatever mounts a local volume runs on its home node, or waits. Only a command changes the home.
+
+A record names the home. That node has a label, which a constraint of each function requires. So
+the swarm enforces the rule, also without a controller, and a new home needs no new service spec.
+
+record        the stored records of volumes and moves
+rule          which nodes get a label, and why a service has to wait (pure)
+store         reads and writes records and labels
+first_home    chooses the home of a volume without a record (pure)
+claim         gives a service's volumes their homes, and its spec their constraints
+holder        an idle task on each node, which keeps volumes in use and identifies them
+keeper        makes labels, constraints and holders match the records
+survey        finds out which nodes have a volume
+commands      `funker volume ls` and `funker volume home`
+move          `funker volume move`
+transfer      copies volumes between two nodes
+copy_program  runs on both of these nodes
+"""

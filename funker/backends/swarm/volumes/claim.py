@@ -1,0 +1,110 @@
+"""Prepares a command that starts a function's code: records homes, and constrains its spec."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Sequence
+
+from funker.backends.errors import VolumeUnavailable
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import MountSpec, Node, Service, ServiceSpec
+from funker.backends.swarm.services.exclusion_label import set_home_constraints
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.references import without_shared_volumes
+from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.volumes import first_home, store
+from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.record import Home, VolumeRecord
+from funker.backends.swarm.volumes.rule import Homes, describe, governed_mounts, home_on, user_of
+from funker.backends.swarm.volumes.survey import Survey
+from funker.progress_log import report_note
+from funker.spec.reserved_names import SHARED_VOLUMES
+
+
+def claim(engine: Engine, spec: ServiceSpec, *, starts_now: bool = True) -> None:
+    """Give each volume that the function writes to a home, and the spec the homes' constraints.
+
+    With `starts_now`, raises `VolumeUnavailable` if its replicas would have to wait.
+    """
+    homes = Homes()
+    if mounts := governed_mounts(spec):
+        with engine.errors():
+            keeper = Keeper(engine, mounts.keys())
+            keeper.settle()
+            written = [source for source in mounts if not mounts[source].get("ReadOnly")]
+            local = [mounts[source] for source in without_shared_volumes(engine, written)]
+            _record_homes(engine, spec, local, keeper)
+            store.write_labels(engine, store.load(engine), {})
+        homes = store.load(engine)
+        for source in (mount["Source"] for mount in local):
+            if homes.with_data(spec) and not homes.record(source, user_of(spec)):
+                raise store.unreadable_error(source)
+    set_home_constraints(spec, homes.constraints(spec))
+    if starts_now and (obstacle := homes.obstacle(spec)):
+        hint = obstacle.fix or "Try again after that"
+        raise VolumeUnavailable(f"{spec['Name']} can't start: {obstacle.problem}", hint=f"{hint}.")
+
+
+def claimed(engine: Engine, function: Service, *, starts_now: bool = True) -> Service:
+    """Like `claim`, for a deployed function. Returns its service, which has the constraints."""
+    if not governed_mounts(function["Spec"]):
+        return function
+    claim(engine, copy.deepcopy(function["Spec"]), starts_now=starts_now)
+    return Services(engine).existing(function["Spec"]["Name"])
+
+
+def _record_homes(
+    engine: Engine, spec: ServiceSpec, mounts: Sequence[MountSpec], keeper: Keeper
+) -> None:
+    """Record the volumes that have files where those are, and then the others beside them."""
+    survey = Survey(engine, container_of({"Spec": spec})["Image"])
+    homes, user = store.load(engine), user_of(spec)
+    allowed = homes.allowed(spec)
+    unplaced = []
+    for mount in mounts:
+        source = mount["Source"]
+        if record := homes.record(source, user):
+            # The function is new, or its first deploy has failed. An empty volume binds nobody.
+            nodes = [*filter(None, map(homes.node, record.homes))]
+            if homes.obstacle(spec) and not keeper.users_of(source):
+                content = [*survey.content(mount, nodes).values()]
+                if len(content) == len(record.homes) and "files" not in content:
+                    unplaced.append(record)
+            continue
+        content_by_node = survey.content(mount, allowed) if len(allowed) > 1 else {}
+        with_files = [node for node in allowed if content_by_node.get(node["ID"]) == "files"]
+        old = first_home.old_homes(first_home.old_record(source, user, homes.nodes), homes.nodes)
+        known = [home for home in old if content_by_node.get(home.node_id, "files") == "files"]
+        if len(with_files) > 1 and not known and mount.get("Type") != "bind":
+            raise _ambiguous(source, with_files)
+        if known or len(with_files) == 1:
+            keeper.record(VolumeRecord(source=source), known or [home_on(with_files[0])])
+        else:
+            unplaced.append(VolumeRecord(source=source))
+            prepared = [node for node in allowed if content_by_node.get(node["ID"]) == "empty"]
+            allowed = with_files or prepared or allowed
+    for record in unplaced:
+        if home := _new_home(engine, spec, allowed, unplaced):
+            is_saved = keeper.record(record, [home])  # or a simultaneous deploy has chosen
+            if is_saved and len(homes.nodes) > 1:
+                report_note(f"the {describe(record.source)} has its home on {home.hostname}")
+
+
+def _new_home(
+    engine: Engine, spec: ServiceSpec, allowed: Sequence[Node], unplaced: Sequence[VolumeRecord]
+) -> Home | None:
+    homes = store.load(engine)
+    placed = {key: record for key, record in homes.records.items() if record not in unplaced}
+    beside = Homes(placed, nodes=homes.nodes).with_data(spec)
+    preferred = [node for node in beside if node["ID"] in {each["ID"] for each in allowed}]
+    nodes = eligible_nodes({}, preferred) or eligible_nodes({}, beside) or beside
+    return home_on(first_home.best_node(spec, nodes, engine.api.tasks())) if nodes else None
+
+
+def _ambiguous(source: str, nodes: Sequence[Node]) -> VolumeUnavailable:
+    return VolumeUnavailable(
+        f"{' and '.join(sorted(map(hostname, nodes)))} each have files in a volume {source}",
+        hint=f"Choose one with `funker volume home {source} NODE`. To use each node's own, mount "
+        f"it `readonly`, or add `--label {SHARED_VOLUMES}=true`.",
+    )

@@ -1,0 +1,132 @@
+"""An idle task on each node that mounts its volumes, so that no prune takes them during sleep.
+
+It prints each volume's stamp: the inode and the birth time of its directory. A holder is never
+updated, because its stopped containers would keep their volumes. Another service replaces it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from collections.abc import Iterable
+from http import HTTPStatus
+
+import docker.errors
+
+from funker.backends.errors import BackendError, NameTaken
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
+from funker.backends.swarm.services import logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.placement import is_down
+from funker.backends.swarm.services.service_reader import container_of, stack_of
+from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
+from funker.backends.swarm.volumes.record import key_of
+
+#: Marks the services. The value is the node's ID.
+LABEL = "funker.volume-holder"
+#: The prefix of the services' names, and the name of their network.
+NAME = "funker-volumes"
+#: Ends the stamp on a file system that has no birth times.
+NO_BIRTH_TIME = ".0"
+#: A node removes a container within this time after its task is gone.
+_REMOVAL_DELAY_S = 1.0
+_RELEASE_TIMEOUT_S = 30.0
+#: A volume that isn't in Docker's own directory was created with options, and has no stamp.
+_SCRIPT = """cd /volumes && for name in *; do
+  echo "$name $(grep -qF "/_data /volumes/$name " /proc/self/mountinfo && stat -c %i.%W "$name")"
+done && exec sleep infinity"""
+
+
+def is_plain(mount: MountSpec) -> bool:
+    """Whether it is a volume with a fixed name and no options. A prune spares those with some."""
+    options = ((mount.get("VolumeOptions") or {}).get("DriverConfig") or {}).get("Options")
+    return not (mount.get("Type") == "bind" or options or "{{" in mount["Source"])
+
+
+def mounted(mount: MountSpec, *, read_only: bool = True) -> MountSpec:
+    """Return the mount at `/volumes/NAME`. It creates the same volume as the original would."""
+    own: MountSpec = {"Type": "bind", "Source": mount["Source"], "ReadOnly": read_only}
+    if mount.get("Type") == "bind":
+        return {**own, "Target": "/volumes/path"}
+    own["VolumeOptions"] = {**(mount.get("VolumeOptions") or {}), "NoCopy": True}
+    own["VolumeOptions"].pop("Subpath", None)
+    return {**own, "Type": "volume", "Target": f"/volumes/{mount['Source']}"}
+
+
+def service_spec(anchor: Service, node_id: str, mounts: Iterable[MountSpec]) -> ServiceSpec:
+    """Return a holder with the controller's image. Its name depends on all that can differ."""
+    image = container_of(anchor)["Image"]
+    mounts = sorted(mounts, key=lambda mount: mount["Source"])
+    identity = json.dumps([node_id, image, [mount["Source"] for mount in mounts]])
+    return {
+        "Name": f"{NAME}-{key_of(identity)}",
+        "Labels": {STACK_LABEL: stack_of(anchor), LABEL: node_id},
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "EndpointSpec": {"Mode": "dnsrr"},
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": image,
+                "Command": ["sh", "-c", _SCRIPT],
+                "Mounts": [*map(mounted, mounts)],
+                "User": "65534:65534",
+                "CapabilityDrop": ["ALL"],
+                "Privileges": {"NoNewPrivileges": True},
+                "ReadOnly": True,
+                "Init": True,
+            },
+            "Networks": [{"Target": NAME}],
+            "Placement": {"Constraints": [f"node.id=={node_id}"]},
+            "LogDriver": LOG_DRIVER,
+        },
+    }
+
+
+def create(engine: Engine, spec: ServiceSpec) -> None:
+    # A service can't use the network `none`. This one has no other member, not even the node.
+    try:
+        engine.api.create_network(
+            NAME,
+            driver="bridge",
+            scope="swarm",
+            internal=True,
+            options={"com.docker.network.bridge.inhibit_ipv4": "true"},
+            labels={STACK_LABEL: spec["Labels"][STACK_LABEL]},
+        )
+    except docker.errors.APIError as error:
+        if error.status_code != HTTPStatus.CONFLICT:
+            raise
+    with contextlib.suppress(NameTaken):  # another client has created the same
+        Services(engine).create(spec)
+
+
+def read_stamps(engine: Engine, holder: Service, task: Task) -> dict[str, str]:
+    """Return a task's stamps by volume. Empty until it has printed all of them."""
+    lines = []
+    with contextlib.suppress(BackendError):  # it was just replaced, or its node is cut off
+        lines = [*logs.read(engine, holder, follow=False, tail=None, since=None)]
+    own = (line.text for line in lines if line.task == task["ID"] and line.stream == "stdout")
+    stamps = {name: stamp for name, _, stamp in (text.partition(" ") for text in own)}
+    return stamps if len(stamps) == len(container_of(holder)["Mounts"]) else {}
+
+
+def services(engine: Engine) -> list[Service]:
+    with engine.errors():
+        return [*engine.api.services(filters={"label": LABEL})]
+
+
+def wait_until_released(engine: Engine, known: Iterable[Service]) -> None:
+    """Wait until those of the services that are removed have no containers on reachable nodes."""
+    api, deadline = engine.api, time.monotonic() + _RELEASE_TIMEOUT_S
+    with engine.errors():
+        removed = {each["ID"] for each in known} - {each["ID"] for each in api.services()}
+        nodes = {node["ID"] for node in api.nodes() if not is_down(node)}
+        while removed and time.monotonic() < deadline:
+            left = {task["ServiceID"] for task in api.tasks() if task.get("NodeID") in nodes}
+            containers = api.containers(all=True)
+            left |= {each["Labels"].get("com.docker.swarm.service.id") for each in containers}
+            removed &= left
+            time.sleep(POLL_INTERVAL_S if removed or len(nodes) == 1 else _REMOVAL_DELAY_S)

@@ -1,0 +1,300 @@
+"""Makes labels, constraints and holders match the records, and records volumes that are in use.
+
+The reconciler does that all the time, and a command does for the volumes that it concerns. Each
+step is idempotent, so they needn't take turns.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import time
+from collections.abc import Collection, Iterable, Sequence
+
+import docker.errors
+
+from funker.backends.errors import BackendError, Removed
+from funker.backends.swarm import node_exclusion
+from funker.backends.swarm.adopted.records import load_records
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
+from funker.backends.swarm.services import exclusion_label
+from funker.backends.swarm.services.components import component_of, is_adopted_service
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import hostname, is_down, node_state
+from funker.backends.swarm.services.references import without_shared_volumes
+from funker.backends.swarm.services.service_reader import is_function, labels_of, stack_of
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    crash_loop_reason,
+    has_started,
+    is_wanted,
+    state_of,
+)
+from funker.backends.swarm.volumes import first_home, holder, store
+from funker.backends.swarm.volumes.record import Home, VolumeRecord
+from funker.backends.swarm.volumes.rule import (
+    ADDED_LABEL,
+    Homes,
+    governed_mounts,
+    local_mounts,
+    user_of,
+)
+
+#: How long a command waits for holders to start, which includes the swarm's restart delay.
+_SETTLE_TIMEOUT_S = 45.0
+#: The value in `Keeper.unheld` while there is no reason to think that a holder won't start.
+STARTING = "nothing protects its volumes from a prune yet"
+
+
+class Keeper:
+    """Only `unheld` and `require_checked` are for other threads."""
+
+    def __init__(self, engine: Engine, sources: Collection[str] | None = None) -> None:
+        """With `sources`, it looks after the holders of these volumes only."""
+        self._engine = engine
+        self._sources = sources
+        self._homes = Homes()
+        self._users: list[Service] = []
+        self._holders: list[Service] = []
+        self._tasks: list[Task] = []
+        #: The stamps that each running holder task has printed, by its ID.
+        self._printed: dict[str, dict[str, str]] = {}
+        #: The holder task that has found each volume, and its stamp, by node ID and volume name.
+        self._found: dict[tuple[str, str], tuple[str, str]] = {}
+        #: Why a service's volumes aren't safe during sleep, by its name. Empty if they are.
+        self.unheld: dict[str, str] = {}
+        #: Whether the last pass has found a volume or a holder. True before the first.
+        self.has_work = True
+
+    def users_of(self, source: str) -> list[Service]:
+        return [user for user in self._users if source in governed_mounts(user["Spec"])]
+
+    def settle(self) -> None:
+        """Update until the holders on available nodes run, or have failed."""
+        deadline = time.monotonic() + _SETTLE_TIMEOUT_S
+        while not self.update() and time.monotonic() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+
+    def update(self) -> bool:
+        """Make one pass, and return whether no holder is starting."""
+        # If a service has just been removed, the next pass does without it.
+        with self._engine.errors(), contextlib.suppress(Removed, docker.errors.NotFound):
+            anchor = self._observe()
+            self._record_volumes_in_use()
+            store.write_labels(self._engine, self._homes, {})
+            for function in filter(is_function, self._users):
+                self._constrain(function)
+            is_settled = self._hold(anchor)
+            self._check_stamps()
+            self.has_work = bool(self._users or self._holders)
+            return is_settled
+        return False
+
+    def require_checked(self, spec: ServiceSpec) -> None:
+        """Raise `BackendError` unless the holders that have found its volumes are still running."""
+        homes, found = self._homes, self._found
+        if governed_mounts(spec) and spec["Name"] not in self.unheld:
+            raise BackendError("its volumes haven't been checked yet")
+        for record in homes.records_of(spec):
+            for home in record.homes:
+                node = homes.node(home)
+                if home.stamp and not home.is_replaced and node and node_state(node) == "ready":
+                    task, stamp = found.get((home.node_id, record.source), ("", ""))
+                    is_same = stamp == home.stamp
+                    if not is_same or state_of(self._engine.api.inspect_task(task)) != "running":
+                        raise BackendError(
+                            f"its volume {record.source} hasn't been checked. `funker volume home "
+                            f"{record.source} {home.hostname}` accepts it as it is"
+                        )
+        if obstacle := homes.obstacle(spec):
+            raise BackendError(obstacle.problem)
+
+    def record(self, record: VolumeRecord, homes: Sequence[Home]) -> bool:
+        """Store a volume's first homes, unless another client has. Its readers keep their nodes."""
+        for own in self._records_in_use(record.source)[:-1]:
+            if not {*own.homes} <= {*homes}:
+                store.save(self._engine, own)
+        return bool(store.save(self._engine, record, homes=tuple(homes)))
+
+    def release(self) -> None:
+        """Remove all holders, after the controller. Users are then free to replace a volume."""
+        self._observe()
+        for service in self._holders:
+            self._remove(service)
+        holder.wait_until_released(self._engine, self._holders)
+        running = {task["ServiceID"] for task in self._tasks if _is_running(task)}
+        for record in self._homes.records.values():
+            if running & {user["ID"] for user in self.users_of(record.source)}:
+                self._save_homes(record, map(_unstamped, record.homes))
+
+    def _observe(self) -> Service | None:
+        """Read the swarm, and return the controller's anchor."""
+        api = self._engine.api
+        self._homes = store.load(self._engine)
+        services: list[Service] = api.services()
+        self._holders = [each for each in services if holder.LABEL in labels_of(each)]
+        self._users = [
+            each
+            for each in services
+            if local_mounts(each["Spec"]) and (is_function(each) or is_adopted_service(each))
+        ]
+        ids = [each["ID"] for each in (*self._users, *self._holders)]
+        self._tasks = api.tasks(filters={"service": ids}) if ids else []
+        return next((each for each in services if component_of(each) == "anchor"), None)
+
+    def _tasks_of(self, service: Service) -> list[Task]:
+        return [task for task in self._tasks if task["ServiceID"] == service["ID"]]
+
+    def _record_volumes_in_use(self) -> None:
+        written = {
+            source
+            for user in self._users
+            for source, mount in governed_mounts(user["Spec"]).items()
+            if not (mount.get("ReadOnly") or self._homes.record(source))
+        }
+        for source in without_shared_volumes(self._engine, sorted(written)):
+            if (records := self._records_in_use(source))[-1].homes:
+                for record in records:
+                    store.save(self._engine, record)
+                self._homes = store.load(self._engine)
+
+    def _records_in_use(self, source: str) -> list[VolumeRecord]:
+        users, adopted = self.users_of(source), load_records(self._engine)
+        return first_home.records_in_use(source, users, self._tasks, adopted, self._homes)
+
+    def _constrain(self, function: Service) -> None:
+        """Through the API, a new constraint restarts only the tasks that violate it."""
+        spec = function["Spec"]
+        if self._homes.constraints(spec) != exclusion_label.home_constraints(spec):
+            constrained = functools.partial(_constrained, store.load(self._engine))
+            Services(self._engine).change_spec(function, constrained)
+            for node in self._homes.nodes:
+                old_label = exclusion_label.OLD_AFFINITY_PREFIX + spec["Name"]
+                node_exclusion.lift(self._engine, node["ID"], [old_label])
+
+    def _places(self, user: Service) -> Iterable[tuple[str, MountSpec]]:
+        """Yield each volume to hold for a service, with the node's ID."""
+        spec = user["Spec"]
+        for source, mount in local_mounts(spec).items():
+            if not holder.is_plain(mount):
+                continue
+            if source in governed_mounts(spec) and (
+                record := self._homes.record(source, user_of(spec))
+            ):
+                rejoined = (node for home in record.homes for node in self._homes.successors(home))
+                node_ids = record.node_ids | {node["ID"] for node in rejoined}
+            else:  # it has no home, and is held wherever it has been used
+                earlier = (each for each in self._holders if source in local_mounts(each["Spec"]))
+                node_ids = {labels_of(each)[holder.LABEL] for each in earlier}
+                node_ids |= {task["NodeID"] for task in self._tasks_of(user) if has_started(task)}
+                if len(allowed := self._homes.allowed(spec)) == 1:
+                    node_ids.add(allowed[0]["ID"])
+            yield from ((node_id, mount) for node_id in node_ids)
+
+    def _hold(self, anchor: Service | None) -> bool:
+        places = {user["Spec"]["Name"]: [*self._places(user)] for user in self._users}
+        sources = {mount["Source"] for own in places.values() for _, mount in own}
+        local = {*without_shared_volumes(self._engine, [*sources])} if anchor else set()
+        wanted: dict[str, dict[str, MountSpec]] = {
+            labels_of(each)[holder.LABEL]: {} for each in self._holders
+        }
+        for node_id, mount in (place for own in places.values() for place in own):
+            if mount["Source"] in local:
+                wanted.setdefault(node_id, {})[mount["Source"]] = mount
+        found: dict[tuple[str, str], tuple[str, str]] = {}
+        problems = {id: self._hold_on(id, mounts, anchor, found) for id, mounts in wanted.items()}
+        self._found = found
+        self._printed = {task: self._printed[task] for task, _ in found.values()}
+
+        def problem(node_id: str, source: str) -> str:
+            if (node_id, source) not in found:
+                return problems[node_id] if source in local else ""
+            has_no_stamp = found[node_id, source][1].endswith(holder.NO_BIRTH_TIME)
+            return f"the file system of {source} doesn't show if that is replaced" * has_no_stamp
+
+        self.unheld = {
+            name: max((problem(node_id, mount["Source"]) for node_id, mount in own), default="")
+            for name, own in places.items()
+        }
+        return STARTING not in problems.values()
+
+    def _hold_on(
+        self,
+        node_id: str,
+        mounts: dict[str, MountSpec],
+        anchor: Service | None,
+        found: dict[tuple[str, str], tuple[str, str]],
+    ) -> str:
+        """Replace a node's holder if necessary, and add its stamps. Return why it doesn't run."""
+        node = next((node for node in self._homes.nodes if node["ID"] == node_id), None)
+        existing = [each for each in self._holders if labels_of(each)[holder.LABEL] == node_id]
+        concerned = {*mounts}.union(*(local_mounts(each["Spec"]) for each in existing))
+        if self._sources is not None and concerned.isdisjoint(self._sources):
+            return ""
+        if not (node and mounts and anchor):
+            for service in existing:
+                self._remove(service)
+            return ""
+        spec = holder.service_spec(anchor, node_id, mounts.values())
+        current = next((each for each in existing if each["Spec"]["Name"] == spec["Name"]), None)
+        outdated = [each for each in existing if each is not current]
+        for service in () if is_down(node) else (*outdated, *filter(None, [current])):
+            for task in filter(_is_running, self._tasks_of(service)):
+                if not self._printed.get(task["ID"]):
+                    self._printed[task["ID"]] = holder.read_stamps(self._engine, service, task)
+                for source, stamp in self._printed[task["ID"]].items():
+                    found[node_id, source] = task["ID"], stamp
+        tasks = self._tasks_of(current) if current else []
+        is_held = any(_is_running(task) and self._printed.get(task["ID"]) for task in tasks)
+        for service in outdated:
+            if is_held or not any(map(has_started, self._tasks_of(service))):
+                self._remove(service)
+        if current is None:
+            holder.create(self._engine, spec)
+        if is_held or node_state(node) in ("down", "drain"):
+            return ""
+        if reason := "the node is paused" * (node_state(node) == "pause") or crash_loop_reason(
+            tasks
+        ):
+            return f"nothing protects its volumes on {hostname(node)} from a prune: {reason}"
+        return STARTING
+
+    def _remove(self, service: Service) -> None:
+        Services(self._engine).remove(service, wait=False)
+
+    def _check_stamps(self) -> None:
+        stamps = {
+            place: "" if stamp.endswith(holder.NO_BIRTH_TIME) else stamp
+            for place, (_, stamp) in self._found.items()
+        }
+        used = {
+            record.key for user in self._users for record in self._homes.records_of(user["Spec"])
+        }
+        for record in self._homes.records.values():
+            checked = (self._homes.checked(home, record.source, stamps) for home in record.homes)
+            # Whoever removes a volume after its last user means to.
+            self._save_homes(record, checked if record.key in used else map(_unstamped, checked))
+        store.write_labels(self._engine, self._homes, stamps)
+
+    def _save_homes(self, record: VolumeRecord, homes: Iterable[Home]) -> None:
+        if (homes := tuple(homes)) != record.homes:
+            store.save(self._engine, record, homes=homes)
+            self._homes = store.load(self._engine)
+
+
+def _is_running(task: Task) -> bool:
+    return is_wanted(task) and state_of(task) == "running"
+
+
+def _unstamped(home: Home) -> Home:
+    return Home(node_id=home.node_id, hostname=home.hostname)
+
+
+def _constrained(homes: Homes, spec: ServiceSpec) -> ServiceSpec:
+    spec, constraints = copy.deepcopy(spec), homes.constraints(spec)
+    if stack_of({"Spec": spec}) and constraints - exclusion_label.home_constraints(spec):
+        spec["Labels"][ADDED_LABEL] = "true"
+    exclusion_label.set_home_constraints(spec, constraints)
+    return spec

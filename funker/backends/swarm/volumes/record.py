@@ -1,0 +1,87 @@
+"""The records of volumes and moves, which are stored as JSON in configs. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Literal
+
+from pydantic import BaseModel, Field
+
+from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
+
+#: Format version of both records. Increment it for changes that earlier releases would misread.
+FORMAT = 1
+
+
+def key_of(source: str, user: str = "") -> str:
+    """Return what identifies a record in names and labels, which can't contain a path."""
+    return hashlib.sha256((f"{source}\n{user}" if user else source).encode()).hexdigest()[:20]
+
+
+def constraint_for(key: str) -> str:
+    return f"node.labels.{HOME_PREFIX}{key}==true"
+
+
+class Home(BaseModel, frozen=True):
+    node_id: str
+    hostname: str
+    #: Changes if the volume is deleted and created again. Empty until a holder has reported it.
+    stamp: str = ""
+    #: Whether the node's volume has another stamp now.
+    is_replaced: bool = False
+
+
+class Record(BaseModel, frozen=True):
+    format: int = Field(default=FORMAT, le=FORMAT)
+    #: 0 for a record that isn't stored yet.
+    revision: int = 0
+
+    @property
+    def key(self) -> str:
+        raise NotImplementedError
+
+
+class VolumeRecord(Record, frozen=True):
+    """It outlives the volume's users, as the volume does."""
+
+    #: A volume's name, or a bind mount's path.
+    source: str
+    #: Set if the record is for one service only, which has its own copy on other nodes.
+    user: str = ""
+    #: There are several only if the volume was in use on several nodes before it had a record.
+    homes: tuple[Home, ...] = ()
+    #: The host names of earlier homes.
+    copies: frozenset[str] = frozenset()
+    #: The host names of the destinations of cancelled moves.
+    incomplete: frozenset[str] = frozenset()
+
+    @property
+    def key(self) -> str:
+        return key_of(self.source, self.user)
+
+    @property
+    def node_ids(self) -> set[str]:
+        return {home.node_id for home in self.homes}
+
+    def moved_to(self, home: Home) -> VolumeRecord:
+        copies = (self.copies | {each.hostname for each in self.homes}) - {home.hostname}
+        incomplete = self.incomplete - {home.hostname}
+        return self.model_copy(
+            update={"homes": (home,), "copies": copies, "incomplete": incomplete}
+        )
+
+
+class Move(Record, frozen=True):
+    """An unfinished move. The one write that ends `copying` decides for all of its volumes."""
+
+    sources: tuple[str, ...]
+    destination: Home
+    #: The names of the operation records that its command holds.
+    operations: tuple[str, ...]
+    #: The replica counts to restore, by service. A function has its own in a label.
+    replicas: dict[str, int]
+    phase: Literal["stopping", "copying", "switched", "cancelled"] = "stopping"
+
+    @property
+    def key(self) -> str:
+        return key_of(self.sources[0])

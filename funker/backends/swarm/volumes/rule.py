@@ -1,0 +1,244 @@
+"""Derives from the records where a service may run, and why it has to wait. Pure.
+
+- A home keeps its label while it is down, paused or unknown.
+- A drain stops the holder, so that a prune could delete the volume. A drained home therefore loses
+  its label, and gets it back once a holder has found the same volume.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from funker.backends.swarm.engine.objects import MountSpec, Node, ServiceSpec
+from funker.backends.swarm.services.exclusion_label import HOME_PREFIX, home_constraints
+from funker.backends.swarm.services.placement import hostname, is_down, matching_nodes, node_state
+from funker.backends.swarm.services.service_reader import constraints_of, container_of
+from funker.backends.swarm.volumes.record import Home, Move, VolumeRecord, constraint_for, key_of
+from funker.names.canaries import function_of_canary
+from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.labels import shares_volumes
+from funker.spec.attachments import bind_holds_data, is_shared_volume
+from funker.spec.canary import is_canary
+from funker.spec.reserved_names import SHARED_VOLUMES
+
+#: Marks a stack's function whose file lacks the constraints. A stack deploy removes both.
+ADDED_LABEL = "funker.home-added"
+#: Without `unknown`, which every node is for a moment after an election.
+_AWAY = {"down": "down", "drain": "drained", "pause": "paused"}
+
+#: What the running holders report, by node ID and volume name.
+Stamps = Mapping[tuple[str, str], str]
+
+
+def local_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
+    """Return the mounts whose data is on one node only, by source."""
+    mounts: dict[str, MountSpec] = {}
+    for mount in container_of({"Spec": spec}).get("Mounts") or ():
+        source = mount.get("Source", "").replace("{{.Service.Name}}", spec["Name"])
+        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+        if mount.get("Type") == "bind":
+            is_local = bind_holds_data(source, read_only=False)
+        else:
+            is_shared = is_shared_volume(driver.get("Name", ""), driver.get("Options") or {})
+            is_local = mount.get("Type", "volume") == "volume" and not is_shared
+        if source and is_local and not (source in mounts and mount.get("ReadOnly")):
+            mounts[source] = {**mount, "Source": source}
+    return mounts
+
+
+def governed_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
+    """Like `local_mounts`, but empty for a service that is meant to use each node's own."""
+    is_exempt = "Global" in spec.get("Mode", ()) or shares_volumes(spec.get("Labels") or {})
+    return {} if is_exempt else local_mounts(spec)
+
+
+def user_of(spec: ServiceSpec) -> str:
+    """Return the name of the service whose data this one uses. A canary has none of its own."""
+    name = str(spec["Name"])
+    return (is_canary(spec.get("Labels") or {}) and function_of_canary(name)) or name
+
+
+def describe(source: str) -> str:
+    return f"path {source}" if source.startswith("/") else f"volume {source}"
+
+
+def home_on(node: Node) -> Home:
+    return Home(node_id=node["ID"], hostname=hostname(node))
+
+
+def has_label(node: Node, key: str) -> bool:
+    return HOME_PREFIX + key in (node["Spec"].get("Labels") or {})
+
+
+class AdoptedPlacement(NamedTuple):
+    """Why an adopted service must not wake, and the IDs of the nodes on which it is stopped."""
+
+    obstacle: Finding | None = None
+    wrong_nodes: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class Homes:
+    """The records of a swarm, and its nodes."""
+
+    #: By key.
+    records: Mapping[str, VolumeRecord] = field(default_factory=dict)
+    moves: Sequence[Move] = ()
+    nodes: Sequence[Node] = ()
+
+    def record(self, source: str, user: str = "") -> VolumeRecord | None:
+        return self.records.get(key_of(source, user)) or self.records.get(key_of(source))
+
+    def records_of(self, spec: ServiceSpec) -> list[VolumeRecord]:
+        records = (self.record(source, user_of(spec)) for source in governed_mounts(spec))
+        return [record for record in records if record]
+
+    def node(self, home: Home) -> Node | None:
+        return next((node for node in self.nodes if node["ID"] == home.node_id), None)
+
+    def allowed(self, spec: ServiceSpec) -> list[Node]:
+        """Return the nodes that the spec's other constraints allow."""
+        placement = spec["TaskTemplate"].get("Placement") or {}
+        placement = {**placement, "Constraints": constraints_of(spec)}
+        return matching_nodes({"Placement": placement}, self.nodes)
+
+    def with_data(self, spec: ServiceSpec) -> list[Node]:
+        """Return the allowed nodes that are a home of each of the spec's recorded volumes."""
+        records = self.records_of(spec)
+        return [n for n in self.allowed(spec) if all(n["ID"] in each.node_ids for each in records)]
+
+    def constraints(self, spec: ServiceSpec) -> set[str]:
+        """Return the constraints that a function needs. One whose record is missing stays."""
+        missing = (each for each in governed_mounts(spec) if not self.record(each, user_of(spec)))
+        kept = {constraint_for(key_of(source)) for source in missing} & home_constraints(spec)
+        return kept | {constraint_for(record.key) for record in self.records_of(spec)}
+
+    def gets_label(self, record: VolumeRecord, node: Node, stamps: Stamps) -> bool:
+        home = next((home for home in record.homes if home.node_id == node["ID"]), None)
+        if home is None or home.is_replaced:
+            return False
+        for move in self.moves:
+            is_left = move.phase == "switched" and node["ID"] != move.destination.node_id
+            if record.source in move.sources and (is_left or move.phase == "copying"):
+                return False
+        if not home.stamp:
+            return True
+        is_found = stamps.get((node["ID"], record.source)) == home.stamp
+        is_drained = node["Spec"].get("Availability") == "drain"
+        return not is_drained and (is_found or has_label(node, record.key))
+
+    def successors(self, home: Home) -> list[Node]:
+        """Return the nodes that may be a lost home, which has joined again with a new ID."""
+        if not home.stamp or ((node := self.node(home)) and not is_down(node)):
+            return []
+        return [n for n in self.nodes if hostname(n) == home.hostname and not is_down(n)]
+
+    def checked(self, home: Home, source: str, stamps: Stamps) -> Home:
+        """Return the home with what the holders report."""
+        for node in self.successors(home):
+            if stamps.get((node["ID"], source)) == home.stamp:
+                return Home(node_id=node["ID"], hostname=home.hostname, stamp=home.stamp)
+        if (found := stamps.get((home.node_id, source))) is None:
+            return home
+        stamp = home.stamp or found
+        return home.model_copy(update={"stamp": stamp, "is_replaced": found != stamp})
+
+    def obstacle(self, spec: ServiceSpec) -> Finding | None:
+        """Return why no replica can start with its data now."""
+        for source in governed_mounts(spec):
+            data = f"its {describe(source)}"
+            if move := next((move for move in self.moves if source in move.sources), None):
+                return Finding(f"{data} is being moved to {move.destination.hostname}")
+            record = self.record(source, user_of(spec))
+            if record and record.homes:
+                findings = [self.home_problem(record, home, spec) for home in record.homes]
+                if all(findings):
+                    return findings[0]
+            elif constraint_for(key_of(source)) in home_constraints(spec):
+                return Finding(f"{data} has no home", f"Run `funker volume home {source} NODE`")
+        if self.records_of(spec) and not self.with_data(spec):
+            places = (f"{each.source} on {_names(each)}" for each in self.records_of(spec))
+            return Finding(
+                f"its volumes are on different nodes: {', '.join(places)}",
+                "Bring them together with `funker volume move NAME NODE`",
+            )
+        return None
+
+    def home_problem(
+        self, record: VolumeRecord, home: Home, spec: ServiceSpec | None = None
+    ) -> Finding | None:
+        source, node = record.source, self.node(home)
+        name = hostname(node) if node else home.hostname
+        data, command = f"its {describe(source)}", f"funker volume home {source}"
+        elsewhere = f"To use another copy, run `{command} NODE`, with `--empty` if there is none"
+        if node is None:
+            return Finding(f"{data} is on {name}, which has left the swarm", elsewhere)
+        if spec and node not in self.allowed(spec):
+            return Finding(
+                f"{data} is on {name}, which its constraints or its image rule out",
+                f"Allow {name}, and use `funker volume move {source} NODE`. If you have copied "
+                f"the data: `{command} NODE`. A cache can have the label {SHARED_VOLUMES}=true",
+            )
+        if state := _AWAY.get(node_state(node)):
+            fix = f"Wait until {name} is back. {elsewhere}"
+            return Finding(f"{data} is on {name}, which is {state}", fix)
+        if home.is_replaced:
+            fix = f"Restore its files and run `{command} {name}`, or add `--empty` to start anew"
+            return Finding(f"{data} on {name} was deleted or replaced", fix)
+        if home.stamp and not has_label(node, record.key):
+            fix = f"If that doesn't end, `{command} {name}` accepts it as it is"
+            return Finding(f"the controller has yet to check {data} on {name}", fix)
+        return None
+
+    def for_adopted(self, spec: ServiceSpec, *, has_slept: bool = True) -> AdoptedPlacement:
+        """Funker writes no constraint, so the service may wake only if no other node can get it."""
+        records, name = self.records_of(spec), spec["Name"]
+        matching = matching_nodes(spec["TaskTemplate"], self.nodes)
+        replaced = {home.node_id for each in records for home in each.homes if home.is_replaced}
+        with_data = self.with_data(spec)
+        # If its owner has ruled the home out, a start elsewhere is deliberate.
+        others = [node for node in matching if with_data and node not in with_data]
+        obstacle = self.obstacle(spec)
+        if others and not obstacle:
+            home = hostname(with_data[0])
+            is_unique = sum(hostname(node) == home for node in self.nodes) == 1
+            constraint = f"node.hostname=={home}" if is_unique else f"node.id=={with_data[0]['ID']}"
+            problem = f"its data is on {home}, but it could start on {hostname(others[0])}"
+            obstacle = Finding(problem, _constrain(name, constraint))
+        elif not records and len(matching) > 1:
+            fix = _constrain(name, "node.hostname==NODE")
+            fix += f". If all have it, add {SHARED_VOLUMES}=true"
+            obstacle = Finding("Funker doesn't know which node has its data", fix)
+        # The rule governs its wake-ups. Where the swarm moves it meanwhile is up to its owner.
+        wrong_nodes = replaced | {node["ID"] for node in others if has_slept}
+        return AdoptedPlacement(obstacle, frozenset(wrong_nodes))
+
+    def warnings(self, spec: ServiceSpec) -> Iterator[str]:
+        """Yield how a function may still get separated from its data."""
+        records = self.records_of(spec)
+        if not records or len(self.allowed(spec)) < 2:
+            return
+        for record in records:
+            if len(record.homes) > 1 or record.user:
+                where = f"on {_names(record)}" + ", unlike its other users" * bool(record.user)
+                yield (
+                    f"each node has a {describe(record.source)} of its own, and {spec['Name']} "
+                    f"uses it {where}. `funker volume home {record.source} NODE` chooses one. If "
+                    f"each may have its own, add the label {SHARED_VOLUMES}=true"
+                )
+        if ADDED_LABEL in (spec.get("Labels") or {}):
+            yield (
+                "a stack deploy could briefly start it without its data: add the placement "
+                f"constraint {' and '.join(sorted(self.constraints(spec)))} to its stack file"
+            )
+
+
+def _names(record: VolumeRecord) -> str:
+    return " and ".join(sorted(home.hostname for home in record.homes))
+
+
+def _constrain(name: str, constraint: str) -> str:
+    command = f"docker service update --constraint-add {constraint} {name}"
+    return f"Run `{command}`, and add that constraint to its stack file"

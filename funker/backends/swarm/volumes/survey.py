@@ -1,0 +1,112 @@
+"""Finds out which nodes have a volume, and whether it has files. A manager sees only its own."""
+
+from __future__ import annotations
+
+import functools
+import json
+import secrets
+import time
+from collections.abc import Sequence
+from typing import Literal
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node, Service
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.placement import eligible_nodes
+from funker.backends.swarm.services.service_reader import container_of, unix_time
+from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
+from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.temporary_service import container_like, output_of_nodes
+from funker.backends.swarm.volumes import holder
+
+Content = Literal["missing", "empty", "files"]
+
+_JOB_KIND = "volumes"
+_TIMEOUT_S = 60.0
+#: Prints each volume with the containers outside of the swarm that can write to it, and then `end`.
+_LIST = """
+import docker, json
+api = docker.from_env().api
+others = [each for each in api.containers() if "com.docker.swarm.task.id" not in each["Labels"]]
+writers = [(m.get("Name"), c["Names"][0][1:]) for c in others for m in c["Mounts"] if m["RW"]]
+for name in (volume["Name"] for volume in api.volumes()["Volumes"] or ()):
+    print(json.dumps([name, [writer for volume, writer in writers if volume == name]]))
+print("end")
+"""
+_LOOK = 'first=$(find /volumes -mindepth 2 -print -quit) && echo "content: ${first:+files}"'
+
+
+class Survey:
+    """Nodes that are unavailable, or can't run a container, are missing from each result."""
+
+    def __init__(self, engine: Engine, image: str = "") -> None:
+        """`image` is used to look into a volume if there is no controller."""
+        self._engine = engine
+        self._image = image
+
+    @functools.cached_property
+    def volumes(self) -> dict[str, dict[str, list[str]]]:
+        """The names of each node's volumes, with their writers outside of the swarm, by node ID."""
+        api, nodes = self._engine.api, self._engine.api.nodes()
+        own: dict[str, list[str]] = {each["Name"]: [] for each in api.volumes()["Volumes"] or ()}
+        volumes = {api.info()["Swarm"]["NodeID"]: own}
+        if self._reconciler and len(nodes) > 1:
+            template = container_of(self._reconciler)
+            socket = template["Mounts"]
+            job: ContainerSpec = {"Command": ["python3", "-c", _LIST], "Mounts": socket}
+            for node_id, lines in self._run(container_like(template) | job, nodes).items():
+                if lines[-1] == "end":
+                    volumes[node_id] = dict(json.loads(text) for text in lines if text[:1] == "[")
+        return volumes
+
+    def content(self, mount: MountSpec, nodes: Sequence[Node]) -> dict[str, Content]:
+        """Return what each node has, by its ID. Creates the volume only on a single given node."""
+        image = container_of(self._reconciler)["Image"] if self._reconciler else self._image
+        job: ContainerSpec = {
+            "Image": image,
+            "Command": ["sh", "-c", _LOOK],
+            "Mounts": [holder.mounted(mount)],
+            "User": "0",
+            "CapabilityDrop": ["ALL"],
+            "CapabilityAdd": ["CAP_DAC_OVERRIDE"],
+            "ReadOnly": True,
+            "Healthcheck": NO_HEALTH_CHECK,
+        }
+        found: dict[str, Content] = {}
+        groups = [nodes]
+        if mount.get("Type") != "bind":
+            listed = [node for node in nodes if node["ID"] in self.volumes]
+            having = [node for node in listed if mount["Source"] in self.volumes[node["ID"]]]
+            # Until a node shows otherwise, its volume counts as data.
+            found = {node["ID"]: "files" if node in having else "missing" for node in listed}
+            groups = [[node] for node in (having if listed or len(nodes) > 1 else nodes)]
+        for group in groups if image else ():
+            outputs = self._run(job, group)
+            for node in group:
+                if (line := outputs.get(node["ID"], [""])[-1]).startswith("content:"):
+                    found[node["ID"]] = "files" if line.endswith("files") else "empty"
+        return found
+
+    @functools.cached_property
+    def _reconciler(self) -> Service | None:
+        return components.services_by_component(self._engine).get("reconciler")
+
+    def _run(self, container: ContainerSpec, nodes: Sequence[Node]) -> dict[str, list[str]]:
+        if not (nodes := eligible_nodes({}, nodes)):
+            return {}
+        name = f"{node_jobs.NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
+        labels = {STACK_LABEL: STACK, node_jobs.LABEL: _JOB_KIND}
+        return output_of_nodes(
+            self._engine, name, container, nodes, labels=labels, timeout_s=_TIMEOUT_S
+        )
+
+
+def remove_abandoned(engine: Engine) -> None:
+    """Remove the services that a killed command has left."""
+    with engine.errors():
+        services = engine.api.services(filters={"label": f"{node_jobs.LABEL}={_JOB_KIND}"})
+    for service in services:
+        if time.time() > unix_time(service["CreatedAt"]) + 3 * _TIMEOUT_S:
+            Services(engine).remove(service, wait=False)

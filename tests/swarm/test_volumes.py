@@ -1,0 +1,243 @@
+"""Whatever mounts a local volume runs on its home node, or waits. On three nodes."""
+
+import contextlib
+import json
+import os
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from funker.backends.swarm.volumes import holder, store
+from tests.swarm.volume_lab import VolumeLab
+from tests.waiting import WAIT_TIMEOUT_S, until
+
+SLEEPS = ("--min=0", "--max=1", "--idle=3s")
+
+
+@pytest.fixture(scope="module")
+def lab(shared_lab, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("volumes")
+    with (
+        shared_lab.swarm(nodes=3) as cluster,
+        contextlib.closing(VolumeLab(cluster, directory)) as lab,
+    ):
+        lab.start(lab.funker.ok)
+        yield lab
+
+
+@pytest.mark.parametrize("fault", ["drain", "partition", "reboot"])
+def test_an_app_and_its_worker_wait_for_their_node_and_everybody_is_told(lab, fault):
+    with lab.app("node3") as name:
+        lab.funker.ok(*lab.words(f"{name}-worker", name, "--worker", "--update-order=stop-first"))
+        record = store.load(lab.engine).record(name)
+        with lab.fault(fault, "node3"):
+            until(lambda: "its volume is unavailable" in lab.request(name)[1], "the error")
+            assert lab.request(name)[0] == 503
+            for command in ("ls", "nodes", "volume ls", f"restart {name}", f"exec {name} -- true"):
+                assert lab.says(
+                    command, f"node3 is back. To use another copy, run `funker volume home {name}"
+                ), command
+        assert until(lambda: lab.numbers(name)) == ["1"]
+        assert lab.nodes_of(name) == {"node3"}
+        assert store.load(lab.engine).record(name) == record
+
+
+def test_a_canary_a_release_command_and_exec_run_at_the_home(lab):
+    with lab.app("node2") as name:
+        release = "--release-command=sh -c 'echo 2 >> /data/numbers'"
+        with lab.funker.started(*lab.words(name, name, release, "--canary=50%")) as deploy:
+            until(lambda: lab.running(f"{name}--next."), "the canary")
+            assert lab.nodes_of(name) == {"node2"}
+            deploy.kill()
+        assert lab.funker.ok("exec", name, "--", "cat", "/data/numbers").stdout == "1 2\n"
+
+
+def test_an_app_that_may_run_anywhere_stays_stopped_if_its_migrations_node_is_cut_off(lab):
+    options = ["--label=funker.shared-volumes=true", "--update-order=stop-first"]
+    options.append("--constraint=node.hostname!=node1")
+    with (
+        lab.app("node2", *options) as name,
+        lab.funker.started(
+            *lab.words(name, name, *options, "--release-command=sleep 600")
+        ) as deploy,
+    ):
+        (task,) = until(lambda: lab.running(f"{name}-"), "the migration")
+        node = lab.api.inspect_node(lab.api.inspect_task(task)["NodeID"])["Description"]["Hostname"]
+        with lab.fault("partition", node):
+            assert b"stays stopped" in deploy.communicate(timeout=WAIT_TIMEOUT_S)[1]
+            assert lab.request(name)[0] != 200
+            assert not lab.running(f"{name}.")
+
+
+def test_simultaneous_first_deploys_agree_on_one_home(lab):
+    names = [f"race-{number}" for number in range(3)]
+    with ThreadPoolExecutor() as pool:
+        [*pool.map(lambda name: lab.funker.ok(*lab.words(name, "race", "--replicas=2")), names)]
+    (home,) = lab.nodes_of("race-")
+    assert (lab.volume("race")["homes"], lab.volume("race")["users"]) == ([home], names)
+    lab.funker.ok("rm", "-y", *names)
+    lab.docker(home, "volume", "rm", "race")
+
+
+def test_no_prune_takes_the_volume_of_a_sleeping_app_until_that_is_removed(lab):
+    with lab.app("node2", *SLEEPS) as name, lab.app("node2") as other:
+        until(lambda: not lab.running(name), "sleep")
+        lab.prune("node2")
+        assert lab.numbers(name) == ["1"]
+        container = lab.docker("node2", "ps", "-ql", f"--filter=name={holder.NAME}")
+        (details,) = json.loads(lab.docker("node2", "inspect", container))
+        assert not any(mount["RW"] for mount in details["Mounts"])
+        status = lab.docker("node2", "exec", container, "cat", "/proc/1/status")
+        assert "CapEff:\t0000000000000000" in status
+        routes = lab.docker("node2", "exec", container, "cat", "/proc/net/route").splitlines()
+        assert "00000000" not in [route.split()[1] for route in routes], "a default route"
+        lab.funker.ok("rm", "-y", name)
+        lab.docker("node2", "volume", "rm", name)
+        assert lab.numbers(other) == ["1"]
+        lab.funker.ok(*lab.words(name, name))
+        assert lab.numbers(name) == ["none"]
+
+
+@pytest.mark.parametrize("options", [SLEEPS, ("--replicas=1",)], ids=["asleep", "awake"])
+def test_nothing_starts_on_a_volume_that_was_pruned_on_a_drained_node(lab, options):
+    with lab.app("node3", *options) as name:
+        until(lambda: options != SLEEPS or not lab.running(name), "sleep")
+        with lab.fault("drain", "node3"):
+            until(lambda: not lab.docker("node3", "ps", "-q"), "an empty node")
+            lab.prune("node3")
+
+        def is_reported():
+            assert lab.request(name)[0] == 503
+            return lab.says("ls", f"its volume {name} on node3 was deleted or replaced")
+
+        until(is_reported)
+        assert lab.funker("scale", f"{name}=2").code == 125
+        assert not lab.running(name)
+        assert lab.says(f"volume home {name} node3", "add `--empty`")
+        lab.funker.ok("volume", "home", name, "node3", "--empty")
+        assert until(lambda: lab.numbers(name)) == ["none"]
+
+
+def test_a_node_that_joins_again_is_the_home_of_the_volumes_that_it_still_has(lab):
+    with lab.app("node3") as kept, lab.app("node3") as lost:
+        lab.docker("node3", "swarm", "leave")
+        lab.api.remove_node("node3", force=True)
+        until(lambda: lab.says("ls", "node3, which has left the swarm"))
+        lab.docker("node3", "container", "prune", "--force")
+        lab.docker("node3", "volume", "rm", lost)
+        token = lab.api.inspect_swarm()["JoinTokens"]["Worker"]
+        lab.docker("node3", "swarm", "join", "--token", token, lab.address)
+        assert until(lambda: lab.numbers(kept)) == ["1"]
+        assert lab.request(lost)[0] == 503
+        lab.funker.ok("volume", "home", lost, "node2", "--empty")
+        assert until(lambda: lab.numbers(lost)) == ["none"]
+
+
+def test_a_move_takes_all_users_along_and_keeps_the_original(lab):
+    with lab.app("node2", "--mount=source=second,target=/second") as name:
+        lab.funker.ok(*lab.words(f"{name}-worker", name, "--worker"))
+        original = lab.directory("node2", name)
+        (original / "private").write_text("secret")
+        os.chown(original / "private", 70, 71)
+        (original / "private").chmod(0o4700)
+        os.link(original / "private", original / "link")
+        os.setxattr(original / "private", "user.note", b"kept")
+        with (original / "sparse").open("wb") as sparse:
+            sparse.truncate(2**36)
+        moved = lab.funker.ok("volume", "move", name, "node3").stdout
+        assert moved == f"moved {name} to node3\nmoved second to node3\n"
+        assert until(lambda: lab.numbers(name, 2)) == ["1", "2"]
+        copy = lab.directory("node3", name)
+        status = (copy / "link").stat()
+        assert (status.st_uid, status.st_mode & 0o7777, status.st_nlink) == (70, 0o4700, 2)
+        assert os.getxattr(copy / "link", "user.note") == b"kept"
+        assert (copy / "sparse").stat().st_blocks < 100
+        until(lambda: (copy / "read").read_text() == "1 2 ", "the worker")
+        assert (original / "numbers").read_text() == "1 "
+        assert (lab.volume(name)["homes"], lab.volume(name)["copies"]) == (["node3"], ["node2"])
+        assert lab.says(f"volume move {name} node2", "`--replace` deletes them first")
+        lab.funker.ok("volume", "move", name, "node2", "--replace", "-y")
+        assert until(lambda: lab.numbers(name)) == ["1", "2"]
+
+
+@contextlib.contextmanager
+def outside_writer(lab, name):
+    script = f"while :; do date +%N >> {lab.directory('node2', name)}/log; sleep 0.01; done"
+    with subprocess.Popen(["sh", "-c", script]) as writer:
+        try:
+            yield
+        finally:
+            writer.kill()
+
+
+@contextlib.contextmanager
+def full_disk(lab, name):
+    (lab.directory("node2", name) / "large").write_bytes(os.urandom(2**20) * 200)
+    lab.docker("node3", "volume", "create", name)
+    filler = lab.directory("node3", name).parent / "filler"
+    space = os.statvfs(filler.parent)
+    if filler.parent.stat().st_dev == lab.directory("node2", name).stat().st_dev:
+        pytest.skip("needs a disk for each node")
+    try:
+        with filler.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, space.f_bfree * space.f_frsize - 100 * 2**20)
+        yield
+    finally:
+        filler.unlink()
+
+
+@pytest.mark.parametrize("trouble", [outside_writer, full_disk])
+def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble):
+    with lab.app("node2") as name:
+        with trouble(lab, name):
+            assert lab.says(f"volume move {name} node3", "The home is still node2")
+        assert until(lambda: lab.numbers(name)) == ["1"]
+        assert lab.volume(name)["incomplete"] == ["node3"]
+        assert lab.funker("volume", "home", name, "node3").code == 125
+        lab.funker.ok("volume", "move", name, "node3")
+        assert until(lambda: lab.numbers(name)) == ["1"]
+
+
+def test_an_adopted_service_moves_only_with_its_owners_constraint(lab):
+    image = lab.api.inspect_service("funker_anchor")["Spec"]["TaskTemplate"]["ContainerSpec"][
+        "Image"
+    ]
+    pinned = "node.hostname==node2"
+    lab.docker(
+        *("node1", "service", "create", "-d", "--name=db", "--label=funker.enable=true", "--init"),
+        *("--mount=source=db,target=/data", f"--constraint={pinned}", "--user=0"),
+        *("--entrypoint=sh", image, "-c", "echo start >> /data/log; exec sleep infinity"),
+    )
+    until(lambda: lab.running("db.") and store.load(lab.engine).record("db"), "its home")
+    constraint = lab.volume("db")["constraint"]
+    assert lab.says("volume move db node3", f"use the placement constraint {constraint}")
+    change = (f"--constraint-rm={pinned}", f"--constraint-add={constraint}")
+    lab.docker("node1", "service", "update", *change, "db")
+    spec = lab.api.inspect_service("db")["Spec"]
+    lab.funker.ok("volume", "move", "db", "node3")
+    original, copy = (lab.directory(node, "db") / "log" for node in ("node2", "node3"))
+    until(lambda: copy.read_text() == original.read_text() + "start\n", "a start with its data")
+    assert lab.api.inspect_service("db")["Spec"] == spec
+    lab.api.remove_service("db")
+
+
+def test_the_job_store_moves_with_its_jobs(lab):
+    job = lab.funker.ok("call", "funker.jobs", "do=submit", "function=add", "delay=3600").json["id"]
+    for node in ("node2", "node1"):
+        lab.funker.ok("volume", "move", "funker_jobs", node, "--replace", "-y")
+        assert lab.volume("funker_jobs")["homes"] == [node]
+        assert lab.docker(node, "ps", "-q", "--filter=name=funker_jobs")
+        until(lambda: lab.says("jobs ls -o name", job), "the job")
+
+
+def test_down_lets_go_of_volumes_and_up_notices_one_that_is_gone(lab):
+    with lab.app("node2", *SLEEPS) as name:
+        until(lambda: not lab.running(name), "sleep")
+        lab.funker.ok("down", "-y")
+        try:
+            lab.docker("node2", "volume", "rm", name)
+        finally:
+            lab.start(lab.funker.ok)
+        assert lab.request(name)[0] == 503
+        until(lambda: lab.says("ls", "was deleted or replaced"))

@@ -1,0 +1,354 @@
+"""Records, labels, constraints and holders, against a fake engine with three nodes."""
+
+import contextlib
+import copy
+import json
+import re
+
+import pytest
+
+from funker.backends.errors import BackendError, VolumeUnavailable
+from funker.backends.swarm.adopted.records import save_record
+from funker.backends.swarm.backend import Swarm
+from funker.backends.swarm.control_plane import jobs_node
+from funker.backends.swarm.services.components import COMPONENT_LABEL
+from funker.backends.swarm.services.exclusion_label import labels_on, set_home_constraints
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
+from funker.backends.swarm.services.service_settings import SwarmContext
+from funker.backends.swarm.services.service_spec import service_spec, specs_equal
+from funker.backends.swarm.volumes import commands, holder, store
+from funker.backends.swarm.volumes.claim import claim
+from funker.backends.swarm.volumes.keeper import Keeper
+from funker.spec import FunctionSpec, canary
+from funker.spec.adoption.record import AdoptionRecord
+from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
+
+VOLUME = {"source": "data", "target": "/data"}
+READER = VOLUME | {"read_only": True}
+BIND = {"type": "bind", "source": "/srv/app", "target": "/data"}
+
+
+class VolumeSwarm(FakeSwarm):
+    """Has the nodes a, b and c. Tests place the replicas, and helpers run wherever they may."""
+
+    def __init__(self):
+        super().__init__()
+        self.nodes = [copy.deepcopy(self.nodes[0]) | {"ID": name} for name in "abc"]
+        for node in self.nodes:
+            node["Description"]["Hostname"] = node["ID"]
+        self.volumes.append({"Name": "nfs", "Driver": "local", "Options": {"device": ":/export"}})
+        self.replicas = {}
+        self.stamp = "7.1800000000"
+        #: How often the holders have been restarted.
+        self.starts = 0
+        self.keeper = Keeper(self.engine)
+        container = {"Image": "controller", "Labels": {COMPONENT_LABEL: "anchor"}}
+        self.run({"Name": "anchor", "Labels": {}, "TaskTemplate": {"ContainerSpec": container}}, "")
+
+    def run(self, spec, nodes):
+        self.replicas[spec["Name"]] = nodes
+        self.add(spec | {"Mode": {"Replicated": {"Replicas": len(nodes)}}})
+
+    def spec(self, name="app"):
+        return self._find(name)["Spec"]
+
+    def node(self, name):
+        return next(node for node in self.nodes if node["Description"]["Hostname"] == name)
+
+    def allowed(self, spec=None):
+        template = (spec or self.spec())["TaskTemplate"]
+        return "".join(n["Description"]["Hostname"] for n in matching_nodes(template, self.nodes))
+
+    def held(self):
+        return "".join(
+            sorted(s["Spec"]["Labels"][holder.LABEL] for s in holder.services(self.engine))
+        )
+
+    @property
+    def homes(self):
+        return store.load(self.engine)
+
+    def play(self, *steps):
+        """Let the reconciler react, first to the present state and then to each event of node b."""
+        for step in ("", *steps):
+            if step in ("down", "unknown", "ready"):
+                self.node("b")["Status"]["State"] = step
+            elif step in ("drain", "pause", "active"):
+                self.node("b")["Spec"]["Availability"] = step
+            elif step == "prune":
+                self.stamp, self.starts = "7.1900000000", self.starts + 1
+            elif step == "rejoin":
+                self.node("b").update(ID="b2", Spec={"Labels": {}})
+            self.keeper.update()
+            self.keeper.update()
+
+    def old_record(self, function, current, earlier=""):
+        """Label the nodes as release 0.3.0 does."""
+        places = {"current": {n: n for n in current}, "earlier": {n: n for n in earlier}}
+        fields = {"volumes": ["data"], "is_incomplete": not current, "revision": 3, **places}
+        for node in self.nodes:
+            node["Spec"]["Labels"][f"funker.data.v1.{function}"] = json.dumps(fields)
+            if current and node["ID"] not in current:
+                node["Spec"]["Labels"][f"funker.no-volume.v1.{function}"] = "true"
+
+    def _tasks(self, service):
+        spec = service["Spec"]
+        eligible = [node["ID"] for node in eligible_nodes(spec["TaskTemplate"], self.nodes)]
+        for slot, node in enumerate(self.replicas.get(spec["Name"], eligible), 1):
+            state, error = "complete" if "GlobalJob" in spec["Mode"] else "running", ""
+            if holder.LABEL in spec["Labels"]:
+                state, error = self.task_overrides.get(node, (state, error))
+            status = {"State": state, "Err": error, "Timestamp": CREATED}
+            yield {
+                "ID": f"{service['ID']}-{slot}-{self.starts}",
+                "ServiceID": service["ID"],
+                "NodeID": node,
+                "Slot": slot,
+                "CreatedAt": CREATED,
+                "Spec": spec["TaskTemplate"],
+                "Status": status | {"ContainerStatus": {"ContainerID": "container"}},
+            }
+
+    def _log_frames(self, name):
+        for mount in self.spec(name)["TaskTemplate"]["ContainerSpec"]["Mounts"]:
+            self.output = f"{mount['Source']} {self.stamp}"
+            yield from super()._log_frames(name)
+
+
+@pytest.fixture
+def swarm():
+    with contextlib.closing(VolumeSwarm()) as swarm:
+        yield swarm
+
+
+def app(name="app", *, mounts=(VOLUME,), as_canary=False, **fields):
+    image = "registry.test/app@sha256:" + "a" * 64
+    spec = FunctionSpec(name=name, image=image, replicas=1, mounts=mounts, **fields)
+    spec = canary.as_canary(spec, 0.5) if as_canary else spec
+    return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
+
+
+def adopted(*constraints, mounts=(VOLUME,)):
+    return app(constraints=constraints, mounts=mounts) | {"Labels": {"funker.enable": "true"}}
+
+
+@pytest.mark.parametrize(
+    ("steps", "allowed", "obstacle"),
+    [
+        ("unknown", "b", None),
+        ("down", "b", "on b, which is down"),
+        ("down ready", "b", None),
+        ("pause", "b", "on b, which is paused"),
+        ("drain", "", "on b, which is drained"),
+        ("drain active", "b", None),
+        ("drain prune active", "", "was deleted or replaced"),
+        ("down prune ready", "", "was deleted or replaced"),
+        ("rejoin", "b", None),
+        ("drain prune rejoin", "", "on b, which has left the swarm"),
+    ],
+)
+def test_a_function_may_run_only_where_its_data_is(swarm, steps, allowed, obstacle):
+    swarm.run(app(), "b")
+    swarm.play()
+    before = swarm.homes.records
+    swarm.play(*steps.split())
+    found = swarm.homes.obstacle(swarm.spec())
+    assert swarm.allowed() == allowed
+    assert obstacle in found.problem if obstacle else found is None
+    assert swarm.homes.records == before or "prune" in steps or "rejoin" in steps
+
+
+@pytest.mark.parametrize(
+    ("spec", "allowed", "held"),
+    [
+        (app(), "b", "b"),
+        (app(mounts=[BIND]), "b", ""),
+        (app(mounts=[VOLUME | {"volume_options": {"type": "none", "device": "/srv"}}]), "b", ""),
+        (app(mounts=[READER]), "abc", "b"),
+        (app(labels={"funker.shared-volumes": "true"}), "abc", "b"),
+        (adopted(), "abc", "b"),
+        (app(mounts=[BIND | {"read_only": True}]), "abc", ""),
+        (app(mounts=[BIND | {"source": "/var/run/app.sock"}]), "abc", ""),
+        (app(mounts=[VOLUME | {"source": "nfs"}]), "abc", ""),
+        (app(mounts=[VOLUME | {"volume_options": {"device": ":/data"}}]), "abc", ""),
+        (app(mounts=[VOLUME | {"volume_options": {"device": "//nas/data"}}]), "abc", ""),
+        (app(mounts=[VOLUME | {"volume_driver": "rexray"}]), "abc", ""),
+        (app(mounts=[{"target": "/scratch"}]), "abc", ""),
+    ],
+)
+def test_what_binds_a_service_to_a_node_and_what_is_held_during_sleep(swarm, spec, allowed, held):
+    swarm.run(spec, "b")
+    swarm.play()
+    swarm.replicas["app"] = ""
+    swarm.play()
+    assert (swarm.allowed(), swarm.held()) == (allowed, held)
+    assert specs_equal(swarm.spec()["TaskTemplate"], spec["TaskTemplate"])
+
+
+@pytest.mark.parametrize(
+    ("running", "old", "allowed", "copies"),
+    [
+        ("b", ("b",), "b", ""),
+        ("", ("c", "a"), "c", "a"),
+        ("ab", ("b",), "ab", ""),
+        ("", ("",), "abc", ""),
+    ],
+)
+def test_an_upgrade_keeps_a_function_on_its_nodes(swarm, running, old, allowed, copies):
+    swarm.run(app(), running)
+    swarm.old_record("app", *old)
+    swarm.play()
+    assert swarm.allowed() == allowed
+    assert swarm.homes.record("data").copies == {*copies}
+    assert any(swarm.homes.warnings(swarm.spec())) == (len(allowed) > 1)
+    assert not any(map(labels_on, swarm.nodes))
+
+
+@pytest.mark.parametrize("mount", [VOLUME, READER])
+def test_users_that_are_apart_stay_so_until_a_command_chooses(swarm, mount):
+    swarm.run(app(), "a")
+    swarm.run(app("worker", mounts=[mount]), "c")
+    swarm.play()
+    assert (swarm.allowed(), swarm.allowed(swarm.spec("worker"))) == ("a", "c")
+    assert "unlike its other users" in next(swarm.homes.warnings(swarm.spec("worker")))
+    commands.switch(swarm.engine, "data", swarm.node("c"))
+    swarm.play()
+    assert (swarm.allowed(), swarm.allowed(swarm.spec("worker")), swarm.held()) == ("c", "c", "c")
+    assert len(swarm.homes.records) == len(swarm.node("c")["Spec"]["Labels"]) == 1
+
+
+def test_the_constraint_returns_after_a_stack_deploy_and_is_named_for_the_file(swarm):
+    swarm.run(app(), "b")
+    swarm.play()
+    swarm.spec()["Labels"][STACK_LABEL] = "shop"
+    set_home_constraints(swarm.spec(), set())
+    swarm.replicas["app"] = "c"
+    swarm.play()
+    assert swarm.allowed() == "b"
+    (constraint,) = swarm.homes.constraints(swarm.spec())
+    assert f"{constraint} to its stack file" in next(swarm.homes.warnings(swarm.spec()))
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        app("worker"),
+        app("reader", mounts=[READER]),
+        app(as_canary=True),
+        app("other", mounts=[{"source": "new", "target": "/new"}, VOLUME]),
+    ],
+)
+def test_a_new_user_goes_to_the_home_and_is_refused_while_that_is_away(swarm, new):
+    swarm.run(app(), "b")
+    claim(swarm.engine, new)
+    assert swarm.allowed(new) == "b"
+    swarm.play("down")
+    with pytest.raises(VolumeUnavailable, match="on b, which is down"):
+        claim(swarm.engine, new)
+
+
+@pytest.mark.parametrize(
+    ("new", "problem"),
+    [
+        (app(constraints=["node.hostname==a"]), "which its constraints or its image rule out"),
+        (app("both", mounts=[VOLUME, BIND | {"target": "/srv"}]), "data on b, /srv/app on c"),
+    ],
+)
+def test_a_deploy_that_could_not_have_all_its_data_is_refused(swarm, new, problem):
+    swarm.run(app(), "b")
+    swarm.run(app("other", mounts=[BIND]), "c")
+    with pytest.raises(VolumeUnavailable, match=problem):
+        claim(swarm.engine, new)
+
+
+def test_a_new_volume_goes_to_a_node_that_has_room_for_its_function(swarm):
+    gpu = {"NamedResourceSpec": {"Kind": "gpu", "Value": "GPU-1"}}
+    swarm.node("c")["Description"]["Resources"]["GenericResources"] = [gpu]
+    swarm.run(app("busy", mounts=()), "ccc")
+    spec, needed = app(), {"DiscreteResourceSpec": {"Kind": "gpu", "Value": 1}}
+    spec["TaskTemplate"]["Resources"] = {"Reservations": {"GenericResources": [needed]}}
+    claim(swarm.engine, spec)
+    assert swarm.allowed(spec) == "c"
+
+
+@pytest.mark.parametrize(
+    ("node", "constraints", "problem", "wrong_nodes"),
+    [
+        ("b", ["node.hostname==b"], None, ""),
+        ("b", [], "--constraint-add node.hostname==b app", "ac"),
+        ("b", ["node.hostname==c"], "`funker volume home data NODE`", ""),
+        ("gone", ["node.hostname==c"], "has left the swarm", ""),
+        ("", ["node.hostname==c"], None, ""),
+        ("", [], "doesn't know which node", ""),
+    ],
+)
+def test_an_adopted_service_wakes_only_if_no_node_but_its_home_could_get_it(
+    swarm, node, constraints, problem, wrong_nodes
+):
+    swarm.run(adopted(*constraints), "")
+    before = copy.deepcopy(swarm.spec())
+    save_record(swarm.engine, swarm._find("app")["ID"], AdoptionRecord(node, node))
+    swarm.play()
+    placement = swarm.homes.for_adopted(swarm.spec())
+    assert problem in str(placement.obstacle) if problem else placement.obstacle is None
+    assert (placement.wrong_nodes, swarm.spec()) == ({*wrong_nodes}, before)
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [
+        ({"task_overrides": {"b": ("rejected", "No such image")}}, "from a prune.*No such image"),
+        ({"stamp": "7.0"}, "doesn't show if that is replaced"),
+    ],
+)
+def test_a_volume_without_a_holder_or_a_birth_time_is_reported(swarm, change, problem):
+    vars(swarm).update(change)
+    swarm.run(app(), "b")
+    swarm.play()
+    assert re.search(problem, swarm.keeper.unheld["app"])
+    assert swarm.allowed() == "b"
+
+
+def test_a_wake_up_needs_the_holder_that_has_seen_the_volume(swarm):
+    swarm.run(app(), "b")
+    with pytest.raises(BackendError, match="checked"):
+        swarm.keeper.require_checked(swarm.spec())
+    swarm.play()
+    swarm.keeper.require_checked(swarm.spec())
+    swarm.task_overrides["b"] = ("failed", "killed")
+    with pytest.raises(BackendError, match="checked"):
+        swarm.keeper.require_checked(swarm.spec())
+
+
+def test_a_record_of_a_later_release_changes_neither_labels_nor_constraints(swarm):
+    swarm.run(app(), "b")
+    swarm.play()
+    store.save(swarm.engine, swarm.homes.record("data"), format=2)
+    configs = copy.deepcopy(swarm.configs)
+    swarm.play()
+    assert (swarm.allowed(), swarm.configs) == ("b", configs)
+    with pytest.raises(BackendError, match="later release"):
+        claim(swarm.engine, app())
+
+
+@pytest.mark.parametrize("state", ["unknown", "down", "pause", "drain"])
+def test_with_postgresql_a_nodes_state_does_not_change_the_label_of_jobs(swarm, state):
+    specs = {"jobs": app(mounts=()), "router": app(mounts=())}
+    specs["jobs"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["FUNKER_STORE_FILE=/url"]
+    swarm.play(state)
+    jobs_node.label_node(swarm.engine, specs, jobs_node.StoreChoice())
+    assert all(jobs_node.LABEL in node["Spec"]["Labels"] for node in swarm.nodes)
+
+
+def test_listing_functions_takes_no_request_for_each_of_them(swarm):
+    requests = []
+    swarm.engine.api.hooks["response"].append(lambda response, **_: requests.append(response.url))
+    counts = set()
+    for number in range(5):
+        swarm.run(app(f"f{number}", mounts=[VOLUME | {"source": f"v{number}"}]), "b")
+        swarm.run(app(f"plain{number}", mounts=()), "a")
+        requests.clear()
+        Swarm(swarm.engine).functions()
+        counts.add(len(requests))
+    assert counts == {5}
