@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from funker.backends.swarm.volumes import holder, store
-from tests.swarm.volume_lab import VolumeLab
+from tests.notification_servers import address_for_containers, webhook
+from tests.swarm.volume_lab import VolumeLab, Writer
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 SLEEPS = ("--min=0", "--max=1", "--idle=3s")
@@ -41,6 +42,33 @@ def test_an_app_and_its_worker_wait_for_their_node_and_everybody_is_told(lab, fa
         assert until(lambda: lab.numbers(name)) == ["1"]
         assert lab.nodes_of(name) == {"node3"}
         assert store.load(lab.engine).record(name) == record
+
+
+def test_a_stop_first_worker_with_a_volume_runs_once_through_a_partition_that_is_notified(lab):
+    once = 'sh -c \'flock -n /data/lock sh -c "trap : TERM; while :; do sleep 1; done" || '
+    once += "test $? != 1 || touch /data/twice'"
+    with lab.app("node3") as name, webhook(address_for_containers(lab.engine.client)) as hook:
+        lab.funker.ok("up", "--notify", hook.url)
+        options = ("--worker", "--update-order=stop-first", "--command", once)
+        lab.funker.ok(*lab.words(f"{name}-worker", name, *options))
+        first = lab.running(f"{name}-worker")
+        with lab.fault("partition", "node3"):
+            ways_out = f"node3 is back. To use another copy, run `funker volume home {name} NODE`"
+            until(lambda: ways_out in "".join(hook.messages), "a notification", within=180)
+        until(lambda: lab.running(f"{name}-worker") - first, "the next replica")
+        assert not lab.running(f"{name}-worker") & first
+        assert not (lab.directory("node3", name) / "twice").exists()
+
+
+def test_a_replica_that_returns_from_a_partition_does_not_serve_a_copy_that_was_given_up(lab):
+    with lab.app("node3") as name:
+        writer = Writer(lab, name)
+        with contextlib.ExitStack() as stack:
+            with lab.fault("partition", "node3"):
+                lab.funker.ok("volume", "home", name, "node2", "--empty")
+                stack.enter_context(writer.writing())
+            until(lambda: not lab.docker("node3", "ps", "-q", f"--filter=name={name}"), "its stop")
+        assert (lab.directory("node3", name) / "numbers").read_text() == "1 "
 
 
 def test_a_canary_a_release_command_and_exec_run_at_the_home(lab):
@@ -181,7 +209,9 @@ def full_disk(lab, name):
         pytest.skip("needs a disk for each node")
     try:
         with filler.open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, space.f_bfree * space.f_frsize - 100 * 2**20)
+            with pytest.raises(OSError, match="No space"):
+                os.posix_fallocate(file.fileno(), 0, space.f_blocks * space.f_frsize)
+            file.truncate(filler.stat().st_size - 100 * 2**20)
         yield
     finally:
         filler.unlink()

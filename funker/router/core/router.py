@@ -155,6 +155,7 @@ class Router:
         self.providers = Providers()
         self.verdicts = Verdicts()
         self.traefiks: Sequence[ReportedTraefik] = ()
+        self._former_homes: frozenset[tuple[str, str]] = frozenset()
         self._is_catalogue_cached = False
         self._calls = CallStates(
             calls=self._open,
@@ -410,7 +411,9 @@ class Router:
             # Replicas send READY before their first PING, so any other peer is a caller.
             caller = self._callers.get_or_create(peer, now)
             is_known, caller.is_known = caller.is_known, True
-            if caller.refused_function and self.access.may_serve(peer, caller.refused_function):
+            if caller.refused_function and self._may_join(
+                peer, caller.refused_function, caller.refused_node
+            ):
                 caller.refused_function = ""
                 is_known = False  # makes the replica repeat its READY
             if caller.record_echo(ping.echo):
@@ -430,7 +433,7 @@ class Router:
         )
 
     def _on_ready(self, peer: bytes, ready: Ready, now: float) -> None:
-        if self._is_refused(peer, ready.function, now):
+        if self._is_refused(peer, ready.function, now, ready.node):
             return
         self.access.add_token(peer, ready.credential)
         old = self._replicas.get(peer)
@@ -468,15 +471,22 @@ class Router:
         if not bye.held:
             self._replicas.forget(peer)
 
-    def _is_refused(self, peer: bytes, function: str, now: float) -> bool:
-        """Reject a peer that may not serve the function. Its key may still become valid later."""
-        if self.access.may_serve(peer, function):
+    def _may_join(self, peer: bytes, function: str, node: str) -> bool:
+        # After a partition, a replica reconnects long before the swarm stops it.
+        return self.access.may_serve(peer, function) and (function, node) not in self._former_homes
+
+    def _is_refused(self, peer: bytes, function: str, now: float, node: str = "") -> bool:
+        """Reject a peer that may not serve the function. That may still change later."""
+        if self._may_join(peer, function, node):
             return False
-        self.access.refused += 1
         caller = self._callers.get_or_create(peer, now)
         caller.is_known = True
-        caller.refused_function = function
-        self._send(peer, Error(code="unauthorized", message=f"this key may not serve {function}"))
+        caller.refused_function, caller.refused_node = function, node
+        message = f"the volume of {function} is no longer on {node}"
+        if not self.access.may_serve(peer, function):
+            self.access.refused += 1
+            message = f"this key may not serve {function}"
+        self._send(peer, Error(code="unauthorized", message=message))
         return True
 
     def _on_failed(self, peer: bytes, failed: Failed, now: float) -> None:
@@ -538,6 +548,7 @@ class Router:
             self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._lookup.without_volume = catalogue.without_volume
+        self._former_homes = catalogue.former_homes
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
         self._calls.actions += self._call_leases.recall_invalid(now)

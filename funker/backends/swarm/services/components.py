@@ -20,6 +20,8 @@ from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
+#: Marks the services that keep volumes in use. The value is the node's ID.
+HOLDER_LABEL = "funker.volume-holder"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 BUILTIN_REGISTRY = "127.0.0.1:5000"
 
@@ -42,8 +44,8 @@ def component_of(service: Service) -> str:
 
 
 def is_adoptable(service: Service) -> bool:
-    """Whether the service is neither a function nor a component."""
-    return not (is_function(service) or component_of(service))
+    """Whether the service is neither a function nor a part of the controller."""
+    return not (is_function(service) or component_of(service) or HOLDER_LABEL in labels_of(service))
 
 
 def is_adopted_service(service: Service) -> bool:

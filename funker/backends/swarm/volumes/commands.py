@@ -11,7 +11,7 @@ from funker.backends.swarm import node_exclusion
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
-from funker.backends.swarm.services.components import component_of, is_adopted_service
+from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.exclusion_label import HOME_PREFIX, OLD_AFFINITY_PREFIX
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname, is_down, node_state
@@ -21,7 +21,7 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     stack_of,
 )
-from funker.backends.swarm.volumes import holder, store
+from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.first_home import OLD_RECORD_PREFIX
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import VolumeRecord, constraint_for, key_of
@@ -36,7 +36,7 @@ def mounting(services: Sequence[Service], source: str) -> list[Service]:
         service
         for service in services
         if source in local_mounts(service["Spec"])
-        and holder.LABEL not in labels_of(service)
+        and HOLDER_LABEL not in labels_of(service)
         and (component_of(service) or stack_of(service) != STACK)
     ]
 
@@ -191,9 +191,10 @@ def _require_content(
 
 def switch(engine: Engine, source: str, node: Node) -> None:
     """Make the node the only home for all users. The caller then runs a `Keeper`."""
-    store.change(engine, source, lambda record: record.moved_to(home_on(node)))
     homes = store.load(engine)
     separate = [each for each in homes.records.values() if each.source == source and each.user]
+    others = {home.hostname for record in separate for home in record.homes}
+    store.change(engine, source, lambda record: record.moved_to(home_on(node), others))
     for record in separate:
         store.remove(engine, record)
     # Up to release 0.3.0, a command would follow the old labels back.

@@ -18,6 +18,7 @@ from funker.backends.errors import BackendError, NameTaken
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import logs
+from funker.backends.swarm.services.components import HOLDER_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK_LABEL
@@ -26,8 +27,6 @@ from funker.backends.swarm.services.service_reader import container_of, stack_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.backends.swarm.volumes.record import key_of
 
-#: Marks the services. The value is the node's ID.
-LABEL = "funker.volume-holder"
 #: The prefix of the services' names, and the name of their network.
 NAME = "funker-volumes"
 #: Ends the stamp on a file system that has no birth times.
@@ -64,7 +63,7 @@ def service_spec(anchor: Service, node_id: str, mounts: Iterable[MountSpec]) -> 
     identity = json.dumps([node_id, image, [mount["Source"] for mount in mounts]])
     return {
         "Name": f"{NAME}-{key_of(identity)}",
-        "Labels": {STACK_LABEL: stack_of(anchor), LABEL: node_id},
+        "Labels": {STACK_LABEL: stack_of(anchor), HOLDER_LABEL: node_id},
         "Mode": {"Replicated": {"Replicas": 1}},
         "EndpointSpec": {"Mode": "dnsrr"},
         "TaskTemplate": {
@@ -115,7 +114,7 @@ def read_stamps(engine: Engine, holder: Service, task: Task) -> dict[str, str]:
 
 def services(engine: Engine) -> list[Service]:
     with engine.errors():
-        return [*engine.api.services(filters={"label": LABEL})]
+        return [*engine.api.services(filters={"label": HOLDER_LABEL})]
 
 
 def wait_until_released(engine: Engine, known: Iterable[Service]) -> None:

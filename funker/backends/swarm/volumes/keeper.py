@@ -20,7 +20,7 @@ from funker.backends.swarm.adopted.records import load_records
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import exclusion_label
-from funker.backends.swarm.services.components import component_of, is_adopted_service
+from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, is_down, node_state
 from funker.backends.swarm.services.references import without_shared_volumes
@@ -31,6 +31,7 @@ from funker.backends.swarm.services.tasks import (
     has_started,
     is_wanted,
     state_of,
+    stopping_tasks,
 )
 from funker.backends.swarm.volumes import first_home, holder, store
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
@@ -41,6 +42,7 @@ from funker.backends.swarm.volumes.rule import (
     local_mounts,
     user_of,
 )
+from funker.spec.labels import stops_first
 
 #: How long a command waits for holders to start, which includes the swarm's restart delay.
 _SETTLE_TIMEOUT_S = 45.0
@@ -134,7 +136,7 @@ class Keeper:
         api = self._engine.api
         self._homes = store.load(self._engine)
         services: list[Service] = api.services()
-        self._holders = [each for each in services if holder.LABEL in labels_of(each)]
+        self._holders = [each for each in services if HOLDER_LABEL in labels_of(each)]
         self._users = [
             each
             for each in services
@@ -187,7 +189,7 @@ class Keeper:
                 node_ids = record.node_ids | {node["ID"] for node in rejoined}
             else:  # it has no home, and is held wherever it has been used
                 earlier = (each for each in self._holders if source in local_mounts(each["Spec"]))
-                node_ids = {labels_of(each)[holder.LABEL] for each in earlier}
+                node_ids = {labels_of(each)[HOLDER_LABEL] for each in earlier}
                 node_ids |= {task["NodeID"] for task in self._tasks_of(user) if has_started(task)}
                 if len(allowed := self._homes.allowed(spec)) == 1:
                     node_ids.add(allowed[0]["ID"])
@@ -198,7 +200,7 @@ class Keeper:
         sources = {mount["Source"] for own in places.values() for _, mount in own}
         local = {*without_shared_volumes(self._engine, [*sources])} if anchor else set()
         wanted: dict[str, dict[str, MountSpec]] = {
-            labels_of(each)[holder.LABEL]: {} for each in self._holders
+            labels_of(each)[HOLDER_LABEL]: {} for each in self._holders
         }
         for node_id, mount in (place for own in places.values() for place in own):
             if mount["Source"] in local:
@@ -229,7 +231,7 @@ class Keeper:
     ) -> str:
         """Replace a node's holder if necessary, and add its stamps. Return why it doesn't run."""
         node = next((node for node in self._homes.nodes if node["ID"] == node_id), None)
-        existing = [each for each in self._holders if labels_of(each)[holder.LABEL] == node_id]
+        existing = [each for each in self._holders if labels_of(each)[HOLDER_LABEL] == node_id]
         concerned = {*mounts}.union(*(local_mounts(each["Spec"]) for each in existing))
         if self._sources is not None and concerned.isdisjoint(self._sources):
             return ""
@@ -276,6 +278,11 @@ class Keeper:
             checked = (self._homes.checked(home, record.source, stamps) for home in record.homes)
             # Whoever removes a volume after its last user means to.
             self._save_homes(record, checked if record.key in used else map(_unstamped, checked))
+        # After a partition, the swarm would start the new replica while the old one still runs.
+        for user in (each for each in self._users if stops_first(labels_of(each))):
+            for task in stopping_tasks(self._tasks_of(user)):
+                for source in governed_mounts(user["Spec"]):
+                    stamps.pop((task.get("NodeID", ""), source), None)
         store.write_labels(self._engine, self._homes, stamps)
 
     def _save_homes(self, record: VolumeRecord, homes: Iterable[Home]) -> None:

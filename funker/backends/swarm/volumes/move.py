@@ -84,6 +84,8 @@ def move(
                 enter_phase(name, "moving")
             record = _enter(engine, record, "stopping")
             _stop(engine, plan.users)
+            # Tasks on a node that is down count as stopped, but may still write.
+            commands.require_available(engine.api.inspect_node(origin["ID"]))
             record = _enter(engine, record, "copying")
             store.write_labels(engine, store.load(engine), {})
             for each in record.sources:

@@ -63,8 +63,10 @@ class VolumeRecord(Record, frozen=True):
     def node_ids(self) -> set[str]:
         return {home.node_id for home in self.homes}
 
-    def moved_to(self, home: Home) -> VolumeRecord:
-        copies = (self.copies | {each.hostname for each in self.homes}) - {home.hostname}
+    def moved_to(self, home: Home, other_copies: set[str]) -> VolumeRecord:
+        copies = (self.copies | other_copies | {each.hostname for each in self.homes}) - {
+            home.hostname
+        }
         incomplete = self.incomplete - {home.hostname}
         return self.model_copy(
             update={"homes": (home,), "copies": copies, "incomplete": incomplete}

@@ -1,8 +1,8 @@
 """Derives from the records where a service may run, and why it has to wait. Pure.
 
-- A home keeps its label while it is down, paused or unknown.
-- A drain stops the holder, so that a prune could delete the volume. A drained home therefore loses
-  its label, and gets it back once a holder has found the same volume.
+- A home keeps its label while it is paused, or unknown as after an election.
+- On a node that is drained or down, no holder protects the volume. The swarm has given up its tasks
+  anyway, so the home loses its label, and gets it back once a holder has found the same volume.
 """
 
 from __future__ import annotations
@@ -109,6 +109,11 @@ class Homes:
         records = self.records_of(spec)
         return [n for n in self.allowed(spec) if all(n["ID"] in each.node_ids for each in records)]
 
+    def former(self, spec: ServiceSpec) -> tuple[str, ...]:
+        """Return the host names of the nodes with outdated copies of the spec's volumes."""
+        copies = {name for record in self.records_of(spec) for name in record.copies}
+        return tuple(sorted(copies and copies - {*map(hostname, self.with_data(spec))}))
+
     def constraints(self, spec: ServiceSpec) -> set[str]:
         """Return the constraints that a function needs. One whose record is missing stays."""
         missing = (each for each in governed_mounts(spec) if not self.record(each, user_of(spec)))
@@ -126,8 +131,8 @@ class Homes:
         if not home.stamp:
             return True
         is_found = stamps.get((node["ID"], record.source)) == home.stamp
-        is_drained = node["Spec"].get("Availability") == "drain"
-        return not is_drained and (is_found or has_label(node, record.key))
+        is_unprotected = is_down(node) or node["Spec"].get("Availability") == "drain"
+        return not is_unprotected and (is_found or has_label(node, record.key))
 
     def successors(self, home: Home) -> list[Node]:
         """Return the nodes that may be a lost home, which has joined again with a new ID."""

@@ -204,6 +204,7 @@ class Caller(Peer):
         "calls",
         "is_known",
         "refused_function",
+        "refused_node",
         "stalled",
     )
 
@@ -217,8 +218,9 @@ class Caller(Peer):
         self._keep_s = 0.0
         #: Calls whose turn came while the caller wasn't attached. They go first once it is.
         self.stalled: dict[str, OpenCall] = {}
-        #: If this peer is a replica whose key was rejected, the function that it tried to serve.
+        #: If this peer is a rejected replica, the function that it tried to serve, and its node.
         self.refused_function = ""
+        self.refused_node = ""
         # Send times of recent PONGs, by stamp.
         self._pongs: OrderedDict[int, float] = OrderedDict()
         self._attached_until = float("-inf")

@@ -2080,6 +2080,24 @@ def test_calls_of_a_job_service_that_can_t_run_end_at_once_with_the_reason() -> 
     assert dispatched(router.submit_call(id=third, function="funker.jobs")) == [(REPLICA_1, third)]
 
 
+def test_calls_of_a_function_without_its_volume_end_at_once() -> None:
+    router = RouterHarness()
+    router.attach_caller()
+    router.submit_call()
+    sent = router.feed(Catalogue({"add": []}, without_volume=frozenset({"add"})))
+    assert errors(sent) == [(CALLER, "router_unavailable", True)]
+    assert error(sent).message == "add can't start, because its volume is unavailable"
+
+
+def test_a_replica_on_the_former_home_of_its_volume_gets_no_calls() -> None:
+    router = RouterHarness()
+    router.attach_caller()
+    router.feed(Catalogue({"add": []}, former_homes=frozenset({("add", "node2")})))
+    router.submit_call()
+    assert dispatched(router.join_replica(node="node2")) == []
+    assert dispatched(router.join_replica(REPLICA_2, node="node3")) == [(REPLICA_2, ID)]
+
+
 def test_a_replica_of_an_unrouted_function_that_joins_anyway_gets_calls() -> None:
     router = RouterHarness()
     router.attach_caller()

@@ -11,7 +11,7 @@ from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.adopted.records import save_record
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import jobs_node
-from funker.backends.swarm.services.components import COMPONENT_LABEL
+from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import labels_on, set_home_constraints
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
@@ -62,7 +62,7 @@ class VolumeSwarm(FakeSwarm):
 
     def held(self):
         return "".join(
-            sorted(s["Spec"]["Labels"][holder.LABEL] for s in holder.services(self.engine))
+            sorted(s["Spec"]["Labels"][HOLDER_LABEL] for s in holder.services(self.engine))
         )
 
     @property
@@ -97,7 +97,7 @@ class VolumeSwarm(FakeSwarm):
         eligible = [node["ID"] for node in eligible_nodes(spec["TaskTemplate"], self.nodes)]
         for slot, node in enumerate(self.replicas.get(spec["Name"], eligible), 1):
             state, error = "complete" if "GlobalJob" in spec["Mode"] else "running", ""
-            if holder.LABEL in spec["Labels"]:
+            if HOLDER_LABEL in spec["Labels"]:
                 state, error = self.task_overrides.get(node, (state, error))
             status = {"State": state, "Err": error, "Timestamp": CREATED}
             yield {
@@ -137,7 +137,7 @@ def adopted(*constraints, mounts=(VOLUME,)):
     ("steps", "allowed", "obstacle"),
     [
         ("unknown", "b", None),
-        ("down", "b", "on b, which is down"),
+        ("down", "", "on b, which is down"),
         ("down ready", "b", None),
         ("pause", "b", "on b, which is paused"),
         ("drain", "", "on b, which is drained"),
