@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -217,11 +218,14 @@ def full_disk(lab, name):
         filler.unlink()
 
 
-@pytest.mark.parametrize("trouble", [outside_writer, full_disk])
-def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble):
+@pytest.mark.parametrize(
+    ("trouble", "cause"), [(outside_writer, "differs|has changed"), (full_disk, "more free disk")]
+)
+def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble, cause):
     with lab.app("node2") as name:
         with trouble(lab, name):
-            assert lab.says(f"volume move {name} node3", "The home is still node2")
+            message = lab.funker("volume", "move", name, "node3").stderr
+        assert re.search(f"({cause}).*The home is still node2", message, re.DOTALL)
         assert until(lambda: lab.numbers(name)) == ["1"]
         assert lab.volume(name)["incomplete"] == ["node3"]
         assert lab.funker("volume", "home", name, "node3").code == 125

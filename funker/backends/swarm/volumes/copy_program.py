@@ -1,7 +1,7 @@
 """Copies the volumes in `/volumes` with GNU tar, and prints a digest of each side's files.
 
-    pack HOST   sends them to the receiver on HOST
-    unpack      replaces their files with those that a sender sends
+    pack HOST BYTES   sends them to the receiver on HOST, which has that much free space
+    unpack            replaces their files with those that a sender sends
 
 Both report in lines of JSON, and then wait to be removed. This source runs with `python3 -c` in the
 controller's image, after that of `backup.helper`, whose encrypted channel it uses.
@@ -11,6 +11,7 @@ import errno
 import hashlib
 import json
 import os
+import shutil
 import signal
 import stat
 import subprocess
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 
 ROOT = Path("/volumes")
 _BLOCK_BYTES = 1024 * 1024
+#: Stays free, because a full disk would harm everything else on the destination.
+_RESERVE_BYTES = 256 * 2**20
 _REPORT_INTERVAL_S = 0.5
 #: SELinux labels a file for its container, so they differ between the sides.
 _LOCAL_ATTRIBUTE = "security.selinux"
@@ -81,8 +84,13 @@ def _content_hash(path: str) -> str:
             offset += _BLOCK_BYTES
 
 
-def pack(output: IO[bytes], root: Path = ROOT) -> None:
-    total = sum(status.st_blocks * 512 for _, status in entries(str(root)))
+def pack(output: IO[bytes], root: Path, free_bytes: int) -> None:
+    total = sum(
+        status.st_blocks * 512 // (status.st_nlink if stat.S_ISREG(status.st_mode) else 1)
+        for _, status in entries(str(root))
+    )
+    if (missing := total + _RESERVE_BYTES - free_bytes) > 0:
+        sys.exit(f"the destination needs {missing // 2**20 + 1} MiB more free disk space")
     names = [path.name for path in root.iterdir()]
     command = [*TAR, "--create", "--sparse", "--format=posix", "--", *names]
     done, report_at = 0, 0.0
@@ -104,6 +112,7 @@ def unpack() -> None:
     for volume in ROOT.iterdir():  # new files would inherit an old default ACL
         for name in {*os.listxattr(volume)} - {_LOCAL_ATTRIBUTE}:
             os.removexattr(volume, name)
+    _report(free=min(shutil.disk_usage(volume).free for volume in ROOT.iterdir()))
     with subprocess.Popen([*TAR, "--extract", "-B"], cwd=ROOT, stdin=subprocess.PIPE) as tar:
         assert tar.stdin is not None
         receive(tar.stdin)
@@ -128,7 +137,7 @@ def _require_own_directories() -> None:
 if __name__ == "__main__":
     _require_own_directories()
     if sys.argv[1] == "pack":
-        upload(sys.argv[2], pack)
+        upload(sys.argv[2], lambda output: pack(output, ROOT, int(sys.argv[3])))
     else:
         unpack()
     _report(digest=digest(ROOT))

@@ -63,7 +63,9 @@ class Transfer:
         public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
         receiver, task = self._start(move_key, self._destination, secret_key, "unpack")
         (address,) = addresses_of(task, [NETWORK])
-        sender, _ = self._start(move_key, self._origin, public_key, "pack", address)
+        while (free := self._status(receiver, self._destination).get("free")) is None:
+            time.sleep(POLL_INTERVAL_S)
+        sender, _ = self._start(move_key, self._origin, public_key, "pack", address, str(free))
         is_verifying = False
         while True:
             received = self._status(receiver, self._destination)

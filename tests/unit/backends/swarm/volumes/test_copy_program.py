@@ -41,7 +41,7 @@ def test_the_digest_shows_each_difference(tmp_path, change):
         sparse.seek(2**33)
         sparse.write(b"end")
     stream = io.BytesIO()
-    pack(stream, original.parent)
+    pack(stream, original.parent, free_bytes=2**30)
     subprocess.run([*TAR, "--extract"], cwd=copy.parent, input=stream.getvalue(), check=True)
     assert digest(copy.parent) == digest(original.parent)
     CHANGES[change](copy)
