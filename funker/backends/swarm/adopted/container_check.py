@@ -144,11 +144,12 @@ def _change_times(
 def _save_directories(container: _Container) -> list[str]:
     """Return where each Redis server saves. However `dir` is set, it is the working directory."""
     listing = container.output_of("sh", "-c", _LIST_MEMORY_STORES)
-    return [
+    directories = [
         # Without CAP_SYS_PTRACE, not even root may read the link of another user's process.
         container.output_of("readlink", f"{process}/cwd", user=user).rstrip("\n")
         for user, process in re.findall(r"^(\d+:\d+) (/proc/\d+)$", listing, re.MULTILINE)
     ]
+    return [*filter(None, directories)]  # a child that wrote a snapshot may have exited
 
 
 class _Container:
