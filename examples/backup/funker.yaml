@@ -5,8 +5,12 @@ defaults:
   timeout: 6h
   constraints: [node.hostname==node1]   # the node that has the volume
   networks: [shop_default]              # the database's network
-  secrets: [db_password, restic_password, s3_login]
+  secrets:
+    - {source: db_password, type: env, target: PGPASSWORD}
+    - restic_password
+    - s3_login
   env:
+    VOLUME: /data                       # without it, only the database is backed up
     PGHOST: shop_db
     PGUSER: shop
     PGDATABASE: shop

@@ -6,7 +6,7 @@ import os
 import subprocess
 from pathlib import Path
 
-VOLUME = Path("/data")
+VOLUME = Path(os.environ["VOLUME"]) if "VOLUME" in os.environ else None
 #: In the container's own file system, which is removed after each call.
 DUMP = Path("/var/tmp/database.dump")
 RETENTION = ("--keep-daily=7", "--keep-weekly=4", "--keep-monthly=6")
@@ -22,7 +22,7 @@ class BackupError(Exception):
 def backup(init: bool = False) -> str:
     """Store one snapshot of both. With `init`, create the repository first."""
     # Docker creates an empty volume for a misspelled name, or on another node than the app's.
-    if not any(VOLUME.iterdir()):
+    if VOLUME and not any(VOLUME.iterdir()):
         raise BackupError("the volume is empty: check its name and the constraint in funker.yaml")
     if init:
         run("restic", "init")
@@ -31,7 +31,7 @@ def backup(init: bool = False) -> str:
     # restic compresses the dump, and stores only what has changed.
     run("pg_dump", "--format=custom", "--compress=0", f"--file={DUMP}")
     # restic groups snapshots by host name, and each container has another one.
-    run("restic", "backup", "--host=funker", VOLUME, DUMP)
+    run("restic", "backup", "--host=funker", *filter(None, [VOLUME, DUMP]))
     run("restic", "tag", f"--add={COMPLETE}", "latest")
     run("restic", "forget", f"--tag={COMPLETE}", *RETENTION, "--prune")
     run("restic", "check")
@@ -40,7 +40,7 @@ def backup(init: bool = False) -> str:
 
 def restore(snapshot: str = "latest") -> str:
     """Fill an empty volume and an empty database from a snapshot."""
-    if any(VOLUME.iterdir()):
+    if VOLUME and any(VOLUME.iterdir()):
         raise BackupError("the volume isn't empty: restore into a new one")
     if int(run("psql", "--tuples-only", f"--command={COUNT_TABLES}")):
         raise BackupError("the database has tables: restore into a new one")
@@ -49,15 +49,15 @@ def restore(snapshot: str = "latest") -> str:
     run(*extract, f"--include={DUMP}")
     database = os.environ["PGDATABASE"]
     run("pg_restore", "--single-transaction", "--no-owner", f"--dbname={database}", DUMP)
+    if VOLUME is None:
+        return "restored the database"
     run(*extract, f"--include={VOLUME}")
     return "restored the volume and the database"
 
 
 def run(*command: str | Path) -> str:
     """Return a program's output. Its failure fails the job, which Funker then reports."""
-    password = Path("/run/secrets/db_password").read_text().rstrip("\r\n")
-    environment = {**os.environ, "PGPASSWORD": password}
-    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
     if result.returncode:
         raise BackupError(f"{command[0]} has failed: {result.stderr.strip()}")
     return result.stdout

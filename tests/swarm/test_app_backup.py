@@ -151,5 +151,17 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
             assert "restored the volume and the database" in funker.ok("call", restore).stdout
             assert server.sql("SELECT count(*) FROM orders") == "1001"
             assert server.shell(LIST_FILES) == files
+
+            # As in the database guide, for an app without a volume.
+            settings = project / "funker.yaml"
+            settings.write_text(
+                re.sub(r".*(constraints|VOLUME|mounts):.*\n", "", settings.read_text())
+            )
+            funker.ok("deploy", cwd=project, timeout=BUILD_TIMEOUT_S)
+            server.sql("INSERT INTO orders VALUES (1002)")
+            funker.ok("call", backup)
+            funker.ok("exec", backup, "--", "psql", "-c", "DROP TABLE orders")
+            assert "restored the database" in funker.ok("call", restore).stdout
+            assert server.sql("SELECT count(*) FROM orders") == "1002"
     finally:
         funker("rm", "-y", backup, restore)
