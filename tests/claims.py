@@ -411,6 +411,7 @@ FUNCTION_CONDITIONS: Table = {
     "circle": {"calls wait for each other": ROUTER_STATUS},
     "errors": {"more calls fail than by chance, and they still do": SENTENCE},
     "refused": {"no response was successful": ROUTER_STATUS},
+    "denied": {"admission policies have refused most requests": ROUTER_STATUS},
     "abandoned": {"most requests got no response": ROUTER_STATUS},
     "steps": {"more steps fail than by chance": ROUTER_STATUS},
     "schedule": {"this function has missed a run": OWN_FUNCTION},

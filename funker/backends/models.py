@@ -256,8 +256,8 @@ class DeployedFunction:
     #: What else limits the access in the labels: that of the other version during a canary, or of a
     #: stack's old replicas.
     access_limits: tuple[Access, ...] = ()
-    #: Replaces the labels' rate limit during a canary, if the other version's is stricter.
-    stricter_rate_limit: str = ""
+    #: The fields and values of the policies in which the other version of a canary is stricter.
+    stricter_policies: tuple[tuple[str, str], ...] = ()
     #: Set if this isn't a function, but an adopted service. `spec` then has only its policies.
     adopted: AdoptedService | None = None
 
@@ -281,8 +281,8 @@ class DeployedFunction:
     def http(self) -> HttpSettings:
         """The HTTP settings that apply: without others' addresses, and within others' limits."""
         http = read_http(self.labels)
-        if self.stricter_rate_limit:
-            http = http.changed(rate_limit=self.stricter_rate_limit)
+        if self.stricter_policies:
+            http = http.changed(**dict(self.stricter_policies))
         for limit in self.access_limits:
             http = Access.of(http).limited_to(limit).applied_to(http)
         if not self.lost_hosts:

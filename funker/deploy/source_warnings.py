@@ -38,10 +38,19 @@ def warnings_of(
     warnings = [f"{name}: {text}" for text in schedule_warnings(config.triggers.schedule)]
     signature = read_signature(built.labels)
     warnings += _document_warnings(name, signature_of(source, config), signature)
-    if config.allow_ips and built.is_server and not listens_on_loopback(config.command or ""):
+    guard = "--allow-ip" if config.allow_ips else "--login-proxy" if config.login_proxy else ""
+    if guard and built.is_server and not listens_on_loopback(config.command or ""):
         warnings.append(
-            f"{name} has `--allow-ip`, but if its server listens on all addresses, it can be "
+            f"{name} has `{guard}`, but if its server listens on all addresses, it can be "
             "reached directly, around the gateway. Make it listen on 127.0.0.1"
+        )
+    if config.forward_identity and not config.login_proxy:
+        shared = (
+            ", and all users of a login proxy share one rate limit" if config.rate_limit else ""
+        )
+        warnings.append(
+            f"{name}: with `--forward-identity`, a client can choose its own X-Forwarded-User "
+            f"unless every proxy removes it{shared}. Name the proxy's key: `--login-proxy KEY`"
         )
     if source is None:
         if unused := [field for field in ("runtime", "command") if getattr(config, field)]:

@@ -37,7 +37,7 @@ from funker.gateway.http.parser import Head
 from funker.gateway.http.response import error_response
 from funker.gateway.leased.caller import LeasedCaller
 from funker.gateway.leased.leases import may_use_lease
-from funker.gateway.request.admitter import Admitter
+from funker.gateway.request.admitter import Admitter, Verdicts
 from funker.gateway.request.cache_refresh import NO_LIST_ERROR, FunctionCacheRefresher
 from funker.gateway.request.errors import Denial
 from funker.gateway.request.forwarded import ClientAddresses
@@ -56,9 +56,9 @@ from funker.protocol.errors import (
     RouterUnavailable,
     call_error,
 )
-from funker.protocol.key_permissions import ASYNC, JOBS, is_reserved
+from funker.protocol.key_permissions import ASYNC, DASHBOARD_FUNCTION, JOBS, SIGNATURES, is_reserved
 from funker.protocol.messages import Call, Error, Result
-from funker.telemetry.admission import ADMITTED, AdmissionRequired
+from funker.telemetry.admission import ADMITTED, CLIENT_ADDRESS, AdmissionRequired
 from funker.telemetry.proxy_stats import STALE_ACCESS
 
 #: Limit on the total size of buffered bodies. Above it, only bodies that arrive in one read are
@@ -79,6 +79,8 @@ STARTUP_GRACE_S = 1.0
 _ASYNC_PREFIX = "/async-function/"
 #: After these errors, nothing has run, and the request is admitted and sent again.
 _REPEATED_CODES = (STALE_ACCESS, AdmissionRequired.code)
+#: The built-in functions that run or describe other functions, and so heed their policies.
+_CLIENT_AWARE_FUNCTIONS = frozenset((ASYNC, JOBS, DASHBOARD_FUNCTION, SIGNATURES))
 _SHUTDOWN_ERROR = Error(code="router_unavailable", message="the gateway is shutting down")
 
 
@@ -290,17 +292,21 @@ class App:
                         f"the body of a job may have at most {self._max_body} bytes",
                         hint="Send a reference to the data, or call /function/ and wait.",
                     )
-                admitted: dict[str, str] = {}
-                if target.function == ASYNC:
-                    call = await self._for_job_service(call, request, admitted)
+                verdicts = None
+                if target.function in _CLIENT_AWARE_FUNCTIONS:
+                    verdicts = Verdicts()
+                    call = await self._for_job_service(call, request, cycle.head, verdicts)
                 if self._tracer is not None:
                     call, span = self._tracer.begin(call, request)
                 outcome = await self._outcome(call, body_stream)
                 while isinstance(outcome, Error) and outcome.code in _REPEATED_CODES:
-                    request = await self._admit_again(request, cycle, outcome, admitted)
+                    verdicts = verdicts or Verdicts()
+                    request = await self._admit_again(request, cycle, outcome, verdicts)
                     repeated = request.call(body, self._timeout_s, upload=call.upload)
-                    if target.function in (ASYNC, JOBS):
-                        repeated = await self._for_job_service(repeated, request, admitted)
+                    if target.function in _CLIENT_AWARE_FUNCTIONS:
+                        repeated = await self._for_job_service(
+                            repeated, request, cycle.head, verdicts
+                        )
                     call = repeated.replace(traceparent=call.traceparent)
                     outcome = await self._outcome(call, body_stream)
                 if isinstance(outcome, AsyncStreamReader):
@@ -339,7 +345,7 @@ class App:
         return self._request(request.target, cycle.head)
 
     async def _admit_again(
-        self, request: Request, cycle: RequestCycle, error: Error, admitted: dict[str, str]
+        self, request: Request, cycle: RequestCycle, error: Error, verdicts: Verdicts
     ) -> Request:
         """Return the request to repeat after one of `_REPEATED_CODES`.
 
@@ -349,7 +355,7 @@ class App:
         if error.code == AdmissionRequired.code:
             client = self._admitter.client(head.client, head.headers, request.token)
             try:
-                await self._admitter.admit_jobs(error, client, admitted)
+                await self._admitter.admit_jobs(error, client, verdicts)
             except Denial:
                 self._admitter.refund(request, cycle.incoming)
                 raise
@@ -359,13 +365,17 @@ class App:
         return request if self._admits_now(request, cycle) else await self._admit(request, cycle)
 
     async def _for_job_service(
-        self, call: Call, request: Request, admitted: dict[str, str]
+        self, call: Call, request: Request, head: Head, verdicts: Verdicts
     ) -> Call:
-        """Return the call with the verdicts of the functions that have admitted its client."""
+        """Return the call with its client's address, or the verdicts of functions on the client."""
+        if call.function in (DASHBOARD_FUNCTION, SIGNATURES):
+            address = self._admitter.known_address(head.client, head.headers)
+            return call.replace(http={**(call.http or {}), CLIENT_ADDRESS: address})
         if request.function.policies:
-            admitted[request.function.name] = request.function.access_tag
+            verdicts.tags[request.function.name] = request.function.access_tag
         if call.function == ASYNC:
             call = await _validate_job(call, self._router)
+        admitted = verdicts.to_json()
         return call.replace(http={**(call.http or {}), ADMITTED: admitted}) if admitted else call
 
     async def _outcome(

@@ -193,6 +193,7 @@ async def serve(
                 http.on_tick()
             proxy_port.on_tick(time.monotonic())
             reservations.report()
+            admitter.on_tick(time.monotonic())
         if ended := _first_done(tasks):
             cause = ended.exception() or "the connection to the router is closed"
             processes.failure = f"the function cache can't be refreshed: {cause}"

@@ -474,6 +474,17 @@ class Judged(Message, kind="JUDGED"):
     body: bytes | None = None
 
 
+class Denied(Message, kind="DENIED"):
+    """A gateway's report of requests that a function's admission policies have refused."""
+
+    function: str
+    #: The error code of the responses.
+    code: str
+    count: Count = 1
+    #: The error message of the last one.
+    message: str = ""
+
+
 class Ready(Message, kind="READY"):
     """Registers a replica with a router. Repeated after each reconnect."""
 

@@ -82,6 +82,10 @@ class RecentCalls(_NestedStatus):
     step_failures: int = 0
     #: Number of HTTP requests whose client left before a response began.
     abandoned: int = 0
+    #: Number of HTTP requests that an admission policy has refused. They aren't among `calls`.
+    refused: int = 0
+    #: The error message of the last of them.
+    refusal: str = ""
     #: The first line of the most recent error message.
     error: str = ""
     #: The method and path pattern with the most errors. Empty if no HTTP request has failed.
@@ -224,6 +228,8 @@ class FunctionStatus:
     client_errors: int = 0
     #: Number of other calls without a response of the function: their caller gave up, for example.
     unanswered: int = 0
+    #: The HTTP requests that admission policies have refused, by error code.
+    refusals: Mapping[str, int] = field(default_factory=dict)
     recent: RecentCalls = field(default_factory=RecentCalls)
     #: The autoscaler's report on the replica count. None if the function isn't autoscaled.
     scaling: Mapping[str, Any] | None = None

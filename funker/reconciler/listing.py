@@ -15,6 +15,7 @@ from funker.spec.canary import is_canary, weight_of
 from funker.spec.labels import read_http
 from funker.spec.parse.rates import parse_rate
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
+from funker.spec.settings_table import POLICY_SETTINGS
 
 
 class Differences(NamedTuple):
@@ -53,7 +54,7 @@ class Listing:
         previous = self.functions.get(function.name)
         if previous is None or previous.lost_hosts:
             return True
-        if previous.access_limits or previous.stricter_rate_limit:
+        if previous.access_limits or previous.stricter_policies:
             return True
         return _structure(previous) != _structure(function)
 
@@ -76,8 +77,14 @@ def _with_canary_limits(functions: Sequence[DeployedFunction]) -> list[DeployedF
 
 
 def _limited(function: DeployedFunction, other: HttpSettings) -> DeployedFunction:
-    if _strictness(other.rate_limit) > _strictness(function.http.rate_limit):
-        function = replace(function, stricter_rate_limit=other.rate_limit)
+    stricter = tuple(
+        (row.field, getattr(other, row.field))
+        for row, policy in POLICY_SETTINGS.items()
+        if policy.canary == "lower_rate"
+        and _strictness(getattr(other, row.field)) > _strictness(getattr(function.http, row.field))
+    )
+    if stricter:
+        function = replace(function, stricter_policies=stricter)
     limit = Access.of(other)
     if not Access.of(function.http).beyond(limit):
         return function

@@ -30,10 +30,18 @@ from funker.protocol.connection import new_context
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_files import RouterKeys
-from funker.protocol.key_permissions import CONTROL, DEFAULT_CALL_GRANTS, JOBS, RESERVED_PREFIX, Key
+from funker.protocol.key_permissions import (
+    CONTROL,
+    DEFAULT_CALL_GRANTS,
+    FLEET,
+    JOBS,
+    RESERVED_PREFIX,
+    Key,
+)
 from funker.protocol.messages import (
     Call,
     Demand,
+    Denied,
     Error,
     Message,
     Query,
@@ -75,7 +83,7 @@ from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
 from funker.spec.settings_table import SECRET_VARIABLES, SETTINGS
-from funker.telemetry.admission import ADMITTED_TAG
+from funker.telemetry.admission import ADMITTED_TAG, ALLOW_LISTS_QUERY
 from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from funker.telemetry.leased_calls import LEASE_QUERY
 from funker.util import malloc_trim, open_files, process_log
@@ -294,6 +302,8 @@ class RouterServer:
                 case Call() as call if len(frames[1]) > MAX_CALL_HEADER_BYTES:
                     self._public.send(peer, encode(_too_large(call, len(frames[1]))))
                     return
+                case Denied() as report if self._core.access.acts_as_gateway(peer):
+                    self._log.count_refusals(report, at=time.time())
         self._on_event(event, now)
 
     def _on_catalogue(self, catalogue: Catalogue | CatalogueChanges, now: float) -> None:
@@ -490,6 +500,9 @@ class RouterServer:
                 }
             case what if what in _GATEWAY_QUERIES:
                 return self._gateway_reply(peer, what)
+            case what if what == ALLOW_LISTS_QUERY:
+                # A key that manages functions sees them from any address.
+                return {} if query.credential and may_see(FLEET) else self._allow_lists(may_see)
             case "grants":
                 return self._core.access.grants(peer, query.id)
             case "job_owner" if self._core.access.may_serve(peer, JOBS):
@@ -501,6 +514,15 @@ class RouterServer:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
                 supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
+
+    def _allow_lists(self, may_see: Callable[[str], bool]) -> dict[str, list[str]] | None:
+        if not self._reports.has_catalogue:
+            return None
+        return {
+            name: allowed
+            for name in filter(may_see, self._reports.admitted_tags)
+            if (allowed := self._reports.functions[name]["http"].get("allow_ips"))
+        }
 
     def _gateway_reply(self, peer: bytes, what: str) -> object:
         """Return what a gateway needs for adopted services. None if it can't have that yet."""

@@ -20,7 +20,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_http, write_policies
 from funker.spec.policies import allowed_ips
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
-from funker.spec.settings_table import SETTINGS
+from funker.spec.settings_table import POLICY_SETTINGS, SETTINGS
 
 #: Holds the version's own access while it is restricted. Outside the reserved `funker.` prefix, so
 #: it is preserved as a user label up to release 0.2.0-4.
@@ -28,7 +28,14 @@ LABEL = "io.funker.access"
 #: Format version of the label.
 FORMAT = 1
 #: The access settings among the fields of `HttpSettings`, in the order of the fields of `Access`.
-FIELDS = ("public", "public_paths", "allow_origins", "forward_identity", "hide_errors", "allow_ips")
+FIELDS = (
+    "public",
+    "public_paths",
+    "allow_origins",
+    "forward_identity",
+    "hide_errors",
+    *(row.field for row, policy in POLICY_SETTINGS.items() if policy.canary == "access"),
+)
 _LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
 #: Stands for two lists of origins with nothing in common. An empty list would let the function's
 #: own CORS headers through, which both versions forbid.
@@ -61,6 +68,8 @@ class Access:
     hides_errors: bool = False
     #: The networks from which clients may come, with or without a token. Empty for all.
     networks: tuple[str, ...] = ()
+    #: The only key whose identity headers count, with or without `forwards_identity`.
+    login_proxy: str = ""
 
     @classmethod
     def of(cls, http: HttpSettings) -> Self:
@@ -80,12 +89,13 @@ class Access:
     def beyond(self, other: Access) -> list[Exposure]:
         """Return what this access allows, and `other` doesn't."""
         exposures = []
+        anyone = "anyone at an allowed address" if self.networks else "anyone"
         if self.public and not other.public:
             exposures.append(
-                Exposure("--public", "it is public, so anyone can call it without a token")
+                Exposure("--public", f"it is public, so {anyone} can call it without a token")
             )
         exposures += [
-            Exposure(f"--public-path {path}", f"{path} is public, so anyone can request it")
+            Exposure(f"--public-path {path}", f"{path} is public, so {anyone} can request it")
             for path in self.paths
             if not other._allows_path(path)
         ]
@@ -96,10 +106,11 @@ class Access:
             for origin in self.origins
             if not other._allows_origin(origin)
         ]
-        if self.forwards_identity and not other.forwards_identity:
-            exposures.append(
-                Exposure("--forward-identity", "it gets the identity headers of proxies")
-            )
+        if self._trusts_more_identities(other):
+            key = self.login_proxy
+            option = f"--login-proxy {key}" if key else "--forward-identity"
+            senders = f"the key {key}" if key else "proxies"
+            exposures.append(Exposure(option, f"it gets the identity headers of {senders}"))
         if other.hides_errors and not self.hides_errors:
             exposures.append(Exposure("--no-hide-errors", "its error messages are public"))
         if other.networks and not self.networks:
@@ -123,14 +134,25 @@ class Access:
         shared_origins = [o for o in origins if self._allows_origin(o) and limit._allows_origin(o)]
         if self.origins and limit.origins and not shared_origins:
             shared_origins = [_NO_ORIGIN]
+        identity: Access = self
+        if self._trusts_more_identities(limit):
+            identity = Access() if limit._trusts_more_identities(self) else limit
         return Access(
             public=self.public and limit.public,
             paths=tuple(dict.fromkeys(shared_paths)),
             origins=tuple(dict.fromkeys(shared_origins)),
-            forwards_identity=self.forwards_identity and limit.forwards_identity,
+            forwards_identity=identity.forwards_identity,
             hides_errors=self.hides_errors or limit.hides_errors,
             networks=allowed_ips.shared(self.networks, limit.networks),
+            login_proxy=identity.login_proxy,
         )
+
+    def _trusts_more_identities(self, other: Access) -> bool:
+        if not (self.forwards_identity or self.login_proxy):
+            return False
+        if other.login_proxy:
+            return self.login_proxy != other.login_proxy
+        return not other.forwards_identity
 
     def _allows_path(self, path: str) -> bool:
         return self.public or any(f"{path}/".startswith(f"{own}/") for own in self.paths)

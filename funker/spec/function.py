@@ -521,7 +521,8 @@ class FunctionConfig(FunctionSettings):
         given = self.non_defaults().keys() - ({"stop_timeout"} if self.worker else set())
         lifecycle = ("health_interval", "stop_timeout")
         no_wake = ("no_wake_paths", "no_wake_agents")
-        for field in ("health_path", "sticky", "forward_identity", *lifecycle, *no_wake):
+        proxied = ("sticky", "forward_identity", "login_proxy")
+        for field in ("health_path", *proxied, *lifecycle, *no_wake):
             if field in given and not self.is_server:
                 hint = "Add `--port`, or leave it out."
                 option = field.removesuffix("s").replace("_", "-")
@@ -534,7 +535,7 @@ class FunctionConfig(FunctionSettings):
                     hint="Add `--isolation none`, or leave it out.",
                 )
         is_routed = self.calls.retries or self.calls.idempotent or self.max_calls
-        for field in ("sticky", "forward_identity"):
+        for field in proxied:
             if getattr(self, field) and (is_routed or self.isolation != "none"):
                 raise SpecError(
                     field.replace("_", "-"),

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, GATEWAY
 from funker.spec.attachments import Value
 from funker.spec.function import DEFAULT_WATCH_S, FunctionSettings, parse_watch
 from funker.spec.parse.values import SpecError, is_port
@@ -68,8 +68,9 @@ _WATCH = SETTINGS["watch"].label
 #: Placeholder for an empty list, because engines drop labels with empty values.
 _EMPTY_LIST = "-"
 _UPDATE_ORDER = SETTINGS["update_order"].label
-#: What applies in place of an invalid label. A typo must not open a function to everyone.
-_INVALID_HTTP = DEFAULT_HTTP.changed(allow_ips=NOBODY)
+#: What applies in place of an invalid label. A typo must not open a function to everyone. No
+#: client has the gateway's key.
+_INVALID_HTTP = DEFAULT_HTTP.changed(allow_ips=NOBODY, login_proxy=GATEWAY)
 #: The field path of each setting, by label.
 _FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
 _CRONJOB_PREFIX = "swarm.cronjob."

@@ -40,6 +40,22 @@ Group = Literal[
 ]
 
 
+class Policy(NamedTuple):
+    """What an admission policy means outside of the gateway, which applies it to HTTP clients."""
+
+    #: What a function and its canary share. `access`: what both allow, by `funker.spec.access`.
+    #: `lower_rate`: the lower of their two rates.
+    canary: Literal["access", "lower_rate"]
+    #: Whether a new value needs a preflight, because it applies to the old replicas at once.
+    needs_preflight: bool
+    #: What happens to the requests of an adopted service while the controller is down.
+    adopted: Literal["fail_closed", "fail_open", "unsupported"]
+    #: The first release that applies it. Earlier ones must refuse the function.
+    since: Literal["0.3.0", "0.4.0"]
+    #: The error code of the requests that it refuses, if any.
+    refusal: str = ""
+
+
 class Setting(NamedTuple):
     #: `max_stream` for `--max-stream`.
     option: str
@@ -76,9 +92,8 @@ class Setting(NamedTuple):
     is_text_or_list: bool = False
     #: Whether new values of a repeatable option replace the kept ones, instead of adding to them.
     is_replaced_by_keep: bool = False
-    #: Whether it is an admission policy, which `funker.gateway.request.admission` applies to the
-    #: HTTP clients of functions and of adopted services.
-    is_admission_policy: bool = False
+    #: Set for an admission policy (`funker.gateway.request.admission`).
+    policy: Policy | None = None
 
     @property
     def flag(self) -> str:
@@ -351,13 +366,18 @@ _ROWS = (
         "Accept HTTP requests only from this address or network, such as 192.0.2.0/24. Other "
         "clients get 403, even with a token.",
         group="HTTP and web apps", metavar="CIDR", field="allow_ips", label="funker.http.allow-ips",
-        is_text_or_list=True, deployers="keep", is_admission_policy=True,
+        is_text_or_list=True, deployers="keep",
+        policy=Policy(canary="access", needs_preflight=False, adopted="fail_closed", since="0.3.0",
+            refusal="address_not_allowed"),
         foreign_names="ip_allowlist ip_whitelist allowlist whitelist source_range"),
     Setting("rate_limit", "text",
         "Limit the HTTP requests of each key, and of each address without a key, such as 100/m. "
         "Further requests get 429.",
         group="HTTP and web apps", metavar="N/PERIOD", label="funker.http.rate-limit",
-        deployers="set", is_admission_policy=True, foreign_names="ratelimit throttle limit_req"),
+        deployers="set", foreign_names="ratelimit throttle limit_req",
+        # It protects availability, so refusing every client would defeat its purpose.
+        policy=Policy(canary="lower_rate", needs_preflight=True, adopted="fail_open", since="0.3.0",
+            refusal="rate_limited")),
     Setting("hide_errors", "switch",
         "Give callers without a valid token a generic message with the call's id, instead of the "
         "text of the function's errors.",
@@ -382,8 +402,14 @@ _ROWS = (
         deployers="set"),
     Setting("forward_identity", "switch",
         "Pass X-Forwarded-User and all other X-Forwarded-* headers of a trusted proxy to a web "
-        "app, for login proxies such as oauth2-proxy.",
+        "app, whoever the client is. --login-proxy is safer.",
         group="HTTP and web apps", label="funker.http.forward-identity", deployers="keep"),
+    Setting("login_proxy", "text",
+        "The key of a login proxy, such as oauth2-proxy. A web app gets X-Forwarded-User and "
+        "similar headers only with this key's token, and each user has their own rate limit.",
+        group="HTTP and web apps", metavar="KEY", label="funker.http.login-proxy", deployers="keep",
+        policy=Policy(canary="access", needs_preflight=False, adopted="unsupported",
+            since="0.4.0")),
     Setting("allow_origin", "texts",
         "Allow CORS requests from this origin, such as https://example.com, or * for all. They "
         "still need a token unless the function is public.",
@@ -434,6 +460,8 @@ _ROWS = (
 
 #: Settings by option name. Within a group, `--help` lists them in this order.
 SETTINGS = {row.option: row._replace(field=row.field or row.option) for row in _ROWS}
+#: The settings that are admission policies.
+POLICY_SETTINGS = {row: row.policy for row in SETTINGS.values() if row.policy}
 
 #: Stands for `--secret type=env` among the settings that a controller lists in its status.
 SECRET_VARIABLES = "secret_variables"  # noqa: S105 - not a secret

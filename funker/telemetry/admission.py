@@ -22,6 +22,11 @@ ADMITTED_TAG = "admitted_tag"
 #: the client, or `DENIED`.
 ADMITTED = "admitted"
 DENIED = "denied"
+#: In the `http` of a call that describes all functions: the client's address. Empty if unknown. A
+#: verdict for each function might not fit into the call.
+CLIENT_ADDRESS = "client_address"
+#: The query for the `--allow-ip` of each function that has one. None until the router knows them.
+ALLOW_LISTS_QUERY = "allow_lists"
 
 NOT_ADMITTED = Error(
     code=RouterUnavailable.code,

@@ -61,6 +61,7 @@ Kind = Literal[
     "circle",  # a deadlock
     "errors",
     "refused",  # all responses have a status of 4xx
+    "denied",  # admission policies refuse most requests
     "abandoned",  # most clients leave without a response
     "steps",  # a workflow's steps fail
     "schedule",
@@ -164,7 +165,8 @@ def diagnose_functions(
             ),
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
-        by_function[name] = function_conditions or [*_check_no_replicas(state)]
+        without_replicas = () if function_conditions else _check_no_replicas(state)
+        by_function[name] = [*function_conditions, *_check_admission(state), *without_replicas]
         by_function[name] += _check_refusals(state)
         by_function[name] += _check_steps(state)
         by_function[name] += _check_job_rate(state)
@@ -287,6 +289,14 @@ def _check_refusals(state: FunctionStatus) -> Iterator[Condition]:
     calls = state.recent.calls
     if calls >= MIN_ERRORS and state.recent.client_errors == calls:
         yield Condition("note", "refused", f"All {calls} requests got a status of 4xx")
+
+
+def _check_admission(state: FunctionStatus) -> Iterator[Condition]:
+    """Only a note, because the policies may be refusing exactly whom they should."""
+    refused, calls = state.recent.refused, state.recent.calls
+    if refused >= MIN_ERRORS and refused > calls:
+        summary = f"Refused {refused} of {refused + calls} requests"
+        yield Condition("note", "denied", f"{summary}: {one_line(state.recent.refusal)}")
 
 
 def _check_abandoned(state: FunctionStatus) -> Iterator[Condition]:

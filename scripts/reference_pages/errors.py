@@ -22,7 +22,9 @@ def page() -> str:
         ),
         "Retrying is safe if the function never started. For codes without *always*, check the "
         "error's field `retry_safe`.",
-        "The gateway has two more codes: `headers_too_large` (status 431, see the "
+        "The gateway has more codes: `address_not_allowed` (status 403) and `rate_limited` (status "
+        "429) from [admission policies](http.md#admission-policies), "
+        "`headers_too_large` (status 431, see the "
         "[limits](../limits.md#payload-sizes)), and `bad_event` (status 400) for an invalid event.",
         "## Exit statuses",
         markdown.table(("Status", "Meaning"), _statuses()),

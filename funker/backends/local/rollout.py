@@ -36,6 +36,7 @@ from funker.backends.url_check import CheckedBackend, UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
+from funker.spec.settings_table import POLICY_SETTINGS
 
 #: How long to wait for a new replica to register with the router.
 _REGISTRATION_TIMEOUT_S = 5.0
@@ -107,8 +108,9 @@ class LocalRollout:
         checks_url = url_check and url_check.preflight_variables and old.replicas
         # The controller applies these to the old replicas too, as soon as the record is written.
         # A rollback is too urgent to wait for that check.
-        has_new_limits = not self._immediate and (
-            spec.calls != old.calls or spec.rate_limit != old.rate_limit
+        limits = [row.field for row, policy in POLICY_SETTINGS.items() if policy.needs_preflight]
+        has_new_limits = not self._immediate and any(
+            getattr(spec, field) != getattr(old, field) for field in ("calls", *limits)
         )
         if with_replicas(spec, None).replicas and not (is_risky or checks_url or has_new_limits):
             return False

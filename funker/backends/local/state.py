@@ -56,10 +56,11 @@ from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import Access, AccessState, with_own_access
 from funker.spec.content import Kind
 from funker.spec.replica_env import environment
+from funker.spec.settings_table import POLICY_SETTINGS
 
 #: Format version of function files, which have none up to release 0.1.0-2. Increment it for changes
-#: that older releases would misread, not for new fields.
-FORMAT = 1
+#: that older releases would misread, not for new fields. `_with_format` writes the lowest possible.
+FORMAT = 2
 #: The top-level fields of a function file that this release supports.
 _FIELDS = {
     "format",
@@ -342,7 +343,6 @@ class StateDirectory:
         require_held(record.spec.name)
         fields = {
             **record.unknown,
-            "format": FORMAT,
             "funker": __version__,
             "spec": {**record.unknown_settings, **record.settings()},
             "created": record.created,
@@ -353,8 +353,18 @@ class StateDirectory:
             "given_up": record.given_up,
             **({"stopped": record.stopped} if record.stopped else {}),
         }
-        text = json.dumps(fields, indent=2, sort_keys=True) + "\n"
+        text = json.dumps(_with_format(fields, record), indent=2, sort_keys=True) + "\n"
         self.write(self.functions / f"{record.spec.name}.json", text)
+
+    def update_format(self, name: str) -> None:
+        """Rewrite a function's file if an older release would serve it without its policies."""
+        _, text, record = self._cache[name]
+        if isinstance(record, Record) and record.effective_spec.policies:
+            fields = json.loads(text)
+            if fields != _with_format(fields, record):
+                with self.write_lock():
+                    if isinstance(current := self._record(name), Record):
+                        self.put(current)
 
     def drop(self, name: str) -> None:
         """Remove a function. Its key stays for the replicas that drain; see `drop_unused_keys`."""
@@ -446,6 +456,22 @@ class StateDirectory:
                 raise
 
 
+def _with_format(fields: Mapping[str, Any], record: Record) -> dict[str, Any]:
+    """Return a function's file in a form that only releases with its admission policies accept."""
+    specs = record.spec, record.effective_spec
+    releases = {
+        policy.since
+        for row, policy in POLICY_SETTINGS.items()
+        if any(getattr(spec, row.field) for spec in specs)
+    }
+    settings = fields["spec"]
+    if "0.3.0" in releases:
+        # These policies came without a new format number, and a running controller that has them
+        # must still read the file. `job_rate` is rejected up to release 0.2.0-5, even if empty.
+        settings = {**settings, "calls": {"job_rate": "", **settings.get("calls", {})}}
+    return {**fields, "format": FORMAT if releases - {"0.3.0"} else 1, "spec": settings}
+
+
 def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
     """Parse a function's file. Return None if it doesn't describe a function."""
     try:
@@ -456,7 +482,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
     except (ValueError, KeyError, TypeError):
         return None  # edited by hand
     release = str(fields.get("funker", ""))
-    if fields.get("format", 1) != FORMAT:
+    if fields.get("format", 1) not in range(1, FORMAT + 1):
         return NotUnderstood(name, release, f"its file has the format {fields['format']}")
     try:
         spec = FunctionSpec(

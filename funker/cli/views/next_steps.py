@@ -49,6 +49,9 @@ def _describe_access(endpoint: Endpoint) -> str:
         access = "private, needs a sign-in or a token"
     else:
         access = "private, needs a token"
+    if networks := endpoint["access"].get("allow_ips"):
+        more = f" and {len(networks) - 1} more" if len(networks) > 1 else ""
+        access += f", only from {networks[0]}{more}"
     if endpoint["is_app"] and "/function/" in endpoint["url"]:
         access += "; logins and most scripts need a host name: `--http-host`"
     return access

@@ -14,6 +14,7 @@ EXPIRY_WARNING_S = 2 * 86_400
 _NOTABLE_KINDS = (
     "errors",
     "refused",
+    "denied",
     "abandoned",
     "steps",
     "stopped",

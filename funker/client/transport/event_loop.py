@@ -47,6 +47,7 @@ from funker.protocol.key_files import Keys, client_keys
 from funker.protocol.messages import (
     Call,
     Cancel,
+    Denied,
     Error,
     Faulted,
     Judged,
@@ -171,7 +172,7 @@ class LoopTransport:
         self._on(CancelRequested(id))
 
     def report(
-        self, served: Served | Probed | Provided | Judged | Cancel | Withdraw | Faulted
+        self, served: Served | Probed | Provided | Judged | Denied | Cancel | Withdraw | Faulted
     ) -> None:
         """Send a report, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))

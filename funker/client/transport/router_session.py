@@ -44,6 +44,7 @@ from funker.protocol.messages import (
     Bye,
     Call,
     Cancel,
+    Denied,
     Error,
     Faulted,
     Judged,
@@ -171,7 +172,7 @@ class Reported(NamedTuple):
     Best effort: the message isn't resent if the router fails.
     """
 
-    served: Served | Probed | Provided | Judged | Cancel | Withdraw | Faulted
+    served: Served | Probed | Provided | Judged | Denied | Cancel | Withdraw | Faulted
 
 
 class QuerySubmitted(NamedTuple):

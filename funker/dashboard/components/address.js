@@ -19,11 +19,12 @@ export function Url({ fn, me, host }) {
 }
 
 export function PublicTag({ fn: { http = {} } }) {
+  if (http.allow_ips) return html`<span class="tag" title=${accessText({ http })}>some addresses</span>`;
   if (http.public) return html`<span class="tag" title="Anyone can open it, without a key">public</span>`;
   return http.open_paths ? html`<span class="tag" title="Public: ${http.open_paths.join(", ")}">partly public</span>` : null;
 }
 
 export function accessText({ http = {} }) {
-  if (http.public) return "public";
-  return http.open_paths ? `requires a key, except for ${http.open_paths.join(", ")}` : "requires a key";
+  const access = http.public ? "public" : http.open_paths ? `requires a key, except for ${http.open_paths.join(", ")}` : "requires a key";
+  return http.allow_ips ? `${access}, only from ${http.allow_ips.join(", ")}` : access;
 }

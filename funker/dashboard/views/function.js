@@ -28,6 +28,7 @@ export function FunctionPage({ name, query, me }) {
     <${RollbackNotice} fn=${fn} />
     ${fn.troubles.map((condition, n) => html`<${Condition} key=${condition.kind} fn=${fn} condition=${condition} isFirst=${n === 0} me=${me} reload=${reload} />`)}
     ${fn.waiting_jobs && html`<${WaitingJobs} jobs=${fn.waiting_jobs} />`}
+    <${Refusals} refusals=${fn.refusals} />
     <${Graphs} fn=${fn} last=${last} hasCalls=${hasCalls} />
     <${Paths} fn=${fn} query=${query} />
     <div class="columns">
@@ -47,6 +48,11 @@ export function FunctionPage({ name, query, me }) {
 function WaitingJobs({ jobs }) {
   const counts = ["due", "held", "throttled", "delayed", "suspended"].filter((state) => jobs[state]).map((state) => `${jobs[state].toLocaleString()} ${state}`);
   return counts.length > 0 && html`<p class="soft">Waiting jobs: ${counts.join(", ")}</p>`;
+}
+
+function Refusals({ refusals = {} }) {
+  const counts = Object.entries(refusals).map(([code, number]) => `${number.toLocaleString()} ${code.replaceAll("_", " ")}`);
+  return counts.length > 0 && html`<p class="soft">Refused requests: ${counts.join(", ")}</p>`;
 }
 
 const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);

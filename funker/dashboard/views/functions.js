@@ -18,7 +18,7 @@ const hasFailed = (fn) => has(fn, "errors");
 const isExposed = ({ http }) => Boolean(http?.public || http?.open_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
 // The kinds of conditions in which a function needs no attention, but isn't OK either.
-const NOT_OK = [["stopped", "stopped"], ["starting", "not ready"], ["refused", "responding only with 4xx"], ["abandoned", "not responding"], ["steps", "with failing steps"], ["uncounted", "in an unknown state"]];
+const NOT_OK = [["stopped", "stopped"], ["starting", "not ready"], ["refused", "responding only with 4xx"], ["denied", "refusing most requests"], ["abandoned", "not responding"], ["steps", "with failing steps"], ["uncounted", "in an unknown state"]];
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {

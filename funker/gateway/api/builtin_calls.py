@@ -12,10 +12,13 @@ from starlette.requests import Request
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body
 from funker.gateway.request.admitter import Admitter, Client
-from funker.gateway.request.headers import credential_of
+from funker.gateway.request.headers import endpoint_credential
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError, PayloadTooLarge
 from funker.protocol.messages import Call
+from funker.protocol.status import RouterStatus
+from funker.spec.policies.allowed_ips import refusing
+from funker.telemetry.admission import ALLOW_LISTS_QUERY, POLICIES
 
 T = TypeVar("T")
 
@@ -29,13 +32,32 @@ _IDEMPOTENT_REQUESTS = frozenset({"publish"})
 
 def credential(http: Request) -> str:
     """Return the SHA-256 of a request's token, by which the router identifies the key."""
-    return credential_of(http.headers.get("authorization", ""))
+    return endpoint_credential(dict(http.headers.raw))
 
 
 def client_of(http: Request) -> Client:
     admitter: Admitter = http.app.state.admitter
     peer = http.client.host if http.client else ""
     return admitter.client(peer, http.headers.raw, credential(http))
+
+
+async def visible_status(http: Request, what: str) -> tuple[RouterStatus, frozenset[str]]:
+    """Query a status, and remove the functions whose allow lists refuse the client.
+
+    Also returns their names. Raises `CallError`.
+    """
+    router = http.app.state.router
+    status = RouterStatus.from_json(await router.query(what, credential=credential(http)))
+    has_policies = any(POLICIES in (function.http or {}) for function in status.functions.values())
+    if not (has_policies or any(report.function for report in status.facts)):
+        return status, frozenset()
+    lists = await router.query(ALLOW_LISTS_QUERY, credential=credential(http))
+    peer = http.client.host if http.client else ""
+    hidden = refusing(lists or {}, http.app.state.admitter.known_address(peer, http.headers.raw))
+    for name in hidden:
+        status.functions.pop(name, None)
+    status.facts = [report for report in status.facts if report.function not in hidden]
+    return status, hidden
 
 
 def cross_site_error(http: Request) -> str:

@@ -1,4 +1,4 @@
-"""Caches results of `funker.page`, so that dashboards that poll with the same key share one call.
+"""Caches results of `funker.page`, so that dashboards with the same key and address share a call.
 
 A result's `Cache-Control: max-age` is its TTL.
 """
@@ -11,9 +11,10 @@ from collections.abc import Callable
 
 from funker.protocol.key_permissions import DASHBOARD_FUNCTION
 from funker.protocol.messages import Call, Result
+from funker.telemetry.admission import CLIENT_ADDRESS
 
-#: The credential, the request body, and `Accept-Encoding`.
-_Key = tuple[str, bytes, str]
+#: The credential, the request body, `Accept-Encoding`, and the client's address.
+_Key = tuple[str, bytes, str, str]
 
 
 class DashboardCache:
@@ -44,4 +45,5 @@ class DashboardCache:
 
 def _key(call: Call) -> _Key:
     headers = dict(call.http["headers"]) if call.http else {}
-    return call.credential, call.body or b"", headers.get("accept-encoding", "")
+    address = call.http.get(CLIENT_ADDRESS, "") if call.http else ""
+    return call.credential, call.body or b"", headers.get("accept-encoding", ""), address

@@ -30,7 +30,7 @@ from funker.gateway.api.builtin_calls import (
     read_body,
     status_of,
 )
-from funker.gateway.request.admitter import Admitter
+from funker.gateway.request.admitter import Admitter, Verdicts
 from funker.gateway.request.errors import Denial
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON, Error, media_type
@@ -122,14 +122,16 @@ async def _store(
     send the events again, and none is lost.
     """
     admitter: Admitter = request.app.state.admitter
-    admitted: dict[str, str] = {}
-    http = {"method": "POST", "path": "/", "query": "", "headers": [], ADMITTED: admitted}
+    verdicts = Verdicts()
+    http = {"method": "POST", "path": "/", "query": "", "headers": []}
     while True:
-        call = builtin_call(request, publication).replace(http=http)
+        call = builtin_call(request, publication).replace(
+            http={**http, ADMITTED: verdicts.to_json()}
+        )
         outcome = await request.app.state.router.run_routed(call)
         if not (isinstance(outcome, Error) and outcome.code == AdmissionRequired.code):
             return publication.result(outcome)
-        await admitter.admit_jobs(outcome, client_of(request), admitted)
+        await admitter.admit_jobs(outcome, client_of(request), verdicts)
 
 
 def _error_response(status: int, error: str, message: str, hint: str = "") -> Response:

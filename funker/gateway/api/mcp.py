@@ -22,7 +22,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.admitter import Admitter
 from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.errors import Denial
-from funker.gateway.request.headers import credential_of
+from funker.gateway.request.headers import endpoint_credential
 from funker.gateway.request.routes import host_of
 from funker.gateway.response.error_filter import ErrorFilter
 from funker.mcp import messages, tool_calls
@@ -74,7 +74,7 @@ class _Exchange:
 
     def __init__(self, cycle: RequestCycle, admitter: Admitter) -> None:
         self.headers = dict(cycle.head.headers)
-        self.credential = credential_of(self.headers.get(b"authorization", b"").decode("latin-1"))
+        self.credential = endpoint_credential(self.headers)
         self.client = admitter.client(cycle.head.client, cycle.head.headers, self.credential)
         self._cycle = cycle
         #: The content type of the response, once it has begun.

@@ -30,10 +30,12 @@ from funker.admin import dashboard_api
 from funker.admin.dashboard_api import FailedJobCounts, TicketCallCounts, WaitingJobCounts
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.request.headers import credential_of
+from funker.gateway.api import builtin_calls
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus, WaitingJobs
+from funker.spec.policies.http_settings import HttpSettings
+from funker.spec.settings_table import POLICY_SETTINGS
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
 from funker.telemetry.replica_counts import replica_states
@@ -108,6 +110,7 @@ class RouterCollector(Collector):
         yield replicas
         yield queued
         yield crashes
+        yield self._refusal_counter()
         yield from self._controller_metrics()
         if self._jobs is not None:  # unknown counts are omitted, because 0 would resolve alerts
             yield from self._job_metrics(self._jobs)
@@ -117,6 +120,23 @@ class RouterCollector(Collector):
             yield _ticket_counter(self._tickets)
         if self._openfaas:
             yield from self._openfaas_metrics()
+
+    def _refusal_counter(self) -> Metric:
+        help_text = "HTTP requests that an admission policy has refused"
+        counter = CounterMetricFamily(
+            "funker_refused_requests", help_text, labels=["function", "reason"]
+        )
+        for function, status in self._status.functions.items():
+            http = HttpSettings.from_json(status.http)
+            # Prometheus sees the first refusals as an increase only if the series starts at 0.
+            zeros = {
+                policy.refusal: 0
+                for row, policy in POLICY_SETTINGS.items()
+                if policy.refusal and getattr(http, row.field)
+            }
+            for reason, count in {**zeros, **status.refusals}.items():
+                counter.add_metric([function, reason], count)
+        return counter
 
     def _job_metrics(self, jobs: FailedJobCounts) -> Iterator[Metric]:
         for name, counts, help_text in (
@@ -268,16 +288,17 @@ async def _job_counts(
 
 
 async def metrics(request: Request) -> Response:
-    credential = credential_of(request.headers.get("authorization", ""))
+    credential = builtin_calls.credential(request)
     if not credential:
         headers = {"www-authenticate": 'Basic realm="funker"'}
         return PlainTextResponse("Send a token: Authorization: Bearer TOKEN\n", 401, headers)
     router = request.app.state.router
     try:
-        status = RouterStatus.from_json(await router.query("status", credential=credential))
+        status, hidden = await builtin_calls.visible_status(request, "status")
         stats = await router.query("metrics", credential=credential)
     except CallError as error:
         return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
+    stats = {name: metrics for name, metrics in stats.items() if name not in hidden}
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
     jobs, waiting, tickets = await asyncio.gather(

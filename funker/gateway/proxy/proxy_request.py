@@ -29,7 +29,7 @@ from funker.gateway.proxy.connection_auth import PinnedConnection
 from funker.gateway.proxy.reservations import Reservation, Reservations
 from funker.gateway.proxy.upstream import UpstreamConnection
 from funker.gateway.request import user_agents
-from funker.gateway.request.headers import hop_by_hop
+from funker.gateway.request.headers import USER_HEADER, hop_by_hop
 from funker.gateway.response import service_worker
 from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import finalize_headers, respond
@@ -55,7 +55,6 @@ UPGRADE_REQUIRED = 426
 #: Most responses end this soon after their headers, and so need no look at their content type.
 _MIN_STREAM_S = 0.001
 _EVENT_STREAM = b"text/event-stream"
-_USER_HEADER = b"x-forwarded-user"
 _COLD_START_HINT = (
     "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
     "`funker up` lets requests wait longer."
@@ -226,17 +225,16 @@ class ProxyRequest(RequestHandler):
         elif request.query or head.target.endswith(b"?"):
             target += b"?" + request.query
         headers = request.function_headers()
+        caller = b"" if self._reservation is None else self._reservation.caller
+        if request.identity and caller == request.function.http.login_proxy.encode():
+            headers = headers + request.identity
         if service_worker.is_script_request(request):
             headers = service_worker.request_headers(headers)
         lines = [b"%b %b HTTP/1.1" % (request.method.encode(), target)]
         lines += map(b": ".join, headers)
-        # With `--forward-identity`, a login proxy's user takes precedence over its key.
-        if (
-            self._reservation is not None
-            and self._reservation.caller
-            and _USER_HEADER not in dict(headers)
-        ):
-            lines.append(b"%b: %b" % (_USER_HEADER, self._reservation.caller))
+        # A login proxy's user takes precedence over its key.
+        if caller and USER_HEADER not in dict(headers):
+            lines.append(b"%b: %b" % (USER_HEADER, caller))
         if b"host" not in request.client_headers:  # optional in HTTP/1.0
             lines.append(b"host: localhost")
         if self._is_chunked:

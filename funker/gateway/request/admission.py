@@ -38,16 +38,19 @@ class Client(NamedTuple):
     #: The SHA-256 of its token, or empty. `admit` and `Budgets` need one that is known to be valid.
     credential: str
     address: ClientAddress
+    #: The name of the token's key, and the user that it claims to act for.
+    key: str = ""
+    user: bytes = b""
 
 
 class _Bucket:
     """The constants of one client's budget for a function. A canary shares its function's."""
 
-    def __init__(self, function: str, limit: str, sender: str) -> None:
+    def __init__(self, function: str, limit: str, sender: str, user: bytes) -> None:
         rate = _rate(limit)
         if ":" in sender:  # an IPv6 client can use any address in its /64
             sender = str(ip_network((sender, 64), strict=False))
-        identity = function_of_canary(function) or function, limit, sender
+        identity = function_of_canary(function) or function, limit, sender, user
         #: Identifies the budget. Positive, and small enough for a machine word in compiled code.
         self.owner: int = hash(identity) & 0x3FFF_FFFF_FFFF_FFFF
         self.period_s: float = rate.period_s
@@ -153,19 +156,25 @@ _cached_bucket = functools.lru_cache(4096)(_Bucket)
 
 def _bucket(function: CachedFunction, client: Client) -> _Bucket:
     sender = client.credential or client.address.text
-    return _cached_bucket(function.name, function.http.rate_limit, sender)
+    return _cached_bucket(function.name, function.http.rate_limit, sender, _user(function, client))
+
+
+def _user(function: CachedFunction, client: Client) -> bytes:
+    """Return the client's user, if its key is that of the function's login proxy."""
+    return client.user if client.key and client.key == function.http.login_proxy else b""
 
 
 def _rate_denial(function: CachedFunction, client: Client, runs: int, wait_s: float) -> Denial:
     limit = function.http.rate_limit
-    sender = "key" if client.credential else "address"
+    sender = "user" if _user(function, client) else "key" if client.credential else "address"
     message = f"{function.name} accepts {limit} from each {sender}"
     if client.address.problem and not client.credential:
         message += f". Clients share this address: {client.address.problem}"
-    hint = "Try again after the seconds in Retry-After."
+    seconds = math.ceil(wait_s)
+    hint = f"Try again in {seconds} second{'' if seconds == 1 else 's'}."
     if runs > _rate(limit).limit:
         hint = f"Send at most {_rate(limit).limit} events or jobs in one request."
-    return Denial(429, "rate_limited", message, hint=hint, retry_after_s=math.ceil(wait_s))
+    return Denial(429, "rate_limited", message, hint=hint, retry_after_s=seconds)
 
 
 def _address_denial(name: str, address: ClientAddress) -> Denial:

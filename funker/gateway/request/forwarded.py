@@ -86,6 +86,7 @@ class Forwarding:
         translated: Sequence[IPv4Network | IPv6Network],
         *,
         is_forwarded: bool,
+        real_ip: _Address | None,
     ) -> None:
         # The forwarding headers, except `X-Forwarded-Prefix`.
         self._headers = headers
@@ -96,6 +97,8 @@ class Forwarding:
         self._translated = translated
         # Whether the peer has named a client of its own.
         self._is_forwarded = is_forwarded
+        # A trusted proxy's `X-Real-IP`.
+        self._real_ip = real_ip
         self._client: ClientAddress | None = None
 
     def headers(self, prefix: bytes = b"") -> list[tuple[bytes, bytes]]:
@@ -110,13 +113,16 @@ class Forwarding:
         return list(self._headers)
 
     def identity(self, headers: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Return a trusted proxy's other `X-Forwarded-*` headers, such as `X-Forwarded-User`."""
+        """Return a trusted proxy's other `X-Forwarded-*` headers, such as `X-Forwarded-User`.
+
+        Omits names with an underscore, which evade a proxy's rule for the name with a hyphen.
+        """
         if not self._chain[-1].is_trusted:
             return []
         return [
             (name, value)
             for name, value in headers
-            if name.startswith(b"x-forwarded-") and name not in _PARSED_HEADERS
+            if name.startswith(b"x-forwarded-") and name not in _PARSED_HEADERS and b"_" not in name
         ]
 
     def client(self) -> ClientAddress:
@@ -131,6 +137,11 @@ class Forwarding:
         text = client.text.decode()
         if client is _UNKNOWN or (client.is_trusted and _UNKNOWN in chain):
             return ClientAddress(text, "its proxy hasn't sent a valid address")
+        # A proxy that sets only one of the two headers passes the other on from its client. That
+        # client can also put its real address in front of a forged one, so only later hops count.
+        if self._real_ip is not None and self._real_ip not in _believed_hops(chain):
+            problem = "its proxy's X-Real-IP and X-Forwarded-For name different clients"
+            return ClientAddress(chain[-1].text.decode(), problem)
         is_untrusted_proxy = self._is_forwarded and not chain[-1].is_trusted
         if _is_in(text, self._translated):
             return ClientAddress(text, f"Docker's routing mesh or NAT has replaced it with {text}")
@@ -217,8 +228,14 @@ class ClientAddresses:
         prefix = proxy_values.get(_PREFIX, b"")
         forwarding_headers = _build_headers(chain, proxy_values, header_map.get(b"host", b""))
         prefix = prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+        real_ip = proxy_values.get(_REAL_IP)
         return Forwarding(
-            forwarding_headers, prefix, chain, self._translated, is_forwarded=is_forwarded
+            forwarding_headers,
+            prefix,
+            chain,
+            self._translated,
+            is_forwarded=is_forwarded,
+            real_ip=self._address(real_ip.decode("latin-1")) if real_ip else None,
         )
 
     def _warn_untrusted(self, address: _Address) -> None:
@@ -258,6 +275,12 @@ class ClientAddresses:
             b'"[%b]"' % normalized if b":" in normalized else normalized,
             is_trusted=any(address in network for network in self._trusted),
         )
+
+
+def _believed_hops(chain: Sequence[_Address]) -> list[_Address]:
+    """Return the client and the trusted proxies after it, without the peer."""
+    start = max(index for index, hop in enumerate(chain) if not (index and hop.is_trusted))
+    return list(chain[start:-1])
 
 
 def _is_in(address: str, networks: Sequence[IPv4Network | IPv6Network]) -> bool:

@@ -58,6 +58,8 @@ class Request:
     is_from_traefik: bool = False
     #: None if the request's forwarding headers pass unchanged, and so haven't been read.
     forwarding: Forwarding | None = None
+    #: With `--login-proxy`, the identity headers. They count only if the token is that key's.
+    identity: list[Header] | None = None
 
     def __init__(
         self,
@@ -98,7 +100,7 @@ class Request:
             forwarding,
             prefix=head.path[: len(head.path) - len(target.path)],
             is_public=is_public or bool(session),  # `Authorization` may be the app's own
-            forwards_identity=http.forward_identity,
+            forwards_identity=http.forward_identity and not http.login_proxy,
         )
         #: The SHA-256 of the client's token. Empty without a token or a session.
         self.token = token or session
@@ -107,6 +109,8 @@ class Request:
         if is_anonymous and not http.public:
             token = ""
             self.credential = PUBLIC_PATH_CREDENTIAL
+        if token and http.login_proxy and not is_anonymous:
+            self.identity = forwarding.identity(headers)
         self.has_session = bool(session) and not token
         #: The W3C trace context for the calls that the function makes.
         self.traceparent = self._header(b"traceparent")

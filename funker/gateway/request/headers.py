@@ -24,6 +24,8 @@ _HOP_BY_HOP = frozenset(
 PARENT_HEADER = b"x-parent-call-id"
 #: Carries a Funker token if the function needs `Authorization` for itself. Never forwarded.
 TOKEN_HEADER = b"funker-authorization"
+#: Names the key of a web app's client, or the user of a login proxy.
+USER_HEADER = b"x-forwarded-user"
 #: Headers that the gateway removes from each request, and consumes or sets itself.
 REGENERATED_HEADERS = frozenset(
     (b"traceparent", b"x-call-id", b"x-start-time", PARENT_HEADER, TOKEN_HEADER)
@@ -61,7 +63,7 @@ def filter_request_headers(
     dropped = _stripped_headers(connection)
     token_hash = ""
     if value := header_map.get(TOKEN_HEADER, b"").decode("latin-1"):
-        token_hash = credential_of(value) or credential(value)  # the scheme is optional
+        token_hash = _own_header_credential(value)
     if authorization := header_map.get(b"authorization"):
         is_for_app = is_public or bool(token_hash)
         authorization_hash = _credential(authorization.decode("latin-1"), is_public=is_for_app)
@@ -104,6 +106,17 @@ def _stripped_headers(connection: bytes) -> frozenset[bytes]:
 def _credential(authorization: str, *, is_public: bool) -> str:
     is_funker_token = not is_public or _token(authorization).startswith(TOKEN_PREFIX)
     return credential_of(authorization) if is_funker_token else ""
+
+
+def endpoint_credential(header_map: Mapping[bytes, bytes]) -> str:
+    """Return the SHA-256 of the token in a request for one of the gateway's endpoints, or ""."""
+    if value := header_map.get(TOKEN_HEADER):
+        return _own_header_credential(value.decode("latin-1"))
+    return credential_of(header_map.get(b"authorization", b"").decode("latin-1"))
+
+
+def _own_header_credential(value: str) -> str:
+    return credential_of(value) or credential(value)  # the scheme is optional
 
 
 def credential_of(authorization: str) -> str:

@@ -16,7 +16,7 @@ from funker.gateway.request.function_request import Request
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
-from funker.protocol.errors import CODES, BadRequest, ProtocolError
+from funker.protocol.errors import CODES, BadRequest, ProtocolError, QueueFull
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
 from funker.telemetry.proxy_stats import ASLEEP
@@ -25,7 +25,6 @@ from funker.telemetry.proxy_stats import ASLEEP
 _HINTS = {
     "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",
     "function_not_found": "`funker ls` lists the functions.",
-    "queue_full": "Try again after the seconds in Retry-After.",
     "bad_request": "Send a body that matches its Content-Type.",
     "function_error": "`funker logs {function}` has the traceback.",
     "function_crashed": "`funker logs {function}` has its last output.",
@@ -168,6 +167,8 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         hint = f"{hint.removesuffix('.')}.{_SECOND_HEADER_HINT}"
     if status in (429, 503) and b"retry-after" not in dict(headers):
         headers.append((b"retry-after", b"1"))
+        if error.code == QueueFull.code:
+            hint = f"Try again in 1 second. {hint[:1].upper()}{hint[1:]}".rstrip()
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
         code, advice = error.code, hint
         if error.invalid_arguments:  # the visitor can correct these, so the page names them

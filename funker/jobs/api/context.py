@@ -91,7 +91,10 @@ class JobsContext:
         names = set(functions)
         if self.admission is None or await self.can_access_all(caller):
             return names
-        return names - await self.admission.denied(dict.fromkeys(names, 0))
+        # The records of a canary outlive it, and then have only its function's policies.
+        stable = filter(None, map(function_of_canary, names))
+        denied = await self.admission.denied(dict.fromkeys([*names, *stable], 0))
+        return {name for name in names - denied if function_of_canary(name) not in denied}
 
     def without_admission(self) -> JobsContext:
         context = copy.copy(self)

@@ -423,12 +423,14 @@ class Schedules(JobsRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
+        schedules = await jobs.triggers.schedules()
+        shown = await jobs.admitting((schedule["function"] for schedule in schedules), call.caller)
         return [
             schedule
             | {"may_run": covers(grants, schedule["function"])}
             | {"says": serialize.blocked_reason(schedule["function"], jobs.runner.stopped)}
-            for schedule in await jobs.triggers.schedules()
-            if self.function in ("", schedule["function"])
+            for schedule in schedules
+            if schedule["function"] in shown and self.function in ("", schedule["function"])
         ]
 
 

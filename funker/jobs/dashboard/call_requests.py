@@ -39,7 +39,10 @@ class Calls(DashboardRequest):
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         filters = self.model_dump(exclude={"function"})
         history_page = await context.history.find(
-            HistoryQuery(**filters), function=self.function, grants=viewer.grants
+            HistoryQuery(**filters),
+            function=self.function,
+            grants=viewer.grants,
+            hidden=viewer.hidden,
         )
         records = [CallRecord.from_json(fields) for fields in history_page["calls"]]
         samples = await context.history.payload_samples(
@@ -87,7 +90,7 @@ class OneCall(DashboardRequest):
             if sample or not is_recent or time.monotonic() > deadline:
                 break
             await asyncio.sleep(MAX_RECORD_DELAY_S / 10)
-        if record is None:
+        if record is None or not viewer.can_see(record.function):
             raise NoSuchCall(
                 f"the call {self.id} isn't on record",
                 hint="Finished calls are kept for a week.",
@@ -98,7 +101,9 @@ class OneCall(DashboardRequest):
             **({"is_adopted": True} if await _is_adopted(context, record) else {}),
             "took_ms": record.took_ms,
             "contents": sample and sample._asdict(),
-            "tree": [_summarize(related, None) for related in tree],
+            "tree": [
+                _summarize(related, None) for related in tree if viewer.can_see(related.function)
+            ],
         }
 
 

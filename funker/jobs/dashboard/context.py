@@ -19,9 +19,11 @@ from funker.protocol.errors import (
     CallError,
     RouterUnavailable,
 )
-from funker.protocol.key_permissions import covers
-from funker.protocol.messages import Result
+from funker.protocol.key_permissions import FLEET, covers
+from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import Request
+from funker.spec.policies.allowed_ips import refusing
+from funker.telemetry.admission import ALLOW_LISTS_QUERY, CLIENT_ADDRESS
 
 T = TypeVar("T")
 
@@ -52,12 +54,23 @@ class DashboardContext:
         self.router = router
         #: The number of calls of `funker.jobs` that have used a ticket, by outcome.
         self.ticket_outcomes = ticket_outcomes
-        #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
-        self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
+        #: Encoded function lists of the latest snapshot, by its time and the unnamed viewer.
+        self.function_lists: dict[tuple[float, Viewer], Result] = {}
         #: The last result of `functions`, which is used while the reconciler is unavailable.
         self._last_functions: Sequence[Mapping[str, Any]] | None = None
         #: Results of `funker.fleet` with their fetch times, by operation, function and version.
         self._fleet_cache: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
+
+    async def hidden_from(self, call: Call, grants: Sequence[str]) -> frozenset[str]:
+        """Return the functions whose allow lists refuse an HTTP client. Raises `CallError`.
+
+        A key that manages functions sees them from any address.
+        """
+        if call.http is None or covers(grants, FLEET):
+            return frozenset()
+        if (lists := await self.router.query(ALLOW_LISTS_QUERY)) is None:
+            raise RouterUnavailable("the router has no list of functions yet", hint="Try again.")
+        return refusing(lists, call.http.get(CLIENT_ADDRESS, ""))
 
     async def functions(self, *, bypass_cache: bool) -> Sequence[Mapping[str, Any]]:
         """Return all functions with their labels. Raises `RouterUnavailable`."""
@@ -109,9 +122,11 @@ class Viewer(NamedTuple):
     grants: tuple[str, ...]
     #: Whether the client accepts gzip-compressed responses.
     gzip: bool
+    #: The functions whose allow lists refuse the client.
+    hidden: frozenset[str]
 
     def can_see(self, function: str) -> bool:
-        return covers(self.grants, function)
+        return function not in self.hidden and covers(self.grants, function)
 
 
 class DashboardRequest(Request):

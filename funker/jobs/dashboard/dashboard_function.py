@@ -44,7 +44,8 @@ async def handle(context: DashboardContext, call: Call) -> object:
     """Handle a call of `funker.page`. Raises `FunkerError`."""
     request_class, fields = read_request(call, REQUESTS)
     grants = await context.history.grants(call.caller)
-    viewer = Viewer(call.caller, tuple(grants), accepts_gzip(call))
+    hidden = await context.hidden_from(call, grants)
+    viewer = Viewer(call.caller, tuple(grants), accepts_gzip(call), hidden)
     try:
         result = await request_class(**fields).handle(context, viewer)
     except NoSuchCall as error:

@@ -104,7 +104,7 @@ def _exposure(status: FunctionStatus) -> dict[str, Any]:
     http = {} if status.adopted else status.http or {}
     access = Access.from_json(http)
     fields = {name: http.get(name) for name in _ADDRESS_SETTINGS}
-    fields |= {"public": access.public, "open_paths": access.paths}
+    fields |= {"public": access.public, "open_paths": access.paths, "allow_ips": access.networks}
     return {name: value for name, value in fields.items() if value}
 
 

@@ -32,9 +32,12 @@ async def handle_signatures(context: DashboardContext, call: Call) -> object:
     names = {function["name"] for function in functions}
     if not call.caller and any(not is_reserved(name) and name not in names for name in public):
         functions = await context.functions(bypass_cache=True)
+    hidden = await context.hidden_from(call, granted)
     entries = []
     for function in functions:
         name, labels = function["name"], function["labels"]
+        if name in hidden:
+            continue
         # The cached labels may be those of a private version, from before a rollback.
         is_public = covers(public, name) and read_http(labels).public
         if SIGNATURE in labels and CANARY not in labels and (is_public or covers(granted, name)):

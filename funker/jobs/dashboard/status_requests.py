@@ -63,7 +63,7 @@ class Functions(DashboardRequest):
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         snapshot = await context.overview.read(bypass_cache=self.new)
         can_see = viewer.can_see
-        key = (snapshot.at, viewer.grants, viewer.gzip)
+        key = (snapshot.at, viewer._replace(name=""))
         if key not in context.function_lists:
             summaries = [
                 snapshot.describe(name, can_see)
@@ -130,6 +130,7 @@ class Function(DashboardRequest):
             },
             "paths": _paths(rollups),
             "failing_path": _failing_path(snapshot.functions[name], recent_rollups),
+            "refusals": snapshot.functions[name].refusals,
             "spent": spent,
             "callers": [*filter(can_see, snapshot.callers(name))],
             "scaling": scaling.get("reason", ""),

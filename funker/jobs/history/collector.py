@@ -72,13 +72,19 @@ class CallHistory:
             await asyncio.sleep(RETRY_DELAY_S)
 
     async def find(
-        self, query: HistoryQuery, *, function: str, grants: Sequence[str]
+        self,
+        query: HistoryQuery,
+        *,
+        function: str,
+        grants: Sequence[str],
+        hidden: Collection[str] = (),
     ) -> dict[str, Any]:
         """Return matching records of the granted functions as JSON, with any gaps in them."""
         functions = None
-        if function or "*" not in grants:  # with "*", skip the filter: it could have too many names
+        # With "*", skip the filter if possible: it could have too many names.
+        if function or hidden or "*" not in grants:
             names = [function] if function else await self._run(CallHistoryStore.functions)
-            functions = [name for name in names if covers(grants, name)]
+            functions = [name for name in names if covers(grants, name) and name not in hidden]
         records = await self._run(lambda store: store.find(query._replace(functions=functions)))
         since = query.since or min((record.at or 0.0 for record in records), default=0.0)
         current_epoch = next(iter(self._router.routers), "")

@@ -52,11 +52,10 @@ from funker.spec.labels import (
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
-from funker.spec.policies.http_settings import POLICY_ROWS
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.reserved_names import SHARED_VOLUMES
 from funker.spec.route import parse_hosts, split_list
-from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL, SETTINGS
+from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL, POLICY_SETTINGS, SETTINGS
 
 ENABLE = "funker.enable"
 MIN = "funker.scale.min"
@@ -76,7 +75,11 @@ _SLOTS = "funker.slots"
 _TIMEOUT = "funker.timeout"
 _SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
 #: The HTTP settings that mean the same as for a web app.
-_HTTP_ROWS = (SETTINGS["no_wake_path"], SETTINGS["no_wake_agent"], *POLICY_ROWS.values())
+_HTTP_ROWS = (
+    SETTINGS["no_wake_path"],
+    SETTINGS["no_wake_agent"],
+    *(row for row, policy in POLICY_SETTINGS.items() if policy.adopted != "unsupported"),
+)
 _KNOWN = (
     *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS),
     *(SHARED_VOLUMES, DISPOSABLE, ROUTES_IN_LABELS),
@@ -196,7 +199,7 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         row.label: labels[row.label]
         for row in _HTTP_ROWS
         if read(row.label, partial(_parse_http_label, row.field))
-        or (row.is_admission_policy and row.label in labels)
+        or (row.policy and row.label in labels)
     }
     if ALLOW_IPS in labels and not labels[ALLOW_IPS].strip():
         errors.append(Finding(f"label {ALLOW_IPS}: it is empty, and allows nobody", "Remove it"))

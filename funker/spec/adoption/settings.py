@@ -27,16 +27,16 @@ from funker.spec.adoption.traefik.instances import Traefik, find_traefiks, oldes
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
 from funker.spec.attachments import bind_holds_data
 from funker.spec.policies.call_policy import CallPolicy
-from funker.spec.policies.http_settings import POLICY_ROWS
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.reserved_names import SHARED_VOLUMES
-from funker.spec.settings_table import SETTINGS
+from funker.spec.settings_table import POLICY_SETTINGS
 
 #: How long a companion stays awake after the last service that needs it has stopped.
 COMPANION_IDLE_S = 2.0
-#: The admission policies that lapse while the controller is down. All others fail closed. A rate
-#: limit protects a service's availability, so refusing every client would defeat its purpose.
-_FAIL_OPEN_POLICIES = frozenset({SETTINGS["rate_limit"].label})
+#: The labels of the admission policies that lapse while the controller is down.
+_FAIL_OPEN_POLICIES = frozenset(
+    row.label for row, policy in POLICY_SETTINGS.items() if policy.adopted == "fail_open"
+)
 
 #: What determines a service's load: requests, a query, the services that need it, or nothing.
 Kind = Literal["web", "worker", "companion", "other"]
@@ -85,7 +85,7 @@ class WebSettings:
 
 
 def _policies_in(labels: Mapping[str, str]) -> list[str]:
-    return [row.label for row in POLICY_ROWS.values() if row.label in labels]
+    return [row.label for row in POLICY_SETTINGS if row.label in labels]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,9 +6,10 @@ An empty list allows all clients.
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 
+from funker.names.canaries import canary_of
 from funker.spec.parse.values import SpecError
 from funker.spec.route import split_list
 
@@ -61,6 +62,15 @@ def allows(allowed: tuple[str, ...], cidr: str) -> bool:
         inner.network_address in outer and inner.prefixlen >= outer.prefixlen
         for outer in _networks(allowed)
     )
+
+
+def refusing(lists: Mapping[str, Iterable[str]], address: str) -> frozenset[str]:
+    """Return the functions whose lists lack an address, which is empty if it is unknown.
+
+    Includes their canaries, whose call records outlive them.
+    """
+    names = [name for name in lists if not (address and allows(tuple(lists[name]), address))]
+    return frozenset([*names, *map(canary_of, names)])
 
 
 def shared(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:

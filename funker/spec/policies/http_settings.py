@@ -14,6 +14,7 @@ from pydantic import BeforeValidator, Field
 
 from funker.spec.attachments import Value
 from funker.spec.parse.rates import parse_rate
+from funker.spec.parse.values import SpecError, check_name
 from funker.spec.policies.allowed_ips import parse_allowed_ips
 from funker.spec.policies.no_wake import parse_no_wake_agents, parse_no_wake_paths
 from funker.spec.route import (
@@ -34,7 +35,7 @@ HTTP_ROWS = {
     for row in SETTINGS.values()
     if row.label.startswith(_LABEL_PREFIX)
 }
-POLICY_ROWS = {key: row for key, row in HTTP_ROWS.items() if row.is_admission_policy}
+POLICY_ROWS = {key: row for key, row in HTTP_ROWS.items() if row.policy}
 _FIELD_OF_KEY = {key: row.field for key, row in HTTP_ROWS.items()} | {"port": "port"}
 
 
@@ -42,6 +43,14 @@ def _check_rate(value: object) -> str:
     if value != "":
         parse_rate(str(value), field="rate-limit")
     return str(value)
+
+
+def _check_key_name(value: object) -> str:
+    try:
+        return "" if value == "" else check_name(value if isinstance(value, str) else "")
+    except SpecError:
+        hint = "Give the name that `funker keys ls` shows, and not the token."
+        raise SpecError("login-proxy", "it isn't the name of a key", hint=hint) from None
 
 
 class HttpSettings(Value):
@@ -73,6 +82,8 @@ class HttpSettings(Value):
     sticky: bool = False
     #: Whether the function gets all `X-Forwarded-*` headers of a trusted proxy.
     forward_identity: bool = False
+    #: The key with whose token it gets these headers. If set, `forward_identity` has no effect.
+    login_proxy: Annotated[str, BeforeValidator(_check_key_name)] = ""
     #: Origins that may send CORS requests to the function.
     allow_origins: Annotated[tuple[str, ...], BeforeValidator(parse_origins)] = ()
     #: Path prefixes, as a web app sees them, whose requests neither wake it nor keep it awake.

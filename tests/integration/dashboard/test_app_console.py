@@ -116,3 +116,16 @@ def test_a_restart_replaces_the_replicas(shop, open_dashboard):
     for name in before:
         expect(page.locator(f'.replica-list [title="{name}"]')).to_have_count(0)
     assert len(replicas() - before) == 2
+
+
+def test_a_function_with_an_allow_list_shows_whom_it_refuses(shop, open_dashboard):
+    shop.deploy("office", "def handle(): return 1", "--public", "--allow-ip", "192.0.2.7")
+    for _ in range(5):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", shop.port)) as client:
+            client.request("GET", "/function/office")
+            assert client.getresponse().status == 403
+    page = open_dashboard(shop, shop.admin, "function/office")
+    expect(page.locator(".address .tag")).to_have_text("some addresses")
+    expect(page.get_by_text("public, only from 192.0.2.7/32")).to_be_visible()
+    expect(page.get_by_text("Refused requests: 5 address not allowed")).to_be_visible()
+    expect(page.get_by_text("office doesn't accept requests from 127.0.0.1")).to_be_visible()

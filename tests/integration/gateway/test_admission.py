@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import itertools
 import socket
@@ -16,13 +17,16 @@ import zmq
 
 from funker.client.call_encoding import request
 from funker.client.transport.threaded import Routed
-from funker.gateway.request.cache_refresh import MIN_REFRESH_INTERVAL_S
+from funker.gateway.request.admitter import Admitter, Verdicts
+from funker.gateway.request.cache_refresh import MIN_REFRESH_INTERVAL_S, FunctionCacheRefresher
+from funker.gateway.request.errors import Denial
 from funker.protocol.http_tokens import credential
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key
+from funker.protocol.messages import Error
 from funker.protocol.upstreams import Upstream, UpstreamReport, UpstreamTask
 from funker.spec.policies.http_settings import HttpSettings
-from funker.telemetry.admission import NOT_ADMITTED
+from funker.telemetry.admission import DENIED, NOT_ADMITTED, AdmissionRequest, AdmissionRequired
 from tests.integration.gateway.conftest import WEB_SERVER, send_catalogue
 from tests.integration.local.test_admission import POLICIES
 from tests.ports import free_port
@@ -180,3 +184,53 @@ def test_a_request_counts_once_if_the_proxy_hands_it_over(start_function, report
     gateway = start()
     upgrade = {"Connection": "upgrade", "upgrade": "websocket"}
     assert [gateway("/function/add", **upgrade).status for _ in range(3)] == [200, 200, 429]
+
+
+def token_key(name):
+    return Key(
+        name, zmq.curve_keypair()[0].decode(), call=["*"], token=credential(f"funker_{name}")
+    )
+
+
+def test_only_the_login_proxy_names_users_and_each_has_a_budget(start_web_app, report, start):
+    start_web_app()
+    sso, guest = token_key("sso"), token_key("guest")
+    settings = {"port": 1, "login_proxy": "sso", "forward_identity": True, "public_paths": "/hook"}
+    report(sso, guest, web=settings)
+    gateway = start()
+
+    def send(key, user="boss", path="/", **headers):
+        headers |= {"funker_authorization": f"Bearer funker_{key}"} if key else {}
+        return gateway(
+            f"/function/web{path}", x_forwarded_user=user, x_forwarded_groups="admins", **headers
+        )
+
+    def identity(response):
+        headers = (line.lower().split(": ", 1) for line in response.json()["headers"])
+        return sorted(value for name, value in headers if name.endswith(("-user", "-groups")))
+
+    assert identity(send("sso")) == ["admins", "boss"]
+    assert identity(send("sso", Connection="x-forwarded-user")) == ["admins", "boss"]
+    assert identity(send("sso", path="/hook")) == ["sso"]
+    assert identity(send("guest")) == ["guest"]
+    assert identity(send("unknown")) == identity(send("")) == []
+
+    report(sso, guest, web=settings | {"rate_limit": "1/h"})
+    until(lambda: send("sso").status == 429, "the limit")
+    assert [send("sso", user).status for user in ("ada", "a:b", "ada")] == [200, 200, 429]
+    assert send("sso").json()["message"] == "web accepts 1/h from each user"
+    assert [send("guest", user).status for user in ("ada", "bob")] == [200, 429]
+
+    report(guest, web=settings)
+    until(lambda: (reply := send("sso")).status == 200 and not identity(reply), "the key's removal")
+
+
+def test_a_second_verdict_never_replaces_a_denial():
+    verdicts = Verdicts()
+    verdicts.denials["shop"] = Denial(413, "too_large", "refused when it would run", hint="")
+    verdicts.tags["shop"] = "later"
+    admitter = Admitter(None, FunctionCacheRefresher(None), None, None)
+    asked_again = Error(**AdmissionRequired.of(AdmissionRequest({"shop": 0})).fields())
+    with pytest.raises(Denial, match="when it would run"):
+        asyncio.run(admitter.admit_jobs(asked_again, None, verdicts))
+    assert verdicts.to_json() == {"shop": DENIED}

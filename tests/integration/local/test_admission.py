@@ -52,7 +52,11 @@ class Site:
         self.settings = common | policy.setting
         server = self.settings | {"command": json.dumps([sys.executable, "server.py"])}
         self.deploy(
-            shop=self.settings | {"allow_origins": [ORIGIN], "triggers": {"subscribe": ["shop.*"]}},
+            shop=self.settings
+            | {
+                "allow_origins": [ORIGIN],
+                "triggers": {"subscribe": ["shop.*"], "schedule": "0 0 29 2 *"},
+            },
             open=common | {"triggers": {"subscribe": ["shop.shared"]}},
             limited=common | {"rate_limit": "1/h"},
             web=server | {"port": free_port(), "triggers": {"subscribe": ["shop.web"]}},
@@ -76,9 +80,9 @@ class Client:
         self.address = f"2001:db8:{self.number:x}::1"
         self.headers = {}
 
-    def with_token(self):
+    def with_token(self, *more_grants):
         if not self.headers:
-            name, grants = f"key-{self.number}", ["*", "funker.jobs"]
+            name, grants = f"key-{self.number}", ["*", "funker.jobs", *more_grants]
             token = create_key(self.site.machine.backend, name, call=grants, serve=[]).token
             self.headers = {"authorization": f"Bearer {token}"}
             until(lambda: self("/function/funker.jobs", {"do": "ls"}).status == 200, "the key")
@@ -211,7 +215,7 @@ def site(request):
 
 
 def test_the_sweep_has_all_policies_and_entrances():
-    assert POLICIES.keys() == POLICY_ROWS.keys()
+    assert POLICIES.keys() == {key for key, row in POLICY_ROWS.items() if row.policy.refusal}
     places = {entrance.place for entrance in ENTRANCES.values()}
     assert places | {"adopted/proxy_port._proxy_handler"} == GATEWAY_ENTRANCES
 
@@ -228,6 +232,8 @@ def test_a_policy_holds_at_an_entrance(site, name):
     if entrance.runs or site.policy.refuses_all:
         assert second.status == site.policy.status, second.body
         assert ("retry-after" in second.headers) == (second.status == 429)
+        if second.status == 429:
+            assert f"in {second.headers['retry-after']} seconds".encode() in second.body
     else:
         assert second.status == first.status, second.body
 
@@ -277,7 +283,7 @@ def test_a_refused_address_neither_sees_nor_changes_the_jobs_of_a_function(site)
     client.become_unwelcome()
     is_refused = site.policy.refuses_all
 
-    for do, fields in {"ls": {}, "calls": {}, "tree": {"id": call["id"]}}.items():
+    for do, fields in {"ls": {}, "calls": {}, "schedules": {}, "tree": {"id": call["id"]}}.items():
         response = client.jobs(do, **fields)
         assert (response.status, b'"shop"' in response.body) == (200, not is_refused), do
     named = [do for do, request in REQUESTS.items() if "function" in request.model_fields]
@@ -317,3 +323,69 @@ def test_a_request_that_one_function_refuses_costs_no_budget_of_another(site, se
 
 def test_calls_that_bypass_the_gateway_are_not_restricted(site):
     assert [site.machine.call("shop", {}) for _ in range(2)] == ["ran", "ran"]
+
+
+def test_a_refused_address_learns_nothing_about_a_function_without_an_operator_s_key(site):
+    client, operator = Client(site).with_token(), Client(site).with_token("funker.fleet")
+    call_id = client("/function/shop").headers["x-call-id"]
+    requests = [
+        ("/function/funker.page", {"do": "call", "id": call_id}),
+        ("/function/funker.page", {"do": "calls", "limit": 200}),
+        ("/function/funker.page", {"do": "calls", "function": "shop"}),
+        ("/function/funker.page", {"do": "function", "name": "shop"}),
+        ("/function/funker.page", {"do": "tools"}),
+        ("/function/funker.page", {"do": "functions"}),
+        ("/function/funker.signatures", {"do": "ls"}),
+        ("/metrics", None),
+    ]
+
+    def revealing(send):
+        return [
+            request
+            for request in requests
+            if (response := send(*request)).status == 200 and b'"shop' in response.body
+        ]
+
+    until(lambda: revealing(client) == requests, "the call's record")
+    client.become_unwelcome()
+    operator.become_unwelcome()
+    assert revealing(client) == ([] if site.policy.refuses_all else requests)
+    assert revealing(operator) == requests
+    assert all(b'"open"' in client(*request).body for request in requests[4:])
+
+
+def test_each_refusal_is_counted_once_and_shown(site):
+    site.deploy(counted=site.settings | {"triggers": {"subscribe": ["counted"]}})
+    client, watcher = Client(site).with_token(), Client(site).with_token()
+    (code,) = (POLICY_ROWS[key].policy.refusal for key in site.policy.setting)
+    series = f'funker_refused_requests_total{{function="counted",reason="{code}"}}'
+    assert client("/function/counted").status == 200
+    assert f"{series} 0.0".encode() in watcher("/metrics").body
+    client.become_unwelcome()
+
+    client.mcp("tools/list")
+    responses = [
+        client("/function/counted"),
+        client("/async-function/counted", {}),
+        client("/events/counted", {}),
+        client.jobs("submit", function="counted"),
+        client.mcp("tools/call", name="counted"),
+    ]
+
+    assert {response.status for response in responses} == {site.policy.status}
+    until(lambda: f"{series} 5.0".encode() in watcher("/metrics").body, "the metric")
+    assert "Refused 5 of 6 requests: counted " in site.machine.funker("ls").stdout
+    assert f'"{code}": 5' in site.machine.funker("inspect", "counted").stdout
+    page = watcher("/function/funker.page", {"do": "function", "name": "counted"}).json()
+    assert page["refusals"] == {code: 5}
+    assert page["http"].get("allow_ips") == site.policy.setting.get("allow_ips")
+
+
+def test_the_gateway_s_endpoints_accept_the_token_in_funker_authorization(site):
+    client = Client(site).with_token("funker.fleet")
+    token = client.headers["authorization"]
+    client.headers = {"authorization": "Bearer of-a-proxy", "funker-authorization": token}
+    assert client.mcp("tools/call", name="open").status == 200
+    assert client("/events/shop.shared", {}).status == 202
+    for path in ("/metrics", "/system/functions"):
+        assert b'"private"' in client(path).body

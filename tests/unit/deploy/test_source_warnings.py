@@ -127,3 +127,12 @@ def test_a_server_that_may_be_reached_around_its_allow_list_gets_a_warning(setti
     config = FunctionConfig(name="f", source=".", **{"allow_ips": "192.0.2.7", **settings})
     warnings = warnings_of(config, None, config)
     assert any("around the gateway" in warning for warning in warnings) == is_warned
+
+
+def test_forwarding_identity_without_a_login_proxy_s_key_gets_a_warning():
+    config = FunctionConfig(name="f", source=".", port=80, forward_identity=True, rate_limit="1/s")
+    (warning,) = warnings_of(config, None, config)
+    assert "choose its own X-Forwarded-User" in warning
+    assert "share one rate limit" in warning
+    named = config.changed(login_proxy="sso")
+    assert "X-Forwarded-User" not in str(warnings_of(named, None, named))

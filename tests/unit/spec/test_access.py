@@ -26,6 +26,7 @@ accesses = st.builds(
     paths=st.lists(st.sampled_from(PATHS), unique=True).map(tuple),
     origins=st.lists(st.sampled_from(ORIGINS), unique=True).map(tuple),
     forwards_identity=st.booleans(),
+    login_proxy=st.sampled_from(["", "sso", "other"]),
     hides_errors=st.booleans(),
     networks=st.lists(st.sampled_from(NETWORKS), unique=True).map(tuple),
 )
@@ -33,11 +34,12 @@ accesses = st.builds(
 
 def allowed(access):
     """Return what the gateway allows with these settings."""
+    any_key = ["sso", "other", "guest"] if access.forwards_identity else []
     requests = ("/", "/x", *PATHS, *(f"{path}/x" for path in PATHS))
     return {
         *(path for path in requests if access.public or is_below(path, access.paths)),
         *(origin for origin in ORIGINS if {origin, "*"} & {*access.origins}),
-        *(["identity"] if access.forwards_identity else []),
+        *([access.login_proxy] if access.login_proxy else any_key),
         *([] if access.hides_errors else ["errors"]),
         *(client for client in CLIENTS if allows(access.networks, client)),
     }

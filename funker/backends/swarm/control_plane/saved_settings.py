@@ -7,22 +7,30 @@ later releases are preserved.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from funker.backends.errors import BackendError
+from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.store import SETTINGS_LABEL, SwarmStore
 
 LABEL = SETTINGS_LABEL
-_FORMAT_VERSION = 1
+#: Format 2 equals format 1, and is written while a service has an admission policy. It makes `up`
+#: fail up to release 0.3.0, because a controller ignores the labels that it doesn't know.
+_FORMAT_VERSION = 2
+_HAS_POLICIES = "has_policies"
+_SAVE_ATTEMPTS = 3
 #: The field in which a restore leaves an operator's changes of the gateway, until `up` creates it.
 RESTORED_GATEWAY = "gateway"
 
 
 def load(engine: Engine) -> dict[str, Any]:
     """Return the saved settings. Raises `BackendError` if they have a newer format."""
-    configs = SwarmStore(engine).items("config", LABEL)
+    return _read(SwarmStore(engine).items("config", LABEL))
+
+
+def _read(configs: Sequence[Item]) -> dict[str, Any]:
     if not configs:
         return {}
     newest = configs[0]
@@ -36,13 +44,23 @@ def load(engine: Engine) -> dict[str, Any]:
 
 
 def save(engine: Engine, changes: Mapping[str, Any]) -> None:
-    before = load(engine)
-    if (settings := {**before, **changes}) == before:
-        return
     store = SwarmStore(engine)
-    old = store.items("config", LABEL)
-    # Concurrent changes get the same name, so only the first one is stored.
-    name = f"funker-memory-{old[0].id if old else 0}"
-    if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(_FORMAT_VERSION)}):
-        for config in old:
-            store.remove(config)
+    for _ in range(_SAVE_ATTEMPTS):
+        old = store.items("config", LABEL)
+        before = _read(old)
+        if (settings := {**before, **changes}) == before:
+            return
+        # Concurrent changes get the same name, so all but the first start over.
+        name = f"funker-memory-{old[0].id if old else 0}"
+        version = _FORMAT_VERSION if settings.get(_HAS_POLICIES) else 1
+        if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(version)}):
+            for config in old:
+                store.remove(config)
+            return
+    raise BackendError("other commands keep changing the controller's settings", hint="Try again.")
+
+
+def update_format(engine: Engine, *, has_policies: bool) -> None:
+    """Record whether any function or adopted service has an admission policy."""
+    if bool(load(engine).get(_HAS_POLICIES)) != has_policies:
+        save(engine, {_HAS_POLICIES: has_policies})

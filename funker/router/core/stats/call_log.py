@@ -15,7 +15,7 @@ from typing import Any
 from funker.protocol.call_record import MAX_PATH_CHARS, SERVER_ERROR, CallRecord
 from funker.protocol.errors import CODES, BadRequest, CallError, Cancelled
 from funker.protocol.key_permissions import is_reserved
-from funker.protocol.messages import Error
+from funker.protocol.messages import Denied, Error
 from funker.protocol.status import FunctionStatus
 from funker.router.core.fast_codec import http_status, read_stats
 from funker.router.core.state.open_calls import OpenCall, Phase
@@ -204,13 +204,20 @@ class CallLog:
     ) -> None:
         """Add finished calls to the statistics without logging them."""
         self.end_minute(at)
-        self._functions.setdefault(record.function, deque())
-        if record.function not in self.totals:
-            self.totals[record.function] = Totals()
-            self._apply_report(record.function)
-        self.totals[record.function].add(
-            record, number, downstream_ms, has_failed_step=has_failed_step
-        )
+        totals = self.totals.get(record.function) or self._new_totals(record.function)
+        totals.add(record, number, downstream_ms, has_failed_step=has_failed_step)
+
+    def count_refusals(self, report: Denied, *, at: float) -> None:
+        if report.function in self._reports:
+            self.end_minute(at)
+            totals = self.totals.get(report.function) or self._new_totals(report.function)
+            totals.add_refusals(report)
+
+    def _new_totals(self, function: str) -> Totals:
+        self._functions.setdefault(function, deque())
+        self.totals[function] = Totals()
+        self._apply_report(function)
+        return self.totals[function]
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
         """Move the current rollups to the outbox if `at` is in another minute, or if `is_last`."""
@@ -271,6 +278,7 @@ class CallLog:
             status.client_errors = totals.client_errors
             status.step_failures = totals.step_failures
             status.unanswered = totals.unanswered
+            status.refusals = dict(totals.refusals)
             status.recent = totals.recent(self._minute)
             if status.recent.errors and status.replicas:
                 errors = totals.recent_errors_by_replica(self._minute)

@@ -19,6 +19,7 @@ from funker.protocol.errors import (
     ReplicaLost,
     RouterUnavailable,
 )
+from funker.protocol.messages import Denied
 from funker.protocol.status import RecentCalls
 from funker.router.core.state.demand import Histogram
 from funker.telemetry.path_stats import PathStats, endpoint_of
@@ -66,6 +67,9 @@ class Totals:
         self.client_errors = 0
         #: Other calls without a response of the function: their caller gave up, for example.
         self.unanswered = 0
+        #: The requests that gateways have refused, by error code.
+        self.refusals: Counter[str] = Counter()
+        self._refusal = ""
         #: Time spent in the queue, in seconds.
         self.queued = Histogram()
         #: Time spent on a replica until the response began, in seconds, by outcome.
@@ -168,6 +172,11 @@ class Totals:
             for name, ms in downstream_ms.items():
                 minute.downstream_ms[name] += ms
 
+    def add_refusals(self, report: Denied) -> None:
+        self.refusals[report.code] += report.count
+        self._this_minute[_CURRENT_VERSION].refused += report.count
+        self._refusal = report.message[:_MAX_ERROR_CHARS]
+
     def set_version(
         self, image: str, created: float | None, version: int | None = None, digest: str | None = ""
     ) -> None:
@@ -242,7 +251,8 @@ class Totals:
     def _end_minute(self) -> None:
         """Merge the current version's counters into the per-version counters of this minute."""
         for image, counts in self._this_minute.items():
-            self._by_version[self._versions.get(image, self.version)].merge(counts)
+            if counts.calls:  # refusals alone make no rollup
+                self._by_version[self._versions.get(image, self.version)].merge(counts)
         self._this_minute = defaultdict(MinuteCounters)
 
     def recent(self, minute: int) -> RecentCalls:
@@ -251,12 +261,14 @@ class Totals:
         client_errors = 0
         step_failures = 0
         abandoned = 0
+        refused = 0
         buckets = dict[int, int]()
         paths = PathStats()
         for counts in self._recent_counters(minute):
             client_errors += counts.statuses["4xx"]
             step_failures += counts.step_failures
             abandoned += counts.abandoned
+            refused += counts.refused
             if counts.errors:
                 errors += counts.errors
                 paths.merge(counts.paths.most_failing())
@@ -273,6 +285,8 @@ class Totals:
             client_errors=client_errors,
             step_failures=step_failures,
             abandoned=abandoned,
+            refused=refused,
+            refusal=self._refusal if refused else "",
             good=min(calls, self._successes_since_error),
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
@@ -343,6 +357,7 @@ class MinuteCounters:
         #: As in `RecentCalls`. They aren't stored either.
         self.step_failures = 0
         self.abandoned = 0
+        self.refused = 0
 
     def merge(self, other: MinuteCounters) -> None:
         self.calls += other.calls

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from funker.cli.views.next_steps import schedule_lines
+from funker.cli.views.next_steps import schedule_lines, url_lines
 
 NOW = datetime(2027, 3, 27, 0, 0, 10, tzinfo=UTC).timestamp()
 PROJECT = """\
@@ -76,3 +76,10 @@ def test_a_single_deploy_names_all_public_paths_of_a_web_app(run_cli, fake_backe
     paths = ("--public-path=/hook", "--public-path=/other")
     err = run_cli("deploy", str(tmp_path), "shop", *server, *paths)[2]
     assert "public at /hook, /other, private elsewhere" in err
+
+
+def test_a_function_with_an_allow_list_is_not_just_public():
+    access = {"public": True, "allow_ips": ["192.0.2.0/24", "::1/128"]}
+    endpoint = {"name": "pay", "url": "http://pay.localhost", "access": access, "is_app": False}
+    (line,) = url_lines([endpoint], with_names=False)
+    assert line.endswith("# public, only from 192.0.2.0/24 and 1 more")

@@ -30,6 +30,10 @@ def client(peer, forwarded_for="", *headers, credential="", trusts_peer=False):
     return Client(credential, forwarding.client())
 
 
+def real_ip(address):
+    return b"x-real-ip", address.encode()
+
+
 @pytest.mark.parametrize(
     ("allowed", "sender", "refusal"),
     [
@@ -52,6 +56,16 @@ def client(peer, forwarded_for="", *headers, credential="", trusts_peer=False):
         ("10.0.0.0/8", client(PROXY, "nonsense"), "hasn't sent a valid address"),
         ("10.0.0.0/8", client(PROXY, MESH), "routing mesh"),
         ("10.0.0.0/8", client(MESH), "routing mesh"),
+        ("192.0.2.7", client(PROXY, "", real_ip("192.0.2.7")), ""),
+        ("192.0.2.7", client(PROXY, "192.0.3.7, 192.0.2.7:80", real_ip("::ffff:192.0.2.7")), ""),
+        ("192.0.2.7", client("127.0.0.1", f"192.0.2.7, {PROXY}", real_ip(PROXY)), ""),
+        ("192.0.2.7", client("192.0.2.7", "", real_ip("192.0.3.7")), ""),
+        ("192.0.2.7", client(PROXY, "192.0.2.7", real_ip("192.0.3.7")), "different clients"),
+        ("192.0.2.7", client(PROXY, "192.0.3.7", real_ip("192.0.2.7")), "different clients"),
+        ("192.0.2.7", client(PROXY, "192.0.2.7", real_ip(PROXY)), "different clients"),
+        ("192.0.2.7", client(PROXY, "192.0.2.7", real_ip("nonsense")), "different clients"),
+        ("192.0.2.7", client(PROXY, "192.0.3.7, 192.0.2.7", real_ip("192.0.3.7")), "different"),
+        ("192.0.2.7", client(PROXY, "", (b"forwarded", b"for=192.0.2.7"), real_ip("::2")), "diff"),
         ("0.0.0.0/0", client(""), "hasn't sent a valid address"),
     ],
 )
@@ -125,3 +139,9 @@ def test_more_addresses_than_fit_give_a_busy_client_no_new_budget(
     assert any(waits) != has_room
     assert send(shop, ann, 2)
     assert not send(shop, client("192.0.2.7", credential="a"), 2)
+
+
+def test_forged_addresses_share_one_budget(send):
+    shop = function(rate_limit="1/m")
+    forged = [client(PROXY, f"192.0.2.{number}", real_ip("192.0.3.7")) for number in (1, 2)]
+    assert [send(shop, sender) for sender in forged] == [0, 60]

@@ -57,6 +57,17 @@ def test_a_change_keeps_the_other_settings_and_leaves_one_config() -> None:
 
 def test_settings_of_a_later_release_are_refused() -> None:
     engine: Any = Engine()
-    engine.create_config("funker-memory-9", json.dumps({}).encode(), {saved_settings.LABEL: "2"})
+    engine.create_config("funker-memory-9", json.dumps({}).encode(), {saved_settings.LABEL: "3"})
     with pytest.raises(BackendError, match="funker-memory-9 was written by a later release"):
         saved_settings.save(engine, {"jobs": 1})
+
+
+def test_the_format_is_raised_only_while_a_service_has_an_admission_policy() -> None:
+    engine: Any = Engine()
+    saved_settings.update_format(engine, has_policies=False)
+    assert not engine.stored
+    for has_policies, version in ((True, "2"), (False, "1")):
+        saved_settings.update_format(engine, has_policies=has_policies)
+        saved_settings.save(engine, {"jobs": version})
+        (config,) = engine.stored.values()
+        assert config["Spec"]["Labels"] == {saved_settings.LABEL: version}
