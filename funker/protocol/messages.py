@@ -480,9 +480,9 @@ class Denied(Message, kind="DENIED"):
     function: str
     #: The error code of the responses.
     code: str
-    count: Count = 1
+    count: Count
     #: The error message of the last one.
-    message: str = ""
+    message: str
 
 
 class Ready(Message, kind="READY"):

@@ -89,7 +89,7 @@ class Access:
     def beyond(self, other: Access) -> list[Exposure]:
         """Return what this access allows, and `other` doesn't."""
         exposures = []
-        anyone = "anyone at an allowed address" if self.networks else "anyone"
+        anyone = "any allowed address" if self.networks else "anyone"
         if self.public and not other.public:
             exposures.append(
                 Exposure("--public", f"it is public, so {anyone} can call it without a token")

@@ -170,7 +170,7 @@ class SwarmFleet:
         return observation
 
     def _update_format(self, adopted: AdoptedObservation) -> None:
-        """Keep older releases from starting a controller that would ignore admission policies."""
+        """Prevent a downgrade to a controller that would ignore admission policies."""
         labels = chain(
             map(labels_of, self._observed_services.values()),
             (service.labels for service in adopted.services),

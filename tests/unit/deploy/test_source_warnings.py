@@ -130,7 +130,9 @@ def test_a_server_that_may_be_reached_around_its_allow_list_gets_a_warning(setti
 
 
 def test_forwarding_identity_without_a_login_proxy_s_key_gets_a_warning():
-    config = FunctionConfig(name="f", source=".", port=80, forward_identity=True, rate_limit="1/s")
+    config = FunctionConfig(
+        name="f", source=".", port=80, isolation="none", forward_identity=True, rate_limit="1/s"
+    )
     (warning,) = warnings_of(config, None, config)
     assert "choose its own X-Forwarded-User" in warning
     assert "share one rate limit" in warning

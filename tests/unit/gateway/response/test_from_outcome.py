@@ -121,7 +121,8 @@ def test_each_error_has_a_status_and_a_hint(code: str) -> None:
     assert (error["error"], error["message"]) == (code, "no")
     assert error["hint"] or code in ("ambiguous_function", "payload_too_large", "cancelled",
                                     "protocol_error", "of_a_newer_router")  # fmt: skip
-    assert response_for(an_error(code, hint="so")).body.count(b'"so"') == (code != "unauthorized")
+    hint = b'"Try again in 1 second. So"' if code == "queue_full" else b'"so"'
+    assert response_for(an_error(code, hint="so")).body.count(hint) == (code != "unauthorized")
 
 
 @pytest.mark.parametrize("headers", [{"accept": "text/plain"}, {"user_agent": "faas-cli/0.17"}])

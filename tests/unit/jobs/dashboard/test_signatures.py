@@ -31,7 +31,12 @@ async def test_an_anonymous_reader_gets_only_a_public_version_of_a_public_functi
     async def functions(*, bypass_cache):
         return [{"name": "report", "labels": PUBLIC if bypass_cache else cached}]
 
-    context = SimpleNamespace(history=SimpleNamespace(grants=grants), functions=functions)
+    async def hidden_from(call, grants):
+        return frozenset()
+
+    context = SimpleNamespace(
+        hidden_from=hidden_from, history=SimpleNamespace(grants=grants), functions=functions
+    )
     call = Call(id="0" * 32, function="funker.signatures", body=b'{"do": "ls"}')
     result = await handle_signatures(context, call)
     assert [function["label"] for function in result["functions"]] == schemas

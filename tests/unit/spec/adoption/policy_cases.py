@@ -13,9 +13,16 @@ each_policy = pytest.mark.parametrize(
         *(
             pytest.param({row.label: _CASES[key][0]}, _CASES[key][1], id=key)
             for key, row in POLICY_ROWS.items()
+            if row.policy and row.policy.adopted != "unsupported"
         ),
         pytest.param(
-            {row.label: _CASES[key][0] for key, row in POLICY_ROWS.items()}, True, id="all"
+            {
+                row.label: _CASES[key][0]
+                for key, row in POLICY_ROWS.items()
+                if row.policy and row.policy.adopted != "unsupported"
+            },
+            True,
+            id="all",
         ),
     ],
 )
