@@ -23,6 +23,14 @@ from tests.waiting import until
 TRAEFIK = "traefik=3.7.1"
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 SERVE = "python3 -m http.server 8000"
+#: Responds with 200 unless the request names a user.
+REJECT_IDENTITY = """
+from wsgiref.simple_server import make_server
+def app(environ, start):
+    start("400 Forged" if "HTTP_X_FORWARDED_USER" in environ else "200 OK", [])
+    return []
+make_server("", 8000, app).serve_forever()
+"""
 #: The user `ada` with the password `secret`, as `htpasswd` prints it.
 USERS = "ada:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()).decode()
 LOGIN = {"authorization": "Basic " + base64.b64encode(b"ada:secret").decode()}
@@ -104,14 +112,14 @@ def site(tmp_path):
 
 
 def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s_login(
-    engine, funker, names, get, site
+    engine, funker, names, get, site, docker_command
 ):
     wildcard, (_, *login) = documented_commands()
     password_challenge = (401, 'Basic realm="traefik"')
     token_challenge = (401, 'Basic realm="funker"')
-    engine.services.create(
+    blog = engine.services.create(
         BASE,
-        SERVE.split(),
+        ["python3", "-c", REJECT_IDENTITY],
         name=names("blog"),
         labels=traefik_labels("blog"),
         networks=["funker"],
@@ -124,6 +132,12 @@ def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s
     run(*wildcard)
     until(lambda: get("wiki") == token_challenge)
     assert (get("blog"), get("blog", **LOGIN)[0]) == (password_challenge, 200)
+
+    forged = {"x-forwarded-user": "boss", **LOGIN}
+    assert get("blog", **forged)[0] == 400
+    label = "--label-add=traefik.http.routers.blog.middlewares=no-identity,blog"
+    docker_command("service", "update", "--detach", label, blog.id)
+    until(lambda: get("blog", **forged)[0] == 200, "the removal of the header")
 
     key = names("traefik")
     run(*(line.replace("traefik --call wiki", f"{key} --call {wiki}") for line in login))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import math
 from ipaddress import ip_network
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from funker.gateway.request.errors import Denial
 from funker.gateway.request.forwarded import ClientAddress
@@ -32,15 +32,18 @@ _BUSY_SHARE: Final = 0.5
 _TOLERANCE: Final = 0.001
 
 
-class Client(NamedTuple):
-    """The sender of a request."""
+class Client:
+    """The sender of a request. Not a named tuple, which is slower to create."""
 
-    #: The SHA-256 of its token, or empty. `admit` and `Budgets` need one that is known to be valid.
-    credential: str
-    address: ClientAddress
-    #: The name of the token's key, and the user that it claims to act for.
-    key: str = ""
-    user: bytes = b""
+    def __init__(
+        self, credential: str, address: ClientAddress, key: str = "", user: bytes = b""
+    ) -> None:
+        #: The SHA-256 of its token, or empty. `admit` and `Budgets` need a verified one.
+        self.credential = credential
+        self.address = address
+        #: The name of the token's key, and the user that it claims to act for.
+        self.key = key
+        self.user = user
 
 
 class _Bucket:
@@ -156,7 +159,8 @@ _cached_bucket = functools.lru_cache(4096)(_Bucket)
 
 def _bucket(function: CachedFunction, client: Client) -> _Bucket:
     sender = client.credential or client.address.text
-    return _cached_bucket(function.name, function.http.rate_limit, sender, _user(function, client))
+    user = client.user and _user(function, client)
+    return _cached_bucket(function.name, function.http.rate_limit, sender, user)
 
 
 def _user(function: CachedFunction, client: Client) -> bytes:

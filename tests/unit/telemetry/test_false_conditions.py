@@ -25,6 +25,11 @@ WORKER = {"adopted": {"kind": "worker"}, "problem": "no value"}
             {"recent": {"calls": 9, "client_errors": 8}},
         ),
         (
+            "denied",
+            {"recent": {"calls": 20, "refused": 21}},
+            {"recent": {"calls": 20, "refused": 20}},
+        ),
+        (
             "abandoned",
             {"recent": {"calls": 40, "abandoned": 21}},
             {"recent": {"calls": 40, "abandoned": 20}},
