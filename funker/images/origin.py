@@ -4,12 +4,13 @@ A query tells the registry the image's name, and a name without a host goes to D
 engine's answer counts wherever it has one:
 
     classic store              lists a digest only for a repository that it pulled from or pushed to
-    containerd's, API 1.53 on  names those repositories in `Identity`
+    containerd's, API 1.53 on  names those repositories in `Identity`, without their ports
     containerd's, before       lists the image's ID as a digest of each of its names: no answer
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Any
@@ -41,12 +42,27 @@ def origin_of(reference: str, image: Mapping[str, Any], *, api_version: str) -> 
     if digest != image["Id"]:  # the classic store
         return Origin.REGISTRY
     if "Identity" in image or tuple(map(int, api_version.split("."))) >= _IDENTITY_API_VERSION:
-        transfers = (image.get("Identity") or {}).get("Pull") or []
-        is_known = any(familiar_name(entry["Repository"]) == repository for entry in transfers)
-        return Origin.REGISTRY if is_known else Origin.LOCAL
+        return _origin_by_identity(repository, image)
     # An image of Funker's that was tagged for a particular registry may have been pushed there.
     is_ours = any(map(is_local_name, [reference, *(image.get("RepoTags") or [])]))
     return Origin.LOCAL if is_ours and not names_registry(repository) else Origin.UNKNOWN
+
+
+def _origin_by_identity(repository: str, image: Mapping[str, Any]) -> Origin:
+    if repository.startswith("["):  # the engine omits registries with an IPv6 address
+        return Origin.UNKNOWN
+    transfers = (image.get("Identity") or {}).get("Pull") or []
+    reported = {familiar_name(entry["Repository"]) for entry in transfers}
+    if reported.isdisjoint({repository, _without_port(repository)}):
+        return Origin.LOCAL
+    # The entry may belong to another of the image's names, which differs only in the port.
+    others = {name.partition("@")[0] for name in image["RepoDigests"]} - {repository}
+    is_ambiguous = _without_port(repository) in map(_without_port, others)
+    return Origin.UNKNOWN if is_ambiguous else Origin.REGISTRY
+
+
+def _without_port(repository: str) -> str:
+    return re.sub(r":\d+/", "/", repository)
 
 
 def digest_reference(reference: str, image: Mapping[str, Any]) -> str:

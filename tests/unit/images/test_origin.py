@@ -34,3 +34,23 @@ OURS = {"RepoTags": ["funker/app:0123456789ab"]}
 def test_the_engine_s_answer_counts_wherever_it_has_one(name, api_version, fields, expected):
     image = {"Id": ID, "RepoDigests": [f"{name}@{ID}"], **fields}
     assert origin_of(f"{name}:1", image, api_version=api_version) is expected
+
+
+@pytest.mark.parametrize(
+    ("names", "reported", "expected"),
+    [
+        (["10.77.1.254:5000/app"], "10.77.1.254/app", Origin.REGISTRY),
+        (["localhost:5000/team/app"], "localhost/team/app", Origin.REGISTRY),
+        (["registry:5000/app"], "docker.io/registry/app", Origin.REGISTRY),
+        (["hub.example:5000/app"], "hub.example:5000/app", Origin.REGISTRY),
+        (["hub.example:5000/copy"], "hub.example/app", Origin.LOCAL),
+        (["other.example:5000/app"], "hub.example/app", Origin.LOCAL),
+        (["hub.example:5001/app", "hub.example:5000/app"], "hub.example/app", Origin.UNKNOWN),
+        (["hub.example/app", "hub.example:5000/app"], "hub.example/app", Origin.UNKNOWN),
+        (["[fd00::1]:5000/app"], "hub.example/app", Origin.UNKNOWN),
+    ],
+)
+def test_docker_29_reports_a_registry_without_its_port(names, reported, expected):
+    digests = [f"{name}@{ID}" for name in names]
+    image = {"Id": ID, "RepoDigests": digests, "Identity": {"Pull": [{"Repository": reported}]}}
+    assert origin_of(f"{names[0]}:1", image, api_version="1.55") is expected

@@ -130,6 +130,16 @@ def test_only_a_pushed_image_is_deployed_for_all_nodes(
     assert prepared.image == deployed
 
 
+def test_docker_29_deploys_an_image_from_a_registry_with_a_port_for_all_nodes(recorded):
+    """`Identity` is added to the recorded response, in the form that Docker 29.7.2 gives it."""
+    name = f"{REGISTRY}/x:1"
+    image = IMAGE | {"Identity": {"Pull": [{"Repository": "10.77.1.254/x"}]}}
+    engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": image})
+    recorded({f"/images/{name}/json": image})
+    prepared = images.prepare_existing(engine, name, "x", port=None, base=None, registry=None)
+    assert prepared.image == images.reference_for_nodes(engine, name, []) == PUSHED
+
+
 def registry_requests(requested):
     return [path for path in requested if path.startswith(("/distribution/", "/images/create"))]
 
