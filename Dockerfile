@@ -32,7 +32,7 @@ RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-che
     && chmod 755 /usr/local/bin/funker
 # Use the same layout as a clone, so that `funker.packaged` finds the files at the root.
 COPY compose.yaml compose.publish.yaml compose.http.yaml compose.https.yaml \
-     compose.postgresql.yaml compose.registry.yaml /opt/funker/
+     compose.https-nodes.yaml compose.postgresql.yaml compose.registry.yaml /opt/funker/
 COPY runtime/ /opt/funker/runtime/
 COPY funker/ /opt/funker/funker/
 ARG COMMIT

@@ -13,7 +13,7 @@
 #     FUNKER_HTTPS_PORT        the HTTPS port on Caddy's node
 #     FUNKER_REDIRECT_PORT     the HTTP port on Caddy's node, which redirects to HTTPS
 #     FUNKER_CADDY_IMAGE       the image of Caddy 2
-#     FUNKER_CADDY_PLACEMENT   a placement constraint for Caddy. DNS records must point to its node
+#     FUNKER_CADDY_PLACEMENT   a placement constraint for Caddy. It stays on the node where it starts
 
 services:
   caddy:
@@ -48,12 +48,19 @@ services:
     # `max_header_size` exceeds the gateway's limits, so that those apply with any version of Caddy.
     # FUNKER_CERTIFICATES is a directory of PEM files, each with a certificate and its key. These
     # take precedence for the names that they cover. `funker up --tls-cert` mounts one.
+    # SEVERAL_NODES_CADDYFILE has the snippets of compose.https-nodes.yaml.
     entrypoint:
       - sh
       - -c
       - |
         [ "$$FUNKER_HTTPS_PORT" = 443 ] || port=":$$FUNKER_HTTPS_PORT"
         [ "$$FUNKER_COMPRESSION" = 0 ] || compression="import compression"
+        certificates=on_demand challenges= failover=
+        if [ -n "$$SEVERAL_NODES_CADDYFILE" ]; then
+          certificates="import stored_certificates"
+          challenges="import challenges"
+          failover="import gateway_failover"
+        fi
         exec caddy run --adapter caddyfile --config - <<END
         {
           admin off
@@ -72,6 +79,7 @@ services:
             max_header_size 128KiB
           }
         }
+        $$SEVERAL_NODES_CADDYFILE
         (compression) {
           request_header If-Match "-(gzip|zstd)\"" "\""
           encode zstd gzip {
@@ -96,6 +104,7 @@ services:
           reverse_proxy $$FUNKER_GATEWAY {
             trusted_proxies 0.0.0.0/0 ::/0
             import $$FUNKER_CADDY_KEY_FILE
+            $$failover
             lb_try_duration 15s
             lb_retry_match {
               method NONE
@@ -110,13 +119,16 @@ services:
         }
         https:// {
           tls {
-            on_demand
+            $$certificates
             $${FUNKER_CERTIFICATES:+load \"$$FUNKER_CERTIFICATES\"}
           }
           import gateway
         }
         http:// {
-          redir https://{host}$$port{uri} 308
+          route {
+            $$challenges
+            redir https://{host}$$port{uri} 308
+          }
         }
         END
     networks: [funker]

@@ -484,6 +484,8 @@ CONTROLLER_CONDITIONS: Table = {
     },
     "registry": {"it has been down for 30 s": HEARTBEAT},
     "pull": {"a node can't pull": OWN_REPORT},
+    "address": {"it has been down for 30 s": OWN_REPORT},
+    "certificates": {"a copy has failed for 30 s": OWN_REPORT},
     "engine": {
         "it is the engine that has failed": (
             "unit/notifications/test_evidence.py",

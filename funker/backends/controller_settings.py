@@ -182,6 +182,11 @@ _ROWS = (
         "Run N gateways and N routers, each on its own node. Swarm only.",
         group="High availability and recovery", metavar="N", minimum=1, maximum=9, default="1",
         only="swarm", read_by="option"),
+    ControllerSetting("FUNKER_HTTPS_NODES", "https_nodes", "count",
+        "Enable --https on N nodes that share their certificates, for a floating address or "
+        "several DNS records. Swarm only.",
+        group="High availability and recovery", metavar="N", minimum=1, maximum=9, default="1",
+        only="swarm", read_by="option"),
     ControllerSetting("FUNKER_REMOTE_DEPLOY", "remote_deploy", "switch",
         "Allow callers of funker.fleet to deploy and remove functions, and to store secrets.",
         group="Network and access", default="0", read_by="option"),

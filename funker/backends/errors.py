@@ -41,6 +41,10 @@ class NotASwarm(BackendError):
     """Raised when the engine isn't part of a swarm."""
 
 
+class UnsupportedHost(BackendError):
+    """Raised when the engine's host can't run the controller."""
+
+
 class NotAManager(BackendError):
     """Raised when the node can't manage its swarm: it is a worker, is locked, or has no leader."""
 

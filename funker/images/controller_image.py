@@ -44,6 +44,7 @@ _ROOT_FILES = (
     "compose.publish.yaml",
     "compose.http.yaml",
     "compose.https.yaml",
+    "compose.https-nodes.yaml",
     "compose.postgresql.yaml",
     "compose.registry.yaml",
 )

@@ -59,7 +59,7 @@ _SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
     (False, "jobs"): frozenset({Source.JOB_SERVICE}),
     (False, "store"): frozenset({Source.JOB_STORE}),
     (False, "backup"): frozenset({Source.ENGINE, Source.RECONCILER}),
-    (False, "node"): _FUNCTION_SOURCES,
+    **{(False, kind): _FUNCTION_SOURCES for kind in ("node", "address", "certificates")},
     **{(True, kind): _FUNCTION_SOURCES for kind in (*_OUTAGE_KINDS, "rollback")},
 }
 
@@ -213,7 +213,7 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
 
 
 def _controller_problem(condition: ControllerCondition) -> Problem:
-    subject = condition.says if condition.kind in ("node", "disk") else ""
+    subject = condition.says if condition.kind in ("node", "disk", "address") else ""
     # A remedy is never truncated, because a part of a command may do something else.
     remedy = f": {one_line(condition.remedy)}" if condition.remedy else ""
     says = shortened(condition.says, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))

@@ -366,6 +366,7 @@ class HealthReport(NamedTuple):
     #: `backup` means that a scheduled backup has failed or is overdue. `last_backup` is no failure,
     #: and has the age of the last complete one. `registry` (the registry is down), `pull` (nodes
     #: can't pull images) and `unpushed` (a failed push has pinned a function) concern images, too.
+    #: `address` (a public address is down) and `certificates` (a copy fails) have a whole message.
     kind: str
     #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""

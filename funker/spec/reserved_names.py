@@ -17,11 +17,14 @@ _RESERVED_FUNCTIONS = {
     CONTROL: "the name of the controller's key",
     GATEWAY: "the gateway's host name",
     ROUTER_NAME: "the router's host name",
+    "funker-caddy-issuer": "the host name of the Caddy that orders certificates",
+    "funker-caddy-sync": "the host name of the service that copies certificates",
 }
 #: `funker up` uses the secrets with these names if they exist.
 RESERVED_SECRETS = frozenset(
     {
         "funker-caddy-key",
+        "funker-caddy-sync-key",
         "funker-client-key",
         "funker-gateway-key",
         "funker-router-key",

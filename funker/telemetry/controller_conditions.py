@@ -8,7 +8,7 @@ router by getting no reply.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, cast
 
 from funker.protocol.status import HealthReport, RouterStatus
 from funker.telemetry import disk_space
@@ -27,6 +27,8 @@ Kind = Literal[
     "disk",
     "registry",
     "pull",
+    "address",
+    "certificates",
     "engine",
 ]
 
@@ -131,6 +133,8 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
         message = f"images of functions can't be pulled on {reason}"
         remedy = "see `funker nodes`; a private registry needs `funker up --with-registry-auth`"
         return ControllerCondition("pull", message, remedy)
+    if report.kind in ("address", "certificates") and report.age_s >= DOWN_THRESHOLD_S:
+        return ControllerCondition(cast(Kind, report.kind), reason, report.hint, report.age_s)
     if report.kind == "node" and report.age_s >= DOWN_THRESHOLD_S:
         message = f"the node {reason} is down, and its replicas don't count"
         remedy = f"start it, or remove it: `docker node rm {reason}`"

@@ -18,6 +18,7 @@ _COMPOSE_FILES = (
     "compose.yaml",
     "compose.http.yaml",
     "compose.https.yaml",
+    "compose.https-nodes.yaml",
     "compose.publish.yaml",
     "compose.postgresql.yaml",
     "compose.registry.yaml",

@@ -91,7 +91,7 @@ class ThreeNodes:
                 for name, engine in self.engines.items()
             },
         }
-        text = checklist.section("Three nodes", values)
+        text = checklist.section("Three nodes behind a load balancer", values)
         variables, arguments = checklist.command(text)
         self.registry_variables["FUNKER_REGISTRY_IMAGE"] = registry_image(first, self.cluster)
         self.funker.ok(*arguments, env=variables | self.registry_variables, timeout=900)

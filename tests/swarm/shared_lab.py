@@ -28,6 +28,8 @@ class SharedLab:
     def __init__(self, cluster: Cluster, source: DockerClient) -> None:
         self._cluster = cluster
         self._source = source
+        #: The address at which the nodes and their containers reach this machine.
+        self.host_address = cluster.registry.partition(":")[0]
         base, runtime, controller = shared_images.build(source)
         #: For each node. Only the first builds functions, and tests use the second as a CI runner.
         self._images = [[base, runtime, controller], *[[base, controller]] * (NODES - 1)]

@@ -25,6 +25,7 @@ from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFu
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node, saved_settings
+from funker.backends.swarm.control_plane.address.keeper import AddressKeeper
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, Task
 from funker.backends.swarm.node_exclusion import Rejections
@@ -102,6 +103,7 @@ class SwarmFleet:
             engine, lambda: self._events.count, trusted_traefiks, keeper=self._keeper
         )
         self._storage = StorageMonitor(engine)
+        self._addresses = AddressKeeper(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
         self._rejections = Rejections(engine)
@@ -199,13 +201,14 @@ class SwarmFleet:
         return self._nat_networks
 
     def health_reports(self) -> list[HealthReport]:
-        """Return the storage monitor's findings. The first call starts the monitor."""
+        """Return the findings about storage and addresses. The first call starts their threads."""
         self._storage.observe(self._observed_services)
         if self._image_events is None:
             self._image_events = EventWatcher(self._engine, IMAGE_EVENTS)
             run = functools.partial(self._storage.run, self._image_events.wait)
             threading.Thread(target=run, name="funker-storage", daemon=True).start()
-        return self._storage.health_reports()
+            threading.Thread(target=self._addresses.run, name="funker-address", daemon=True).start()
+        return [*self._storage.health_reports(), *self._addresses.health_reports()]
 
     def keys(self) -> list[Key]:
         service_keys = (
@@ -265,6 +268,7 @@ class SwarmFleet:
         self._keeper_thread.shutdown(wait=False, cancel_futures=True)
         self._adopted.close()
         self._storage.close()
+        self._addresses.close()
         if self._image_events is not None:
             self._image_events.close()
         self._events.close()

@@ -157,13 +157,16 @@ def poll_tasks(
 
 def container_like(component: ContainerSpec) -> ContainerSpec:
     """Return a container with the image and the restrictions of a controller component."""
-    return {
+    container: ContainerSpec = {
         "Image": component["Image"],
         "User": component["User"],
         "CapabilityDrop": component["CapabilityDrop"],
         "Init": True,
         "ReadOnly": True,
     }
+    if selinux := (component.get("Privileges") or {}).get("SELinuxContext"):
+        container["Privileges"] = {"SELinuxContext": selinux}
+    return container
 
 
 def secret_reference(name: str, id: str, *, mode: int = 0o444) -> SecretReference:

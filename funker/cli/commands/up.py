@@ -112,7 +112,7 @@ def up(
     if login := os.environ.get("FUNKER_BACKUP_LOGIN"):
         variables["FUNKER_BACKUP_LOGIN"] = login
     has_certificate = _load_certificate(variables)
-    if has_certificate or "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
+    if has_certificate or variables.keys() & {"FUNKER_EMAIL", "FUNKER_ACME", "FUNKER_HTTPS_NODES"}:
         variables.setdefault("FUNKER_HTTPS", "1")
     email = variables.get("FUNKER_EMAIL", "")
     if (

@@ -61,6 +61,8 @@ CASES = [
     ("", "disk", controller(report("disk", disk_space.REGISTRY)), disk_space.REGISTRY),
     ("", "registry", controller(report("registry", "its node n1 is down")), "its node n1 is down"),
     ("", "pull", controller(report("pull", "n2, n3")), "can't be pulled on n2, n3"),
+    ("", "address", controller(report("address", "the address on n2 is down")), "on n2 is down"),
+    ("", "certificates", controller(report("certificates", "not copied to n2")), "copied to n2"),
     ("", "unauthorized", jobs(unauthorized={"pay": LATEST}), f"Job {'4f' * 16}: OSError"),
     ("pay", "start", pay(failing="ImportError: stripe"), "Can't start: ImportError: stripe"),
     ("pay", "start", pay(running=0, problem="no suitable node"), "Can't start: no suitable node"),

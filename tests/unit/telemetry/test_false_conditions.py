@@ -79,6 +79,8 @@ def test_a_condition_belongs_only_to_its_function(kind, facts):
     ("kind", "similar"),
     [
         ("node", HealthReport("node", age_s=5.0)),
+        ("address", HealthReport("address", age_s=5.0)),
+        ("certificates", HealthReport("certificates", age_s=5.0)),
         ("backup", HealthReport("last_backup", age_s=31.0)),
         ("pull", HealthReport("image", "shop", age_s=31.0)),
         ("paused", HealthReport("due", "shop", age_s=31.0)),

@@ -11,6 +11,7 @@ rolling_update     creates and updates the services in order, and rolls back on 
 component_update   updates one service, one replica at a time
 update_progress    derives the progress of that update from tasks
 node_affinity      pins a service to its nodes during its update
+address            keeps the gateway and Caddy at their addresses
 readiness          readiness checks of the controller's components
 mtu_change         recreates Funker's networks with another MTU
 proxy_networks     attaches the gateway to the networks of reverse proxies

@@ -186,6 +186,7 @@ _CONTAINER_KEYS = (
     "read_only",
     "cap_drop",
     "cap_add",
+    "security_opt",
     "secrets",
     "volumes",
     "stop_grace_period",
@@ -205,7 +206,7 @@ def _container(
         "Command": list(service.get("entrypoint") or []),
         "Env": sorted(f"{k}={v}" for k, v in (service.get("environment") or {}).items()),
         "User": service["user"],
-        "Privileges": _PRIVILEGES,
+        "Privileges": _privileges(service.get("security_opt") or []),
         "Init": service["init"],
         "ReadOnly": service["read_only"],
         "CapabilityDrop": list(service["cap_drop"]),
@@ -215,6 +216,19 @@ def _container(
         "Mounts": [_mount(mount, stack, volumes) for mount in service.get("volumes") or []],
     }
     return cast(ContainerSpec, {key: value for key, value in container.items() if value})
+
+
+def _privileges(options: Sequence[str]) -> dict[str, Any]:
+    """Convert an SELinux option. Only `funker up` adds one: `docker stack deploy` ignores them."""
+    match [option.split(":", 1) for option in options]:
+        case []:
+            return _PRIVILEGES
+        case [["label=disable"]]:
+            return {**_PRIVILEGES, "SELinuxContext": {"Disable": True}}
+        case [["label=level", level]]:
+            return {**_PRIVILEGES, "SELinuxContext": {"Level": level}}
+        case _:
+            raise ValueError(f"unknown security options in a stack file: {options}")
 
 
 def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[SecretReference]:

@@ -15,6 +15,10 @@ from collections.abc import Iterable
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL
 from funker.backends.swarm.control_plane import proxy_networks
+from funker.backends.swarm.control_plane.address import (
+    gateway_return,
+    homes,
+)
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port
@@ -46,7 +50,9 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
         settings["FUNKER_HTTPS"] = "1" if "caddy" in by_component else ""
     if "caddy" in by_component:
         settings["FUNKER_CADDY_IMAGE"] = str(container_of(by_component["caddy"])["Image"])
-        constraint = constraints_of(by_component["caddy"]["Spec"])[-1]
+        settings.setdefault("FUNKER_HTTPS_NODES", "")
+        constraints = constraints_of(by_component["caddy"]["Spec"])
+        constraint = [text for text in constraints if text != homes.HTTPS_NODE.constraint][-1]
         settings["FUNKER_CADDY_PLACEMENT"] = (
             "" if constraint in _DEFAULT_CONSTRAINTS else constraint
         )
@@ -71,6 +77,7 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
 
 def operator_changes(gateway: ServiceSpec) -> ServiceSpec:
     """Return the fields of the gateway's spec that `with_operator_changes` reads."""
+    gateway = gateway_return.usual_spec(gateway)
     return {
         "Labels": gateway.get("Labels") or {},
         "TaskTemplate": {"Networks": gateway["TaskTemplate"].get("Networks") or []},
@@ -80,6 +87,7 @@ def operator_changes(gateway: ServiceSpec) -> ServiceSpec:
 
 def with_operator_changes(desired_spec: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
+    current = gateway_return.usual_spec(current)
     template = desired_spec["TaskTemplate"]
     desired_networks = {network["Target"]: network for network in template["Networks"]}
     left = set(proxy_networks.ids_in(current)) - desired_networks.keys()

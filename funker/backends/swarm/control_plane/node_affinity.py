@@ -12,7 +12,7 @@ service's, and the swarm then ignores changes of ports.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, Task
@@ -63,29 +63,20 @@ def choose(
 @contextlib.contextmanager
 def applied(engine: Engine, component: str, node_ids: Collection[str]) -> Iterator[None]:
     """Within the block, only schedule the component on `node_ids`, or anywhere if that is empty."""
-    label = f"{_LABEL_PREFIX}{component}"
-    others = [node for node in engine.api.nodes() if node_ids and node["ID"] not in node_ids]
     try:
-        for node in others:
-            _relabel(engine, node["ID"], add=label)
+        restrict(engine, component, node_ids)
         yield
     finally:
-        if others:
-            clear(engine)
+        restrict(engine, component, ())
+
+
+def restrict(engine: Engine, component: str, node_ids: Collection[str]) -> None:
+    """Keep the component off all nodes but `node_ids`, or off none if that is empty."""
+    others = [node["ID"] for node in engine.api.nodes() if node_ids and node["ID"] not in node_ids]
+    node_labels.assign(engine, f"{_LABEL_PREFIX}{component}", "true", node_ids=others)
 
 
 def clear(engine: Engine) -> None:
     """Remove all affinity labels, including those that a killed `funker up` has left behind."""
-    for node in engine.api.nodes():
-        if any(name.startswith(_LABEL_PREFIX) for name in node["Spec"].get("Labels") or {}):
-            _relabel(engine, node["ID"])
-
-
-def _relabel(engine: Engine, node_id: str, *, add: str = "") -> None:
-    """Remove a node's affinity labels, and set the label `add` if one is given."""
-
-    def change(labels: Mapping[str, str]) -> dict[str, str]:
-        kept = {name: value for name, value in labels.items() if not name.startswith(_LABEL_PREFIX)}
-        return {**kept, add: "true"} if add else kept
-
-    node_labels.update(engine, node_id, change)
+    for component in COMPONENTS:
+        restrict(engine, component, ())

@@ -5,14 +5,14 @@ from __future__ import annotations
 import contextlib
 import functools
 import time
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Sequence
 
 import docker.errors
 
 from funker.admin import jobs_admin_api
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.engine.objects import Node, Service, Task
 from funker.backends.swarm.image_distribution import PULL_TIMEOUT_S
 from funker.backends.swarm.pull_watch import PullWatch
 from funker.backends.swarm.relay.process import open_controller
@@ -20,7 +20,7 @@ from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.placement import eligible_nodes
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
@@ -30,6 +30,7 @@ from funker.backends.swarm.services.tasks import (
     is_wanted,
     state_of,
 )
+from funker.backends.swarm.temporary_service import poll_tasks
 from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
@@ -138,6 +139,20 @@ def wait_for_gateways(engine: Engine) -> None:
         if is_replicated and (desired := desired_replicas(service["Spec"]) or 0):
             _wait_for_pulls(engine, service)
             _wait_for_replicas(engine, service, desired)
+
+
+def wait_for_caddies(engine: Engine, nodes: Sequence[Node]) -> None:
+    """Wait until Caddy runs on each of these nodes that is available."""
+    service = components.services_by_component(engine)["caddy"]
+    expected = {node["ID"]: hostname(node) for node in eligible_nodes({}, nodes)}
+
+    def missing(tasks: Sequence[Task]) -> list[str]:
+        running = [task for task in tasks if is_wanted(task) and state_of(task) == "running"]
+        return sorted(expected[id] for id in expected.keys() - {task["NodeID"] for task in running})
+
+    tasks = poll_tasks(engine, service, lambda tasks: not missing(tasks), _READY_TIMEOUT_S)
+    if names := missing(tasks):
+        raise _unresponsive_error(engine, service, f"doesn't run on {', '.join(names)}")
 
 
 def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:

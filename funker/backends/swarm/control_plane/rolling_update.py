@@ -17,6 +17,10 @@ from typing import Self
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.control_plane import component_update, jobs_node, node_affinity
+from funker.backends.swarm.control_plane.address import (
+    certificate_copies,
+    homes,
+)
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
@@ -34,7 +38,16 @@ from funker.progress_log import report_progress
 #: The update order. Anchors come early: they prove that the image runs on every node, and no
 #: request depends on them. The gateway is last, because only its restart closes a port that
 #: browsers use.
-ORDER = ("registry", "registry-door", "anchor", "router", "reconciler", "jobs", "caddy", "gateway")
+ORDER = (
+    "registry",
+    "registry-door",
+    "anchor",
+    "router",
+    "reconciler",
+    "jobs",
+    *components.HTTPS_COMPONENTS,
+    "gateway",
+)
 
 _CONTINUE_HINT = "Repeat `funker up` to continue, or remove the services with `funker down`."
 _ROLLED_BACK_HINT = "The controller was rolled back, and has its previous version and settings."
@@ -49,7 +62,8 @@ def check_schedulable(
         return
     nodes = engine.api.nodes()
     for component, spec in specs.items():
-        if component != "jobs":  # the job service may wait for its node to come back
+        # The job service may wait for its node to come back. The plan has chosen the HTTPS nodes.
+        if component != "jobs" and homes.HTTPS_NODE.constraint not in constraints_of(spec):
             eligible = eligible_nodes(spec["TaskTemplate"], nodes)
             _check_nodes(engine, spec, eligible, current.get(component))
 
@@ -151,7 +165,7 @@ class RollingUpdate:
     ) -> list[str]:
         """Create missing services, and update the others in order. Returns a line for each change.
 
-        `port_conflicts` maps a component to the IDs of the nodes on which its ports are in use.
+        `port_conflicts` maps a component to the IDs of the nodes on which it can't have its ports.
         """
         lines = []
         running = {}
@@ -177,6 +191,8 @@ class RollingUpdate:
 
     def _update(self, service: Service, spec: ServiceSpec, port_conflicts: Collection[str]) -> None:
         component = components.component_of(service)
+        if component == "caddy" and homes.HTTPS_NODE.constraint in constraints_of(spec):
+            certificate_copies.wait(self._engine)
         step = _Step(service=service, spec=spec)
         if component in node_affinity.COMPONENTS:
             tasks = self._services.tasks(service)

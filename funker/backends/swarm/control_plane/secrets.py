@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import time
 from collections.abc import Mapping
+from secrets import token_hex
 
 from funker.backends.errors import MissingResource, NameTaken
 from funker.backends.labelled_store import Item, KeyStore
@@ -38,6 +39,8 @@ GATEWAY_SECRET = f"{GATEWAY}-key"
 #: The swarm secret with which the gateway's own Caddy authenticates its requests to the gateway.
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
 KEY_SECRETS = (ROUTER_SECRET, CLIENT_SECRET, GATEWAY_SECRET, CADDY_SECRET)
+#: The key that encrypts certificates between the nodes of `--https-nodes`.
+SYNC_SECRET = "funker-caddy-sync-key"  # noqa: S105
 
 #: How long to wait for a concurrent `funker up` to create the second secret of the pair.
 _PAIR_TIMEOUT_S = 5.0
@@ -49,7 +52,7 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     `image` is the controller's image, which is needed to read keys created up to release 0.1.0-1.
     Raises `MissingResource` if the router's secret and the client secret aren't a pair.
     """
-    lines = _ensure_caddy(engine)
+    lines = _ensure_secret(engine, CADDY_SECRET, make_caddy_key())
     if not _pair(engine):
         return [*_create(engine), *lines]
     deadline = time.monotonic() + _PAIR_TIMEOUT_S
@@ -63,6 +66,10 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     _check(pair)
     public = pair[ROUTER_SECRET].labels[ROUTER_LABEL]
     return [*_ensure_gateway(engine, public), *lines]
+
+
+def ensure_sync_key(engine: Engine) -> list[str]:
+    return _ensure_secret(engine, SYNC_SECRET, token_hex(32))
 
 
 def ensure_store_secret(engine: Engine, url: str) -> None:
@@ -175,12 +182,12 @@ def _ensure_gateway(engine: Engine, router_public_key: str) -> list[str]:
     return lines
 
 
-def _ensure_caddy(engine: Engine) -> list[str]:
-    if _named(engine, CADDY_SECRET):
+def _ensure_secret(engine: Engine, name: str, content: str) -> list[str]:
+    if _named(engine, name):
         return []
-    report_progress(f"creating the secret {CADDY_SECRET}")
-    SwarmStore(engine).put("secret", CADDY_SECRET, make_caddy_key().encode(), {})
-    return [f"created the secret {CADDY_SECRET}"]
+    report_progress(f"creating the secret {name}")
+    SwarmStore(engine).put("secret", name, content.encode(), {})
+    return [f"created the secret {name}"]
 
 
 def _keys(engine: Engine) -> KeyStore:
@@ -192,7 +199,7 @@ def _pair(engine: Engine) -> dict[str, Item]:
 
 
 def _all(engine: Engine) -> dict[str, Item]:
-    return _named(engine, *KEY_SECRETS)
+    return _named(engine, *KEY_SECRETS, SYNC_SECRET)
 
 
 def _named(engine: Engine, *names: str) -> dict[str, Item]:

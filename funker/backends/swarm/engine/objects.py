@@ -357,6 +357,8 @@ class EngineInfo(TypedDict, total=False):
     OperatingSystem: str
     OSType: str
     Architecture: str
+    KernelVersion: str
+    SecurityOptions: list[str]
     LoggingDriver: str
     Swarm: SwarmInfo
 

@@ -24,6 +24,9 @@ COMPONENT_LABEL = "funker.control"
 HOLDER_LABEL = "funker.volume-holder"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 BUILTIN_REGISTRY = "127.0.0.1:5000"
+CADDY_SYNC = "caddy-sync"
+#: Caddy, and the components that `--https-nodes` adds, in the order of an update.
+HTTPS_COMPONENTS = (CADDY_SYNC, "caddy-issuer", "caddy")
 
 
 def services(engine: Engine) -> list[Service]:

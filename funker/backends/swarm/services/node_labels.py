@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import docker.errors
 
@@ -25,3 +25,17 @@ def update(
 
     with contextlib.suppress(docker.errors.NotFound):
         retry_on_conflict(read_and_write)
+
+
+def assign(engine: Engine, name: str, value: str, *, node_ids: Collection[str]) -> None:
+    """Set a label on these nodes, and remove it from all others."""
+
+    def without_label(labels: Mapping[str, str]) -> dict[str, str]:
+        return {key: labels[key] for key in labels if key != name}
+
+    for node in engine.api.nodes():
+        current = (node["Spec"].get("Labels") or {}).get(name)
+        if node["ID"] in node_ids and current != value:
+            update(engine, node["ID"], lambda labels: {**labels, name: value})
+        elif node["ID"] not in node_ids and current is not None:
+            update(engine, node["ID"], without_label)

@@ -26,7 +26,7 @@ from funker.backends.swarm.services.tasks import has_started, is_wanted, state_o
 from funker.backends.swarm.volumes.rule import Homes, describe
 
 #: The components that run on every node, and serve only that node.
-_NODE_AGENTS = ("anchor", "registry-door")
+_NODE_AGENTS = ("anchor", "registry-door", components.CADDY_SYNC)
 _COMPONENT_NAMES = {"caddy": "Caddy", "jobs": "the job service"}
 
 

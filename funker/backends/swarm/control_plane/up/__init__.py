@@ -2,6 +2,8 @@
 
 command      reads the swarm, makes the plan, and applies or describes it
 plan         decides what the controller becomes. Pure
+host         checks the engine's host: rootless Docker, SELinux, a virtual machine
+https_nodes  chooses the nodes that serve HTTPS. Pure
 apply        carries out a plan
 checks       tests ports, notification URLs and the backups' destination before a service changes
 node_agents  checks that each available node runs the anchor and the registry's proxy

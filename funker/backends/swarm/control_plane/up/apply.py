@@ -21,13 +21,17 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     secrets,
 )
+from funker.backends.swarm.control_plane.address import (
+    certificate_copies,
+    homes,
+)
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
-from funker.backends.swarm.control_plane.up import checks, kept_image
+from funker.backends.swarm.control_plane.up import checks, https_nodes, kept_image
 from funker.backends.swarm.control_plane.up.plan import Plan
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
@@ -35,6 +39,7 @@ from funker.backends.swarm.services.network import (
     ensure_network,
     retry_without_removed_networks,
 )
+from funker.backends.swarm.services.service_reader import constraints_of
 from funker.backends.swarm.services.store import SwarmStore
 
 #: Timeout for the job service to connect to a new router and respond.
@@ -46,7 +51,7 @@ _BLOCKED_JOBS_TIMEOUT_S = 3.0
 def apply(engine: Engine, plan: Plan) -> list[str]:
     """Update the controller, and wait until it is ready. Returns a line for each change."""
     config, specs = plan.options.config, plan.specs
-    with _secrets_stored(engine, plan):
+    with _secrets_stored(engine, plan), _https_nodes_labelled(engine, plan):
         rolling_update.prepare(engine, specs, plan.state.services)
         port_conflicts = checks.check_ports(engine, plan)
         lines = [*checks.test_backups(engine, plan), *checks.test_urls(engine, plan)]
@@ -68,8 +73,11 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
             if not before.keys() & specs.keys():
                 _save_settings(engine, plan)  # so that a retry can resume a failed first `up`
             are_jobs_blocked = jobs_node.problem(engine) is not None
-            unneeded = [] if "caddy" in specs else ["caddy"]
+            unneeded = [*map(components.component_of, plan.obsolete_services)]
             readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
+            if plan.shares_certificates:
+                readiness.wait_for_caddies(engine, plan.https_nodes)
+                certificate_copies.wait(engine)
         for service in plan.obsolete_services:
             Services(engine).remove(service)
             lines.append(f"removed the service {service['Spec']['Name']}")
@@ -82,6 +90,8 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
             raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
         readiness.wait_for_gateways(engine)
         backup_service.stop_if_outdated(engine, specs["reconciler"])
+    if plan.has_new_https_nodes:
+        lines.append(f"HTTPS is served on {https_nodes.names(plan.https_nodes)}")
     for secret in plan.options.secrets.values():
         lines += secret.changes("stored", "removed")
     return lines
@@ -114,6 +124,27 @@ def _secrets_stored(engine: Engine, plan: Plan) -> Iterator[None]:
     _remove_secrets(store, old - {secret.after.name for secret in planned if secret.after})
 
 
+@contextlib.contextmanager
+def _https_nodes_labelled(engine: Engine, plan: Plan) -> Iterator[None]:
+    """Label the new HTTPS nodes for a block. Former ones keep their label until it succeeds."""
+    if "caddy" not in plan.specs:  # the labels still show where the certificates are
+        yield
+        return
+    before = {node["ID"] for node in homes.HTTPS_NODE.nodes(plan.state.nodes)}
+    after = {node["ID"] for node in plan.https_nodes if plan.shares_certificates}
+    try:
+        node_labels.assign(engine, *homes.HTTPS_NODE, node_ids=before | after)
+        yield
+    finally:
+        caddy = components.services_by_component(engine).get("caddy")
+        # An error may come after the update, which then isn't rolled back.
+        is_applied = caddy and (
+            caddy["Spec"]["Mode"] == plan.specs["caddy"]["Mode"]
+            and {*constraints_of(caddy["Spec"])} >= {*constraints_of(plan.specs["caddy"])}
+        )
+        node_labels.assign(engine, *homes.HTTPS_NODE, node_ids=after if is_applied else before)
+
+
 def _remove_secrets(store: SwarmStore, names: Collection[str]) -> None:
     for item in store.items("secret"):
         if item.name in names:
@@ -131,6 +162,8 @@ def _write_services(
         network_id, network_lines = _ensure_network(engine, plan, removed_networks)
         image = plan.stack["services"]["router"]["image"]
         lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
+        if plan.shares_certificates:
+            lines.extend(secrets.ensure_sync_key(engine))
         ids = compose.ResourceIds(networks={NETWORK: network_id}, secrets=secrets.all_ids(engine))
         specs = [
             current_settings.with_operator_changes(spec, restored_gateway)
@@ -138,12 +171,18 @@ def _write_services(
             else spec
             for spec in plan.specs_with_ids(ids)
         ]
-        lines.extend(update.apply(specs, port_conflicts))
+        lines.extend(update.apply(specs, {**port_conflicts, **_former_https_nodes(plan)}))
 
     retry_without_removed_networks(attempt)
     if restored_gateway:
         saved_settings.save(engine, {saved_settings.RESTORED_GATEWAY: None})
     return lines
+
+
+def _former_https_nodes(plan: Plan) -> dict[str, set[str]]:
+    """Return the nodes that Caddy has to leave, so that the swarm removes those replicas."""
+    others = {node["ID"] for node in plan.state.nodes if node not in plan.https_nodes}
+    return {"caddy": others} if plan.https_nodes else {}
 
 
 def _ensure_network(

@@ -23,18 +23,29 @@ from funker.backends.swarm.control_plane import (
     rolling_update,
     stack,
 )
+from funker.backends.swarm.control_plane.address import (
+    homes,
+    keeper,
+)
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
 from funker.backends.swarm.control_plane.service_writer import check_owners
 from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
-from funker.backends.swarm.control_plane.up import apply, engine_bugs, kept_image, node_agents, plan
+from funker.backends.swarm.control_plane.up import (
+    apply,
+    engine_bugs,
+    host,
+    https_nodes,
+    kept_image,
+    node_agents,
+    plan,
+)
 from funker.backends.swarm.control_plane.up.plan import SwarmState
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import EngineInfo
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.store import SwarmStore
 from funker.progress_log import report_progress, report_warning
-
-_SOCKET = "/var/run/docker.sock"
 
 
 def up(
@@ -45,6 +56,7 @@ def up(
     A running controller gets a rolling update, which is rolled back on failure.
     """
     with engine.errors():
+        host.require_rootful(engine.api.info())
         lines = mtu_change.finish(engine)  # before the settings are read from stopped services
         state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
         # Before any pull, which a wrong MTU would stall.
@@ -56,18 +68,45 @@ def up(
     with _failing_nodes_named(engine), engine.errors():
         node_affinity.clear(engine)
         job_store_helper.remove_leftover(engine)
+        is_newly_pinned = _record_homes(engine)  # they are missing up to release 0.3.0
+        state = replace(state, nodes=engine.api.nodes())
         images = ImageProvider(engine, options.config, state.services)
         # The registry comes first, because the plan needs the digest of the image in it.
         if "FUNKER_WITH_REGISTRY" in options.config.settings:
             lines += builtin_registry.up(engine, images)
         desired = plan.plan_stack(options, state, images.for_stack())
         lines += apply.apply(engine, desired)
-    for address in components.addresses(engine, "gateway") if lines else ():
-        lines.append(f"functions have URLs: http://{address}/function/NAME")
-    if lines and (address := components.address(engine, "caddy")):
-        host = address.rpartition(":")[0]
-        lines.append(f"functions with a host name have HTTPS, if the name leads to {host}")
+        _record_homes(engine)
+        if lines or is_newly_pinned:
+            lines += _describe_addresses(engine, desired)
     return [*lines, desired.warning] if lines and desired.warning else lines
+
+
+def _record_homes(engine: Engine) -> bool:
+    """Record the nodes of the published addresses. Returns whether that has pinned Caddy."""
+    is_newly_pinned = False
+    for component, service in components.services_by_component(engine).items():
+        if component in homes.COMPONENTS and components.addresses(engine, component):
+            is_newly_pinned |= keeper.record(engine, service)
+    return is_newly_pinned
+
+
+def _describe_addresses(engine: Engine, desired: plan.Plan) -> Iterator[str]:
+    nodes = engine.api.nodes()
+    if addresses := components.addresses(engine, "gateway"):
+        gateway = components.services_by_component(engine)["gateway"]
+        running = homes.running_tasks(Services(engine).tasks(gateway))
+        for node in homes.label_of(gateway).nodes(nodes):
+            if node["ID"] not in running:
+                yield f"the gateway moves back to {hostname(node)} as soon as it can"
+    for address in addresses:
+        yield f"functions have URLs: http://{address}/function/NAME"
+    hosts = sorted(address.rpartition(":")[0] for address in components.addresses(engine, "caddy"))
+    if hosts and len(nodes) > 1 and not desired.shares_certificates:
+        home = https_nodes.names(homes.SINGLE_CADDY.nodes(nodes))
+        yield f"Caddy stays on {home}; {homes.MOVE_CADDY} moves it"
+    if hosts:
+        yield f"functions with a host name have HTTPS, if the name leads to {' or '.join(hosts)}"
 
 
 def require_all_nodes(engine: Engine, changes: Sequence[str]) -> None:
@@ -88,6 +127,7 @@ def dry_run(
 ) -> list[str]:
     """Return the steps that `up` would take, and change nothing."""
     with engine.errors():
+        host.require_rootful(engine.api.info())
         state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
         lookup = ImageLookup(engine, options.config, state.services)
         registry = None
@@ -125,7 +165,7 @@ def _prepare(
     info = engine.require_manager()
     state = SwarmState(
         info=info,
-        socket=_socket(engine, info),
+        socket=host.socket_path(engine.host, info),
         services=components.services(engine),
         nodes=engine.api.nodes(),
         networks=engine.api.networks(),
@@ -140,6 +180,8 @@ def _prepare(
         reset=reset,
         encoders={"FUNKER_REGISTRY_AUTH": partial(registry_auth.read_logins, engine)},
     )
+    for note in host.check(engine.host, info, config.settings):
+        report_progress(note)
     if not reset:
         config = kept_image.with_kept_image(engine, config)
     options = plan.plan_settings(config, state, backup_key)
@@ -150,12 +192,3 @@ def _prepare(
     if warning := engine_bugs.lost_network_warning(state.nodes, options.config.settings):
         report_warning(warning)
     return state, options
-
-
-def _socket(engine: Engine, info: EngineInfo) -> str:
-    """Return the path of the engine's socket on its own host, or else the default path."""
-    path = engine.host.removeprefix("unix://")
-    # Docker Desktop runs the engine in a virtual machine, where the socket has a different path.
-    if path == engine.host or info.get("OperatingSystem") == "Docker Desktop":
-        return _SOCKET
-    return _SOCKET if os.path.realpath(path) == os.path.realpath(_SOCKET) else path

@@ -23,9 +23,13 @@ from funker.backends.controller_settings import (
 )
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.control_plane import compose, current_settings, proxy_networks, secrets
+from funker.backends.swarm.control_plane.address import (
+    homes,
+)
 from funker.backends.swarm.control_plane.backup_service import PLACEMENT
 from funker.backends.swarm.control_plane.service_writer import plan_change
 from funker.backends.swarm.control_plane.stack_images import StackImages
+from funker.backends.swarm.control_plane.up import host, https_nodes
 from funker.backends.swarm.engine.objects import EngineInfo, Network, Node, Service, ServiceSpec
 from funker.backends.swarm.services import components, placement
 from funker.backends.swarm.services.network import NETWORK, STACK, check_subnet, find_network
@@ -74,6 +78,17 @@ class Plan:
     proxy_network_ids: Sequence[str]
     #: Explains why the controller is pinned to one node, if it is.
     warning: str
+    #: The nodes that serve HTTPS. Empty without HTTPS, or if the swarm chooses Caddy's node.
+    https_nodes: Sequence[Node] = ()
+
+    @property
+    def shares_certificates(self) -> bool:
+        return components.CADDY_SYNC in self.stack["services"]
+
+    @property
+    def has_new_https_nodes(self) -> bool:
+        current = {node["ID"] for node in homes.HTTPS_NODE.nodes(self.state.nodes)}
+        return self.shares_certificates and current != {node["ID"] for node in self.https_nodes}
 
     @property
     def specs(self) -> dict[str, ServiceSpec]:
@@ -82,9 +97,12 @@ class Plan:
 
     @property
     def obsolete_services(self) -> list[Service]:
-        """Caddy's service after `--no-https`. The certificates stay in their volume."""
-        caddy = self.state.by_component.get("caddy")
-        return [caddy] if caddy and "caddy" not in self.stack["services"] else []
+        """The services for HTTPS that are no longer needed. Certificates stay in their volumes."""
+        return [
+            service
+            for component, service in self.state.by_component.items()
+            if component in components.HTTPS_COMPONENTS and component not in self.stack["services"]
+        ]
 
     def specs_with_ids(self, ids: compose.ResourceIds) -> list[ServiceSpec]:
         return [
@@ -105,7 +123,8 @@ class Plan:
         if network := find_network(state.networks, NETWORK):
             check_subnet(network, config.required_subnet)
         secret_ids = defaultdict(str, {item.name: item.id for item in state.secrets})
-        missing_keys = [name for name in secrets.KEY_SECRETS if name not in secret_ids]
+        keys = [*secrets.KEY_SECRETS, *([secrets.SYNC_SECRET] if self.shares_certificates else [])]
+        missing_keys = [name for name in keys if name not in secret_ids]
         ids = compose.ResourceIds(networks=network_ids, secrets=secret_ids)
         specs = compose.service_specs(registry, STACK, ids) if registry else []
         specs += self.specs_with_ids(ids)
@@ -119,6 +138,8 @@ class Plan:
         if config.jobs_node or config.new_jobs:
             store = "an empty job store" if config.new_jobs else "the job store"
             yield f"use {store}" + (f" on {config.jobs_node}" if config.jobs_node else "")
+        if self.has_new_https_nodes:
+            yield f"serve HTTPS on {https_nodes.names(self.https_nodes)}"
         for spec in specs:
             service = state.by_component.get(components.component_of({"Spec": spec}))
             if service is None:
@@ -190,6 +211,8 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
     if "FUNKER_WITH_REGISTRY" in variables:
         variables["FUNKER_REGISTRY"] = components.BUILTIN_REGISTRY
     files = ["compose.yaml", *(file for name, file in _OVERRIDE_FILES.items() if name in variables)]
+    if variables.keys() >= {"FUNKER_HTTPS", "FUNKER_HTTPS_NODES"}:
+        files.append("compose.https-nodes.yaml")
     # Only a move can leave PostgreSQL: otherwise the secret takes precedence over the variable.
     leaves_database = config.move_jobs and config.store_url == ""
     if config.store_url or (state.store_secret and not leaves_database):
@@ -208,21 +231,43 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
         for component, service in stack["services"].items():
             if component != "caddy":
                 service["deploy"]["placement"]["constraints"].append(constraint)
+    if host.has_selinux(state.info, state.services):
+        for component in host.SELINUX_OPTIONS.keys() & stack["services"].keys():
+            stack["services"][component]["security_opt"] = [host.SELINUX_OPTIONS[component]]
+    caddy_nodes = _place_caddy(stack, state) if "caddy" in stack["services"] else []
     return Plan(
         options=options,
         state=state,
         stack=stack if images.rotates_logs else compose.without_logging(stack),
         proxy_network_ids=proxy_networks_of(config, state).ids,
         warning=pinning.warning,
+        https_nodes=caddy_nodes,
     )
 
 
+def _place_caddy(stack: compose.File, state: SwarmState) -> list[Node]:
+    """Return `Plan.https_nodes`, and pin a single Caddy to its node. Raises `NoNodeFits`."""
+    specs = compose.specs_by_component(stack, STACK)
+    deploy = stack["services"]["caddy"]["deploy"]
+    chosen = https_nodes.choose(
+        int(deploy["replicas"]),
+        # `caddy-sync` has Caddy's constraints, and those of the controller's image.
+        allowed=homes.allowed_nodes(specs.get(components.CADDY_SYNC, specs["caddy"]), state.nodes),
+        nodes=state.nodes,
+        local_node_id=state.info["Swarm"]["NodeID"],
+    )
+    if len(chosen) == 1:
+        constraints = homes.pinned_constraints(specs["caddy"], chosen[0], state.nodes)
+        deploy["placement"]["constraints"] = constraints
+    return chosen
+
+
 def _gateway_port(http: str) -> str:
-    host, port = parse_address(http, field="http")
-    if host:
+    address, port = parse_address(http, field="http")
+    if address:
         raise SpecError(
             "http",
-            f"a swarm's gateway takes a port, not the address {host}",
+            f"a swarm's gateway takes a port, not the address {address}",
             hint=f"Give `--http {port}`.",
         )
     return str(port)

@@ -98,6 +98,11 @@ def test_settings_fit_the_new_swarm_and_pause_it():
     assert len(moved.warnings) == 3
 
 
+def test_https_stays_on_as_many_nodes_as_the_new_swarm_has():
+    moved = relocation("three", "four", volumes=("caddy",), FUNKER_HTTPS_NODES="3")
+    assert moved.settings() == {"FUNKER_HTTPS_NODES": "2", "FUNKER_PAUSED": "1"}
+
+
 def test_alerts_about_the_old_nodes_are_dropped():
     alert = Alert(Problem(ProblemKey("", "node", "two"), "two is down"), Phase.FIRING, 0.0)
     data = base64.b64encode(stored_state.encode(State([alert]))).decode()

@@ -38,7 +38,7 @@ def test_each_setting_can_be_read_from_the_running_services():
         for name, row in CONTROLLER_SETTINGS.items()
         if row.only != "local" and name not in elsewhere
     }
-    files = ["", ".http", ".https", ".publish", ".postgresql", ".registry"]
+    files = ["", ".http", ".https", ".https-nodes", ".publish", ".postgresql", ".registry"]
     texts = [packaged.text(f"compose{name}.yaml") for name in files]
     stack = compose.load(texts, {**given, "FUNKER_REGISTRY": BUILTIN_REGISTRY})
     services = {

@@ -12,7 +12,7 @@ from funker.backends.swarm.control_plane.rolling_update import ORDER
 from funker.backends.swarm.control_plane.update_progress import progress
 from funker.backends.swarm.services.service_reader import constraints_of
 
-FILES = ("compose.yaml", "compose.http.yaml", "compose.https.yaml")
+FILES = ("compose.yaml", "compose.http.yaml", "compose.https.yaml", "compose.https-nodes.yaml")
 PORT_IN_USE = "no suitable node (host-mode port already in use on 2 nodes)"
 
 

@@ -1,0 +1,112 @@
+"""Moves a gateway back to its home node after a failover, without losing requests.
+
+The service gets an additional replica, which only the home node accepts. The displaced gateway is
+stopped once the new one responds, and finishes its requests.
+
+Invariant: during the move, a label of the service has its usual number of replicas. So the next
+reconciler, or `funker up`, can end a move that was interrupted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+from funker.backends.errors import ControllerFailed
+from funker.backends.swarm.control_plane import node_affinity
+from funker.backends.swarm.control_plane.address import homes, task_request
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.backends.swarm.services.tasks import error_of, is_wanted
+from funker.backends.swarm.temporary_service import poll_tasks
+
+log = logging.getLogger(__name__)
+
+_REPLICAS_LABEL = "funker.return.v1.replicas"
+#: Timeout for the new replica to respond, which may include a pull, and for the old one to stop.
+_STEP_TIMEOUT_S = 120.0
+_POLL_INTERVAL_S = 0.5
+
+
+def run(engine: Engine, gateway: Service) -> None:
+    """Move one displaced gateway if a home node is available. Raises `ControllerFailed`."""
+    services = Services(engine)
+    nodes: list[Node] = engine.api.nodes()
+    initial_tasks = services.tasks(gateway)
+    running_on = homes.running_tasks(initial_tasks).keys()
+    home_nodes = homes.label_of(gateway).nodes(nodes)
+    displaced = running_on - {node["ID"] for node in home_nodes}
+    available = eligible_nodes(gateway["Spec"]["TaskTemplate"], home_nodes)
+    home = next((node for node in available if node["ID"] not in running_on), None)
+    if not (home and displaced) or len(running_on) != desired_replicas(gateway["Spec"]):
+        return
+    source = min(displaced)
+    with_home = {*running_on, home["ID"]}
+
+    def has_left_source(tasks: Sequence[Task]) -> bool:
+        return not any(is_wanted(task) and task.get("NodeID") == source for task in tasks)
+
+    log.info("moving the gateway back to %s", hostname(home))
+    services.change_spec(gateway, _marked)
+    try:
+        node_affinity.restrict(engine, "gateway", with_home)
+        services.change_spec(gateway, _with_additional_replica)
+        _wait_for_response(engine, gateway, home, initial_tasks)
+        node_affinity.restrict(engine, "gateway", with_home - {source})
+        poll_tasks(engine, gateway, has_left_source, _STEP_TIMEOUT_S)
+    finally:
+        finish(engine, gateway)
+
+
+def is_unfinished(gateway: Service) -> bool:
+    return _REPLICAS_LABEL in labels_of(gateway)
+
+
+def finish(engine: Engine, gateway: Service) -> None:
+    """Remove the additional replica. The swarm removes one that isn't running, if there is one."""
+    services = Services(engine)
+    services.change_spec(gateway, lambda spec: {**spec, "Mode": usual_spec(spec)["Mode"]})
+    node_affinity.restrict(engine, "gateway", ())
+    services.change_spec(gateway, usual_spec)
+
+
+def usual_spec(spec: ServiceSpec) -> ServiceSpec:
+    """Return the gateway's spec without the changes of a move. Pure."""
+    labels = dict(spec.get("Labels") or {})
+    if replicas := labels.pop(_REPLICAS_LABEL, ""):
+        return {**spec, "Labels": labels, "Mode": {"Replicated": {"Replicas": int(replicas)}}}
+    return spec
+
+
+def _marked(spec: ServiceSpec) -> ServiceSpec:
+    return {**spec, "Labels": {_REPLICAS_LABEL: str(desired_replicas(spec)), **spec["Labels"]}}
+
+
+def _with_additional_replica(spec: ServiceSpec) -> ServiceSpec:
+    spec = _marked(spec)
+    return {**spec, "Mode": {"Replicated": {"Replicas": int(spec["Labels"][_REPLICAS_LABEL]) + 1}}}
+
+
+def _wait_for_response(
+    engine: Engine, gateway: Service, home: Node, initial_tasks: Sequence[Task]
+) -> None:
+    known = {task["ID"] for task in initial_tasks}
+
+    def responds(tasks: Sequence[Task]) -> bool:
+        task = homes.running_tasks(tasks).get(home["ID"])
+        return bool(task and task_request.get(task, 8080, "/healthz"))
+
+    def failure(tasks: Sequence[Task]) -> str:
+        ended = (task for task in tasks if task["ID"] not in known and not is_wanted(task))
+        return next((error_of(task) or "it has stopped" for task in ended), "")
+
+    def is_settled(tasks: Sequence[Task]) -> bool:
+        return bool(failure(tasks)) or responds(tasks)
+
+    tasks = poll_tasks(engine, gateway, is_settled, _STEP_TIMEOUT_S, interval_s=_POLL_INTERVAL_S)
+    if not responds(tasks):
+        reason = failure(tasks) or "it doesn't respond"
+        raise ControllerFailed(f"the gateway can't return to {hostname(home)}: {reason}")

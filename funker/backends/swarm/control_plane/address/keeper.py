@@ -1,0 +1,133 @@
+"""Records the home nodes of the gateway and Caddy, and reports the addresses that are down.
+
+The reconciler does this continuously, which covers `docker stack deploy` and nodes that join later.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Collection, Iterator, Sequence
+
+from funker.backends.errors import ControllerFailed
+from funker.backends.swarm.control_plane.address import certificate_copies, gateway_return, homes
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
+from funker.backends.swarm.services import components, node_labels
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.placement import hostname, node_state
+from funker.backends.swarm.services.service_reader import constraints_of, is_updating
+from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.protocol.status import HealthReport
+
+CHECK_INTERVAL_S = 5.0
+#: Delay after a gateway has failed to start on its home node.
+_RETRY_DELAY_S = 60.0
+
+
+def record(engine: Engine, service: Service) -> bool:
+    """Label the service's home nodes, and pin a single Caddy. Returns whether that pin is new."""
+    label = homes.label_of(service)
+    if label == homes.HTTPS_NODE or gateway_return.is_unfinished(service):
+        return False
+    nodes: list[Node] = engine.api.nodes()
+    chosen = homes.choose(service, homes.running_tasks(Services(engine).tasks(service)), nodes)
+    node_labels.assign(engine, *label, node_ids=[node["ID"] for node in chosen])
+    if label != homes.SINGLE_CADDY or len(chosen) != 1:
+        return False
+    current = constraints_of(service["Spec"])
+    pinned = homes.pinned_constraints(service["Spec"], chosen[0], nodes)
+
+    def pin(spec: ServiceSpec) -> ServiceSpec:
+        if constraints_of(spec) == current:  # otherwise `funker up` has just changed them
+            spec["TaskTemplate"]["Placement"]["Constraints"] = pinned
+        return spec
+
+    if pinned != current:
+        Services(engine).change_spec(service, pin)
+    return pinned != current
+
+
+def outages(
+    service: Service, running_on: Collection[str], nodes: Sequence[Node]
+) -> Iterator[HealthReport]:
+    """Yield a report for each home node without a running replica. Pure."""
+    label = homes.label_of(service)
+    is_gateway = components.component_of(service) == "gateway"
+    if not (is_gateway or homes.allowed_nodes(service["Spec"], nodes)):
+        hint = f"choose one with {homes.MOVE_CADDY}"
+        yield HealthReport("address", why="HTTPS is down, because Caddy has no node", hint=hint)
+    for node in label.nodes(nodes):
+        if node["ID"] in running_on:
+            continue
+        name = hostname(node)
+        if node_state(node) == "ready":
+            hint = f"see `docker service ps --no-trunc {service['Spec']['Name']}`"
+        elif is_gateway:
+            release = f"docker node update --label-rm {label.name} {name}"
+            hint = f"bring the node back, or give up the address: `{release}`"
+        elif label == homes.SINGLE_CADDY:
+            hint = f"bring the node back, or move Caddy: {homes.MOVE_CADDY}"
+        else:
+            hint = "bring the node back, and keep it out of DNS until then"
+        address = "the gateway's address" if is_gateway else "the HTTPS address"
+        yield HealthReport("address", why=f"{address} on {name} is down", hint=hint)
+
+
+class AddressKeeper:
+    """Runs in its own thread. Other threads may call `health_reports` and `close`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._errors = ErrorLog(engine)
+        self._closing = threading.Event()
+        #: Each current problem, and the monotonic time at which it began.
+        self._problems: dict[HealthReport, float] = {}
+        self._next_return_at = 0.0
+
+    def health_reports(self) -> list[HealthReport]:
+        now = time.monotonic()
+        return [report.aged_by(now - since) for report, since in self._problems.items()]
+
+    def close(self) -> None:
+        self._closing.set()
+
+    def run(self) -> None:
+        while not self._closing.wait(CHECK_INTERVAL_S):
+            with self._errors.attempt("keep the public addresses"):
+                self._check()
+
+    def _check(self) -> None:
+        engine = self._engine
+        services = engine.api.services(filters={"label": STACK_LABEL})
+        controller = {
+            component: service
+            for service in services
+            if (component := components.component_of(service))
+        }
+        published = {
+            component: service
+            for component, service in controller.items()
+            if component in homes.COMPONENTS and components.ports(service)
+        }
+        reports: list[HealthReport] = []
+        for service in published.values():
+            record(engine, service)
+            running = homes.running_tasks(Services(engine).tasks(service))
+            reports += outages(service, running, engine.api.nodes())
+        if sync := controller.get(components.CADDY_SYNC):
+            reports += certificate_copies.health_reports(engine, sync)
+        now = time.monotonic()
+        began_at = {report.why: since for report, since in self._problems.items()}
+        self._problems = {report: began_at.get(report.why, now) for report in reports}
+
+        gateway = published.get("gateway")
+        if gateway and gateway_return.is_unfinished(gateway):
+            gateway_return.finish(engine, gateway)
+        elif gateway and reports and not is_updating(gateway) and now >= self._next_return_at:
+            try:
+                gateway_return.run(engine, gateway)
+            except ControllerFailed:
+                self._next_return_at = time.monotonic() + _RETRY_DELAY_S
+                raise

@@ -1,0 +1,138 @@
+"""Which nodes have the addresses of the gateway and Caddy."""
+
+import contextlib
+
+import pytest
+
+from funker import packaged
+from funker.backends.errors import NoNodeFits
+from funker.backends.swarm.control_plane import compose, current_settings, node_affinity
+from funker.backends.swarm.control_plane.address import gateway_return, homes, keeper
+from funker.backends.swarm.control_plane.up import https_nodes
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import matching_nodes
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
+
+GATEWAY = homes.Label(homes.GATEWAY.name, "8080")
+
+
+def service(component, **variables):
+    texts = [packaged.text(f"compose{name}.yaml") for name in ("", ".http", ".https")]
+    return {"Spec": compose.specs_by_component(compose.load(texts, variables), "funker")[component]}
+
+
+def nodes(label, labelled, down=""):
+    return [
+        {
+            "ID": name,
+            "Spec": {"Labels": dict([label] if name in labelled else [])},
+            "Status": {"State": "down" if name in down else "ready"},
+        }
+        for name in "abcd"
+    ]
+
+
+def ids(nodes):
+    return "".join(sorted(node["ID"] for node in nodes))
+
+
+@pytest.mark.parametrize(
+    ("recorded", "running", "variables", "expected"),
+    [
+        ("", "b", {}, "b"),
+        ("a", "b", {}, "a"),
+        ("a", "", {}, "a"),
+        ("a", "b", {"FUNKER_HTTP": "9090"}, "b"),
+        ("a", "b", {"FUNKER_PLACEMENT": "node.id!=a"}, "b"),
+        ("a", "ac", {"FUNKER_GATEWAYS": "2"}, "ac"),
+        ("ab", "bc", {"FUNKER_GATEWAYS": "2"}, "ab"),
+        ("ab", "b", {}, "b"),
+    ],
+)
+def test_a_home_changes_only_with_the_settings(recorded, running, variables, expected):
+    chosen = homes.choose(service("gateway", **variables), running, nodes(GATEWAY, recorded))
+    assert ids(chosen) == expected
+
+
+def choose_https_nodes(count, current, down="", allowed="abcd"):
+    swarm = nodes(homes.HTTPS_NODE if len(current) > 1 else homes.SINGLE_CADDY, current, down)
+    allowed = [node for node in swarm if node["ID"] in allowed]
+    return ids(https_nodes.choose(count, allowed=allowed, nodes=swarm, local_node_id="c"))
+
+
+@pytest.mark.parametrize(
+    ("count", "current", "options", "expected"),
+    [
+        (1, "", {}, ""),
+        (1, "d", {}, "d"),
+        (1, "d", {"down": "d", "allowed": "a"}, ""),
+        (2, "", {}, "ac"),
+        (3, "d", {"down": "a"}, "bcd"),
+        (3, "abd", {"down": "a"}, "abd"),
+        (3, "abd", {"allowed": "bcd"}, "bcd"),
+        (1, "abd", {"down": "a"}, "b"),
+    ],
+)
+def test_https_keeps_its_nodes(count, current, options, expected):
+    assert choose_https_nodes(count, current, **options) == expected
+
+
+@pytest.mark.parametrize(
+    ("count", "options", "message"),
+    [
+        (1, {"down": "d"}, "on d: unavailable"),
+        (3, {"down": "d"}, "on d: unavailable"),
+        (3, {"allowed": "abc"}, "on d: excluded"),
+        (3, {"allowed": "d"}, "needs 3 nodes, and can use d"),
+    ],
+)
+def test_https_does_not_leave_its_certificates_behind(count, options, message):
+    with pytest.raises(NoNodeFits, match=message):
+        choose_https_nodes(count, "d", **options)
+
+
+@pytest.mark.parametrize(
+    ("component", "running", "down", "hints"),
+    [
+        ("gateway", "a", "b", []),
+        ("gateway", "b", "a", ["--label-rm funker.home.v1.gateway a"]),
+        ("gateway", "b", "", ["docker service ps"]),
+        ("caddy", "", "a", ["FUNKER_CADDY_PLACEMENT"]),
+    ],
+)
+def test_only_a_home_without_a_replica_is_reported(component, running, down, hints):
+    published = service(component)
+    reports = keeper.outages(published, running, nodes(homes.label_of(published), "a", down))
+    for report, hint in zip(reports, hints, strict=True):
+        assert report.why.endswith("address on a is down")
+        assert hint in report.hint
+
+
+@pytest.fixture
+def swarm():
+    with contextlib.closing(FakeSwarm()) as swarm:
+        yield swarm
+
+
+def test_the_caddy_of_an_existing_installation_is_pinned_where_it_runs(swarm):
+    services = Services(swarm.engine)
+    services.create(service("caddy")["Spec"])
+    assert keeper.record(swarm.engine, services.existing("funker_caddy"))
+    caddy = services.existing("funker_caddy")
+    (home,) = matching_nodes(caddy["Spec"]["TaskTemplate"], swarm.nodes)
+    assert home["ID"] in homes.running_tasks(services.tasks(caddy))
+    assert current_settings.read_settings([caddy])["FUNKER_CADDY_PLACEMENT"] == ""
+    assert not keeper.record(swarm.engine, caddy)
+
+
+def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm):
+    usual = service("gateway")["Spec"]
+    moving = gateway_return._with_additional_replica(usual)
+    assert current_settings.with_operator_changes(usual, moving) == usual
+    services = Services(swarm.engine)
+    services.create(moving)
+    node_affinity.restrict(swarm.engine, "gateway", ["node-1"])
+    gateway_return.finish(swarm.engine, services.existing("funker_gateway"))
+    spec = services.existing("funker_gateway")["Spec"]
+    assert (spec["Mode"], spec["Labels"]) == (usual["Mode"], usual["Labels"])
+    assert matching_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
