@@ -29,7 +29,6 @@ def _find_peers() -> list[str]:
 def main() -> None:
     process_log.start("funker-caddy-sync")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    os.umask(0o077)
     replicator = Replicator(
         Storage(_VOLUME, os.environ.get("FUNKER_ACME", "")),
         node=os.environ["NODE_ID"],

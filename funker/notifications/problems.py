@@ -213,7 +213,9 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
 
 
 def _controller_problem(condition: ControllerCondition) -> Problem:
-    subject = condition.says if condition.kind in ("node", "disk", "address") else ""
+    subject = (
+        condition.says if condition.kind in ("node", "disk", "address", "certificates") else ""
+    )
     # A remedy is never truncated, because a part of a command may do something else.
     remedy = f": {one_line(condition.remedy)}" if condition.remedy else ""
     says = shortened(condition.says, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))

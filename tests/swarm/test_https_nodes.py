@@ -325,7 +325,9 @@ def test_certificates_survive_a_restore_and_shrinking_and_a_failed_copy_is_repor
             obstacle = "/data/funker-v1/new.test.new"
             sync.exec_run(["mkdir", obstacle])
             assert site.serial("node1", "new.test")
+            site.manager.services.get("funker_caddy-issuer").scale(0)
             until(lambda: f"certificates can't be copied to {blocked}" in site.warnings())
+            until(lambda: "the issuer is down" in site.warnings())
             sync.exec_run(["rmdir", obstacle])
 
         for count in (2, 1):

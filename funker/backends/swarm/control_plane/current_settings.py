@@ -15,10 +15,7 @@ from collections.abc import Iterable
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL
 from funker.backends.swarm.control_plane import proxy_networks
-from funker.backends.swarm.control_plane.address import (
-    gateway_return,
-    homes,
-)
+from funker.backends.swarm.control_plane.address import gateway_return, homes
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port

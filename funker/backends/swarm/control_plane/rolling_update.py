@@ -17,10 +17,7 @@ from typing import Self
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.control_plane import component_update, jobs_node, node_affinity
-from funker.backends.swarm.control_plane.address import (
-    certificate_copies,
-    homes,
-)
+from funker.backends.swarm.control_plane.address import certificate_copies, gateway_return, homes
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
@@ -181,6 +178,9 @@ class RollingUpdate:
                 lines.append(f"created the service {spec['Name']}")
         for component in sorted(running, key=ORDER.index):
             service, spec = running[component]
+            if component == "gateway":
+                gateway_return.wait(self._engine)
+                service = self._services.existing(spec["Name"])
             desired_spec, difference = plan_change(service, spec)
             if difference:
                 self._update(service, desired_spec, port_conflicts.get(component, ()))

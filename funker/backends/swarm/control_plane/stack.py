@@ -25,9 +25,7 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     secrets,
 )
-from funker.backends.swarm.control_plane.address import (
-    homes,
-)
+from funker.backends.swarm.control_plane.address import homes
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service

@@ -10,6 +10,7 @@ reconciler, or `funker up`, can end a move that was interrupted.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Sequence
 
 from funker.backends.errors import ControllerFailed
@@ -17,6 +18,7 @@ from funker.backends.swarm.control_plane import node_affinity
 from funker.backends.swarm.control_plane.address import homes, task_request
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
@@ -29,6 +31,8 @@ _REPLICAS_LABEL = "funker.return.v1.replicas"
 #: Timeout for the new replica to respond, which may include a pull, and for the old one to stop.
 _STEP_TIMEOUT_S = 120.0
 _POLL_INTERVAL_S = 0.5
+#: How long `funker up` waits for a move, before it takes the move for interrupted.
+_WAIT_TIMEOUT_S = 30.0
 
 
 def run(engine: Engine, gateway: Service) -> None:
@@ -63,6 +67,13 @@ def run(engine: Engine, gateway: Service) -> None:
 
 def is_unfinished(gateway: Service) -> bool:
     return _REPLICAS_LABEL in labels_of(gateway)
+
+
+def wait(engine: Engine) -> None:
+    """Let a move in progress end, so that `funker up` doesn't change the gateway meanwhile."""
+    deadline = time.monotonic() + _WAIT_TIMEOUT_S
+    while any(map(is_unfinished, components.services(engine))) and time.monotonic() < deadline:
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def finish(engine: Engine, gateway: Service) -> None:

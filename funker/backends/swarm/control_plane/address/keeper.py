@@ -63,7 +63,7 @@ def outages(
             continue
         name = hostname(node)
         if node_state(node) == "ready":
-            hint = f"see `docker service ps --no-trunc {service['Spec']['Name']}`"
+            hint = _tasks_hint(service)
         elif is_gateway:
             release = f"docker node update --label-rm {label.name} {name}"
             hint = f"bring the node back, or give up the address: `{release}`"
@@ -73,6 +73,10 @@ def outages(
             hint = "bring the node back, and keep it out of DNS until then"
         address = "the gateway's address" if is_gateway else "the HTTPS address"
         yield HealthReport("address", why=f"{address} on {name} is down", hint=hint)
+
+
+def _tasks_hint(service: Service) -> str:
+    return f"see `docker service ps --no-trunc {service['Spec']['Name']}`"
 
 
 class AddressKeeper:
@@ -118,6 +122,10 @@ class AddressKeeper:
             reports += outages(service, running, engine.api.nodes())
         if sync := controller.get(components.CADDY_SYNC):
             reports += certificate_copies.health_reports(engine, sync)
+        issuer = controller.get("caddy-issuer")
+        if issuer and not homes.running_tasks(Services(engine).tasks(issuer)):
+            why = "certificates are neither ordered nor renewed, because the issuer is down"
+            reports.append(HealthReport("certificates", why=why, hint=_tasks_hint(issuer)))
         now = time.monotonic()
         began_at = {report.why: since for report, since in self._problems.items()}
         self._problems = {report: began_at.get(report.why, now) for report in reports}

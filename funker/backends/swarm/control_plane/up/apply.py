@@ -21,10 +21,7 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     secrets,
 )
-from funker.backends.swarm.control_plane.address import (
-    certificate_copies,
-    homes,
-)
+from funker.backends.swarm.control_plane.address import certificate_copies, homes
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.up import checks, https_nodes, kept_image

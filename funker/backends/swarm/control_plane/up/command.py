@@ -23,10 +23,7 @@ from funker.backends.swarm.control_plane import (
     rolling_update,
     stack,
 )
-from funker.backends.swarm.control_plane.address import (
-    homes,
-    keeper,
-)
+from funker.backends.swarm.control_plane.address import gateway_return, homes, keeper
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
 from funker.backends.swarm.control_plane.service_writer import check_owners
 from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
@@ -66,6 +63,7 @@ def up(
                 state, services=components.services(engine), networks=engine.api.networks()
             )
     with _failing_nodes_named(engine), engine.errors():
+        gateway_return.wait(engine)
         node_affinity.clear(engine)
         job_store_helper.remove_leftover(engine)
         is_newly_pinned = _record_homes(engine)  # they are missing up to release 0.3.0

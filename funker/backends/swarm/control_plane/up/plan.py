@@ -23,9 +23,7 @@ from funker.backends.controller_settings import (
 )
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.control_plane import compose, current_settings, proxy_networks, secrets
-from funker.backends.swarm.control_plane.address import (
-    homes,
-)
+from funker.backends.swarm.control_plane.address import homes
 from funker.backends.swarm.control_plane.backup_service import PLACEMENT
 from funker.backends.swarm.control_plane.service_writer import plan_change
 from funker.backends.swarm.control_plane.stack_images import StackImages
