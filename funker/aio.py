@@ -21,7 +21,7 @@ from funker.client.transport.stream import Stream
 
 def __getattr__(name: str) -> Any:
     """Lazily import the functions for workflows, which only handlers use."""
-    if name in ("step", "sleep", "wait_for", "idempotency_key", "job_id"):
+    if name in ("step", "sleep", "wait_for", "idempotency_key", "job_id", "job_info"):
         from funker_runtime.sdk import steps
 
         return getattr(steps, f"{name}_async", None) or getattr(steps, name)

@@ -415,6 +415,12 @@ FUNCTION_CONDITIONS: Table = {
     "abandoned": {"most requests got no response": ROUTER_STATUS},
     "steps": {"more steps fail than by chance": ROUTER_STATUS},
     "schedule": {"this function has missed a run": OWN_FUNCTION},
+    "blocked": {
+        "a due run waits for an unfinished one": (
+            "unit/jobs/triggers/test_cron.py",
+            "a_blocked_schedule_names_the_run_and_counts_the_skipped_ones",
+        )
+    },
     "due": {
         "its jobs have been due for 30 s": (
             SENTENCES,

@@ -6,8 +6,11 @@ from collections.abc import Sequence
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
-from funker.client.jobs_api import JobStatus
+from funker.client.jobs_api import JobStatus, Submitted
 from funker.protocol.key_permissions import JOBS
+
+#: How many of the newest jobs in each state are searched. Other queries wait during a search.
+MAX_SEARCHED_JOBS = 10_000
 
 
 class ScheduleStatus(TypedDict):
@@ -17,6 +20,8 @@ class ScheduleStatus(TypedDict):
     last_id: str | None
     last_state: str | None
     next_at: str | None
+    #: The scheduled times that got no run. Missing up to release 0.3.0.
+    skipped: NotRequired[int]
     may_run: NotRequired[bool]
     #: Why the schedule can't run, or "".
     says: NotRequired[str]
@@ -26,6 +31,10 @@ class Retried(TypedDict):
     retried: int
     #: Jobs whose key no longer exists, and which now belong to the caller.
     taken_over: NotRequired[int]
+    #: Jobs that were skipped, because a later one has their debounce key.
+    superseded: NotRequired[int]
+    #: Jobs that were skipped, because they have run, and only their result didn't fit.
+    too_large: NotRequired[int]
 
 
 class Cancelled(TypedDict):
@@ -102,6 +111,11 @@ def schedules(*, function: str = "") -> BuiltinRequest[list[ScheduleStatus]]:
     return BuiltinRequest(JOBS, "schedules", function=function)
 
 
+def run(function: str) -> BuiltinRequest[Submitted]:
+    """An additional run of a schedule. Refused up to release 0.3.0."""
+    return BuiltinRequest(JOBS, "submit", function=function, manual_run=True)
+
+
 def inspect(id: str) -> BuiltinRequest[dict[str, Any]]:
     return BuiltinRequest(JOBS, "inspect", id=id)
 
@@ -139,6 +153,14 @@ def dependents(key: str) -> BuiltinRequest[Dependents]:
 def waiting_places(function: str) -> BuiltinRequest[WaitingPlaces]:
     """The places where a function's unfinished workflows are, the most important first."""
     return BuiltinRequest(JOBS, "waiting_places", function=function)
+
+
+def old_path_error(patch: str) -> str:
+    """Return the replay check's reason for a version that has removed a patch too early."""
+    return (
+        f"the job needs the old path of the patch {patch!r}, but this version doesn't call "
+        "`patched` with that name. Keep the call until such jobs have ended"
+    )
 
 
 def replay(id: str) -> BuiltinRequest[ReplayInput]:

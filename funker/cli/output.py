@@ -253,11 +253,16 @@ def fail(error: FunkerError) -> None:
             _print_labelled(kind, text)
 
 
+def can_ask() -> bool:
+    """Whether there is a terminal for a prompt."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
 def confirm(prompt: str, *, yes: bool) -> None:
     """Prompt for confirmation. Raises `UsageError` if declined, or if there is no terminal."""
     if yes:
         return
-    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if not can_ask():
         raise UsageError(
             f"{prompt}: this needs confirmation, but there is no terminal", hint="Confirm with -y."
         )
@@ -271,7 +276,7 @@ def prompt_choice(prompt: str, choices: Mapping[str, str]) -> str:
 
     Return "" if there is no terminal. Raises `UsageError` for any other input.
     """
-    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if not can_ask():
         return ""
     for choice, meaning in choices.items():
         note(f"{choice}: {meaning}")

@@ -98,7 +98,7 @@ class Job:
         """Wait for the job to finish, and return its result.
 
         Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
-        seconds.
+        seconds. Like `funker.call`, it returns a response with a status of 5xx.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         max_wait_s = jobs_api.SHORT_POLL_S  # only a short poll may use a ticket
@@ -129,8 +129,9 @@ class Job:
         if reply["state"] in FINAL:
             return True
         if deadline is not None and time.monotonic() >= deadline:
+            reason = f" ({reply['says']})" if reply.get("says") else ""
             raise DeadlineExceeded(
-                f"timed out waiting for the job {self.id}, which is still {reply['state']}"
+                f"timed out waiting for the job {self.id}, which is still {reply['state']}{reason}"
             )
         return False
 
@@ -144,9 +145,9 @@ def submitted(reply: jobs_api.Submitted) -> Job:
 
 def decode_job_result(reply: Mapping[str, Any]) -> Any:
     """Decode a finished job's result, or raise its `CallError`."""
-    if reply["state"] == "done":
-        if "value" in reply:
-            return reply["value"]
+    if "value" in reply:
+        return reply["value"]
+    if "body" in reply:
         return call_encoding.decode_value(reply["content_type"], b64decode(reply["body"]))
     default_error = {"code": "cancelled", "message": f"the job {reply['id']} was cancelled"}
     http = {"http": reply["failure_http"]} if "failure_http" in reply else {}

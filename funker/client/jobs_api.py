@@ -77,6 +77,8 @@ class _Outcome(TypedDict):
 
 class JobResult(_Outcome):
     id: str
+    #: Why an unfinished job waits, as in `JobStatus`.
+    says: NotRequired[str]
 
 
 class Step(_Outcome):

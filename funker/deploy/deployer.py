@@ -27,7 +27,7 @@ from funker.deploy.controller_support import require_support
 from funker.deploy.data_warnings import database_warnings
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
-from funker.deploy.replay_check import check_replays
+from funker.deploy.replay_check import check_deploy, check_replays
 from funker.deploy.rollback import withdraw_canary
 from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_fallback import config_without_image
@@ -54,6 +54,7 @@ from funker.spec.parse.build_options import SECRETS_FIELD, parse_build_secret
 from funker.spec.replica_env import URL_VARIABLE
 from funker.spec.reserved_names import check_function_name
 from funker.spec.rollout import canary_id
+from funker.spec.settings_table import ReplayCheck
 from funker.spec.signature import LABEL as SIGNATURE
 from funker.spec.versions import (
     NO_DEPLOY_INFO,
@@ -309,9 +310,8 @@ class Deployer:
         is_current = is_same(current, spec)
         # Before the release command, so that a refused version has changed nothing.
         replaced = canary if canary and is_current else current
-        warnings += check_replays(
-            self.backend, spec, replaced, config.replay_check if config else "warn"
-        )
+        replay_check = config.replay_check if config else "warn"
+        warnings += check_deploy(self.backend, spec, replaced, replay_check)
         if canary and is_current:
             withdraw_canary(self.backend, name)
         elif canary and spec.stops_first:  # its replicas must exit, too
@@ -323,7 +323,7 @@ class Deployer:
             for warning in database_warnings(self.backend, [current] if current else []).values():
                 report_warning(warning)
             deployment = self._roll_out(
-                spec, current, config.checks if config else (), url_check, about
+                spec, current, config.checks if config else (), url_check, about, replay_check
             )
             warnings += tuple(database_warnings(self.backend, [] if current else [spec]).values())
         if canary and name not in self.canaries:  # this version has replaced the canary
@@ -352,6 +352,7 @@ class Deployer:
         checks: Sequence[str],
         url_check: UrlCheck | None,
         about: DeployInfo,
+        replay_check: ReplayCheck,
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
@@ -370,7 +371,7 @@ class Deployer:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
-                return self._start_canary(spec, about)
+                return self._start_canary(spec, about, replay_check)
             deployment = self.backend.deploy(
                 spec, about=about, with_release_command=with_release_command, url_check=url_check
             )
@@ -397,9 +398,13 @@ class Deployer:
         with contextlib.suppress(FunctionNotFound):  # the reconciler may have removed it
             self.backend.remove(name, wait=False)
 
-    def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
+    def _start_canary(
+        self, spec: FunctionSpec, about: DeployInfo, replay_check: ReplayCheck
+    ) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
-        canary = as_canary(spec, self.canary_weight, about, at=time.time())
+        canary = as_canary(
+            spec, self.canary_weight, about, at=time.time(), replay_check=replay_check
+        )
         started = StartedCanary(canary_id(canary.labels), self._latest_version(spec.name))
         try:
             self.backend.deploy(canary)
@@ -465,6 +470,10 @@ class Deployer:
             function.config, source, spec, has_containers=self.backend.has_containers
         )
         if before is None:
+            obstacle = "a dry run can't replay the jobs of a removed function"
+            warnings += check_deploy(
+                self.backend, spec, None, config.replay_check, obstacle=obstacle
+            )
             return Change(name, "create", diff_specs(None, after), warnings=warnings)
         changes = diff_specs(before, after)
         old_url, new_url = before.labels.get(URL_LABEL), spec.labels.get(URL_LABEL)

@@ -8,19 +8,22 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
 
 from funker.admin import jobs_admin_api
 from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
-from funker.backends.errors import DeployFailed
-from funker.backends.interfaces.combined import ReplayBackend
+from funker.backends.access_change import require_enforceable
+from funker.backends.errors import DeployFailed, NameTaken
+from funker.backends.interfaces.combined import ReplayBackend, RolloutBackend
 from funker.backends.interfaces.commands import CommandRunner
 from funker.backends.interfaces.connections import Connector
 from funker.progress_log import report_note, report_progress
-from funker.protocol.errors import FunkerError
+from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.key_permissions import JOBS, covers
 from funker.spec import FunctionSpec
+from funker.spec.canary import as_canary, is_canary
 from funker.spec.replica_env import environment
 from funker.spec.settings_table import ReplayCheck
 from funker.spec.versions import image_identity
@@ -43,6 +46,14 @@ class Verdict(NamedTuple):
     reason: str = ""
 
 
+class JobsUnavailable(DeployFailed):
+    """Raised if the job service doesn't list the waiting jobs, which may be transient."""
+
+
+#: Replays the jobs with these IDs, and returns their verdicts. Raises `FunkerError`.
+_Replay = Callable[[Sequence[str]], Mapping[str, Verdict]]
+
+
 def check_replays(
     backend: ReplayBackend,
     spec: FunctionSpec,
@@ -56,19 +67,45 @@ def check_replays(
     `obstacle` is a reason why the version can't be run. In the mode `error`, raises `DeployFailed`
     unless every replay is known to succeed.
     """
-    if mode == "off" or before is None or _behaviour(spec) == _behaviour(before):
+    if before is None or _behaviour(spec) == _behaviour(before):
         return ()
+    return _check(backend, spec, partial(_replay, backend, spec, before), mode, obstacle)
+
+
+def check_deploy(
+    backend: RolloutBackend,
+    spec: FunctionSpec,
+    before: FunctionSpec | None,
+    mode: ReplayCheck,
+    *,
+    obstacle: str = "",
+) -> tuple[str, ...]:
+    """Like `check_replays`, but also for a new function: a removed one may have left jobs."""
+    if before is not None:
+        return check_replays(backend, spec, before, mode, obstacle=obstacle)
+    if spec.worker:  # it gets no jobs
+        return ()
+    return _check(backend, spec, partial(_replay_in_canary, backend, spec), mode, obstacle)
+
+
+def _check(
+    backend: Connector, spec: FunctionSpec, replay: _Replay, mode: ReplayCheck, obstacle: str
+) -> tuple[str, ...]:
+    if mode == "off":
+        return ()
+    failure = DeployFailed
     try:
         waiting = _waiting_places(backend, spec.name)
     except FunkerError as error:
         if mode == "warn" and not spec.calls.workflow:  # most functions have no workflows
             return ()
+        failure = JobsUnavailable
         problems = [f"the waiting jobs of {spec.name} can't be checked: {error.message}"]
     else:
-        problems = _replay_sample(backend, spec, waiting, obstacle)
+        problems = _replay_sample(replay, spec, waiting, obstacle)
     if problems and mode == "error":
         hint = f"{spec.name} was not changed. `--replay-check warn` deploys it all the same."
-        raise DeployFailed("\n".join(problems), hint=hint)
+        raise failure("\n".join(problems), hint=hint)
     return tuple(problems)
 
 
@@ -86,7 +123,7 @@ def _waiting_places(backend: Connector, function: str) -> WaitingPlaces:
 
 
 def _replay_sample(
-    backend: CommandRunner, spec: FunctionSpec, waiting: WaitingPlaces, obstacle: str
+    replay: _Replay, spec: FunctionSpec, waiting: WaitingPlaces, obstacle: str
 ) -> list[str]:
     if not (sample := waiting["places"][:MAX_PLACES]):
         return []
@@ -101,7 +138,7 @@ def _replay_sample(
         of = f"{len(sample)} of" if waiting["is_complete"] else f"{len(sample)} of at least"
         report_progress(f"replaying waiting jobs: {of} {total} places ({of} {jobs} jobs)")
         try:
-            verdicts = _replay(backend, spec, [place["id"] for place in sample])
+            verdicts = replay([place["id"] for place in sample])
             obstacle = "the version's runtime is from an earlier release, or can't be started"
         except FunkerError as error:
             obstacle = error.message
@@ -112,16 +149,56 @@ def _replay_sample(
     return describe(spec.name, judged)
 
 
-def _replay(backend: CommandRunner, spec: FunctionSpec, ids: Sequence[str]) -> dict[str, Verdict]:
+def _replay_in_canary(
+    backend: RolloutBackend, spec: FunctionSpec, ids: Sequence[str]
+) -> dict[str, Verdict]:
+    """A function that isn't deployed has no key to read its jobs. A canary without calls has."""
+    canary = as_canary(spec, 0.0)
+    if (other := backend.deployed_spec(canary.name)) and not is_canary(other.labels):
+        raise NameTaken(f"the check needs the name {canary.name}, which another function has")
+    require_enforceable(backend, spec)
+    try:
+        backend.deploy(canary)
+        return _replay(backend, canary, None, ids)
+    finally:
+        with contextlib.suppress(FunctionNotFound):
+            backend.remove(canary.name)
+
+
+def _replay(
+    backend: CommandRunner, spec: FunctionSpec, before: FunctionSpec | None, ids: Sequence[str]
+) -> dict[str, Verdict]:
     """Return the verdicts by job ID. A runtime without the check gives none."""
+    reports = _run(backend, spec, ids)
+    verdicts = {id: Verdict(report["result"], report["reason"]) for id, report in reports.items()}
+    passed = [
+        id
+        for id in ids
+        if reports.get(id, {}).get("is_new_code") and verdicts[id].result == "compatible"
+    ]
+    if before is None or not passed:
+        return verdicts
+    # A job that hasn't resumed since a patch was added has no answer for it. Only the replaced
+    # version can tell that the job needs its old path. If that can't run, it must be replaceable.
+    with contextlib.suppress(FunkerError):
+        for id, earlier in _run(backend, before, passed).items():
+            for patch, answer in earlier.get("patches", {}).items():
+                if not answer and patch not in reports[id]["patches"]:
+                    verdicts[id] = Verdict("diverged", jobs_admin_api.old_path_error(patch))
+    return verdicts
+
+
+def _run(backend: CommandRunner, spec: FunctionSpec, ids: Sequence[str]) -> dict[str, Any]:
+    """Return the fields of the runtime's verdicts, by job ID."""
     arguments = ("-m", "funker_runtime.replay_check", f"{REPLAY_LIMIT_S:g}", *ids)
     output = backend.run_with_settings(spec, arguments, timeout_s=REPLAY_LIMIT_S + _START_LIMIT_S)
-    verdicts = {}
+    reports = {}
     for line in output.splitlines():
         with contextlib.suppress(ValueError, TypeError, KeyError):  # Python's own messages
             fields = json.loads(line)
-            verdicts[fields["id"]] = Verdict(fields["result"], fields["reason"])
-    return verdicts
+            if "result" in fields and "reason" in fields:
+                reports[fields["id"]] = fields
+    return reports
 
 
 def coverage(

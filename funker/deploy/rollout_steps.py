@@ -30,6 +30,7 @@ from funker.backends.interfaces.fleet import Fleet
 from funker.backends.interfaces.rollouts import RolloutRecords
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy.app_url import with_url
+from funker.deploy.replay_check import JobsUnavailable, check_replays
 from funker.deploy.rollback_target import automatic_target, with_access_limit
 from funker.deploy.secret_values import rollback_warnings
 from funker.names.canaries import canary_of
@@ -130,17 +131,20 @@ def _promote(backend: RolloutBackend, record: RolloutRecord, now: float) -> Roll
     about = _with_outcome(canary.about, f"promoted: {record.reason}")
     try:
         require_free_address(canary.spec, backend.functions())
+        # The current version has gone on starting workflows since the deploy's own check.
+        warnings = check_replays(backend, canary.spec, current, canary.replay_check)
         backend.deploy(canary.spec, about=about)
     except Preempted as error:
         return _removing(record, "withdrawn", error.message)
     except FunkerError as error:
         reason = f"it can't replace the current version: {error.message}"
-        if isinstance(error, PERMANENT_ERRORS) and not isinstance(error, Unverified | Overtaken):
+        may_pass = isinstance(error, Unverified | Overtaken | JobsUnavailable)
+        if isinstance(error, PERMANENT_ERRORS) and not may_pass:
             return record.decide("aborting", reason, now)
         if now < record.deadline:
             raise
         return _removing(record, "failed", reason)  # not rejected, so it may be deployed again
-    return _removing(record, "promoted", record.reason)
+    return _removing(record, "promoted", "; warning: ".join((record.reason, *warnings)))
 
 
 def _reject(backend: RolloutBackend, record: RolloutRecord) -> RolloutRecord:

@@ -11,6 +11,11 @@ SERVER_ERROR = "server_error"
 MAX_PATH_CHARS = 200
 
 
+def outcome_of_status(status: int) -> tuple[str, str]:
+    """Return the outcome and the error message of a call or job that responded with this status."""
+    return (SERVER_ERROR, f"responded with status {status}") if status >= 500 else ("ok", "")
+
+
 class CallRecord(NamedTuple):
     """The record of one call. For an unfinished call, `outcome` is its current phase."""
 

@@ -242,6 +242,10 @@ class Call(Message, kind="CALL"):
     service: str = ""
     #: What triggered the call: `schedule:JOB`, `event:JOB` or `job:JOB` (job service), or `mcp`.
     source: str = ""
+    #: For a job: how often its handler has failed in earlier calls.
+    failed_runs: Count = 0
+    #: For a schedule's job: the Unix time that it is scheduled for.
+    scheduled_at: Count = 0
     #: How long the call continues, and its outcome is retained, while the caller is disconnected.
     keep_ms: Count = 0
     #: Orders the calls with `keep_ms` in a router's queue. Higher ones start first.

@@ -367,6 +367,7 @@ class HealthReport(NamedTuple):
     #: and has the age of the last complete one. `registry` (the registry is down), `pull` (nodes
     #: can't pull images) and `unpushed` (a failed push has pinned a function) concern images, too.
     #: `address` (a public address is down) and `certificates` (a copy fails) have a whole message.
+    #: `blocked` means that an unfinished run holds up its schedule.
     kind: str
     #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""

@@ -17,6 +17,7 @@ from funker.spec.access import Access
 from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
+from funker.spec.settings_table import ReplayCheck
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 #: Number of calls after which a healthy canary is promoted.
@@ -38,6 +39,8 @@ class Canary(NamedTuple):
     #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
     about: DeployInfo
+    #: The check before its promotion. There is none up to release 0.3.0.
+    replay_check: ReplayCheck = "off"
 
 
 def parse_weight(text: str) -> float:
@@ -55,7 +58,12 @@ def parse_weight(text: str) -> float:
 
 
 def as_canary(
-    spec: FunctionSpec, weight: float, about: DeployInfo = NO_DEPLOY_INFO, *, at: float = 0.0
+    spec: FunctionSpec,
+    weight: float,
+    about: DeployInfo = NO_DEPLOY_INFO,
+    *,
+    at: float = 0.0,
+    replay_check: ReplayCheck = "off",
 ) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`.
 
@@ -83,6 +91,8 @@ def as_canary(
     outer = {name: fields.pop(name) for name in _OUTER_FIELDS}
     content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
     content |= {name: value for name, value in outer.items() if value}
+    if replay_check != "off":
+        content["replay_check"] = replay_check
     text = json.dumps(content | {"at": at}, separators=(",", ":"))
     return spec.changed(
         name=name,
@@ -128,6 +138,7 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
             DeployInfo(
                 **content["about"], **{name: content.get(name, "") for name in _OUTER_FIELDS}
             ),
+            content.get("replay_check", "off"),
         )
     except (ValueError, KeyError, TypeError, SpecError):
         return None

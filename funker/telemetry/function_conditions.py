@@ -65,6 +65,7 @@ Kind = Literal[
     "abandoned",  # most clients leave without a response
     "steps",  # a workflow's steps fail
     "schedule",
+    "blocked",  # an unfinished run holds up the schedule
     "due",
     "jobs",
     "waiting",  # calls
@@ -135,6 +136,7 @@ def diagnose_functions(
     reports = list(reports)
     missing_images = {report.function: report.why for report in reports if report.kind == "image"}
     unpushed = {report.function: report.why for report in reports if report.kind == "unpushed"}
+    blocked = {report.function: report.why for report in reports if report.kind == "blocked"}
     reports = [report for report in reports if report.function and report.age_s >= DOWN_THRESHOLD_S]
     failing = {
         name: state
@@ -157,6 +159,7 @@ def diagnose_functions(
             *_check_reports(report for report in reports if report.function == name),
             *_check_failed_jobs(dead_jobs.get(name, 0)),
             *_check_push(unpushed.get(name)),
+            *_check_blocked_schedule(blocked.get(name, "")),
             *_check_queue(state),
             *(
                 _check_recovery(latency, recovered[name])
@@ -336,6 +339,11 @@ def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:
             yield Condition("bad", "due", f"{message}, because {reason}" if reason else message)
 
 
+def _check_blocked_schedule(reason: str) -> Iterator[Condition]:
+    if reason:
+        yield Condition("slow", "blocked", f"Its schedule {reason}")
+
+
 def _check_failed_jobs(dead: int) -> Iterator[Condition]:
     if dead:
         yield Condition("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
@@ -383,6 +391,8 @@ def _queue_reason(state: FunctionStatus) -> str:
     if state.awaits_replacement and not state.serving:  # also without an autoscaler
         limit = "draining"
     reason = reasons.get(limit, "").format_map(scaling)
+    if state.policy and (maximum := state.policy.max_inflight) and state.inflight >= maximum:
+        reason = f"because --max-inflight is {maximum}"
     if is_stopped(state):
         reason = f"because the {'service' if state.adopted else 'function'} is stopped"
     return f", {reason}" if reason else ""

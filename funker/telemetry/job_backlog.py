@@ -40,6 +40,9 @@ class JobCapacity(NamedTuple):
     lookahead: int = 0
     #: The function's `--job-rate`, or "". None if the router doesn't know.
     rate: str | None = None
+    #: Why no replica can load the handler, and for how long none could.
+    load_error: str = ""
+    load_error_age_s: int = 0
 
     @property
     def limit(self) -> int:
@@ -82,6 +85,8 @@ def decode_backlogs(report: str) -> dict[str, Backlog]:
 def decode_capacities(reply: Mapping[str, Any]) -> dict[str, JobCapacity]:
     """Return the capacities in a router's reply. Empty for a router up to release 0.2.0-4."""
     return {
-        function: JobCapacity(fields["slots"], fields["lookahead"], fields.get("rate"))
+        function: JobCapacity(
+            **{name: fields[name] for name in JobCapacity._fields if name in fields}
+        )
         for function, fields in reply.get(CAPACITY_FIELD, {}).items()
     }

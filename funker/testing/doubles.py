@@ -29,6 +29,7 @@ from funker.names.lookup import resolve_name
 from funker.protocol.errors import BadRequest, CallError, FunctionError, FunkerError
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
+from funker.testing import set_orders
 from funker.testing.recorded_jobs import RecordedJobs, Sent
 from funker_runtime.codec.caller_errors import as_caller_error
 from funker_runtime.codec.errors import InvalidArguments
@@ -143,8 +144,8 @@ def job(
         assert run.steps["charge"] == "pay_17"
 
     The handler is replayed from the top after each sequential step, as after a crash, so the test
-    catches nondeterministic code. `answers` maps signal names to values. A wait for any other
-    signal times out.
+    catches nondeterministic code. Sets that its module builds have another order in each replay.
+    `answers` maps signal names to values. A wait for any other signal times out.
 
     Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
     `functions` around `job` if the handler calls functions or starts child jobs. A child job may be
@@ -215,6 +216,7 @@ def _run_job(
         cleanup.callback(call_context.begin, {})
         now = time.time()
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
+        cleanup.enter_context(set_orders.varied(handler, lambda: running.attempt))
         for name, value in answers.items():
             ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
         # With an immediate handoff, the handler suspends before its second step.
@@ -240,7 +242,7 @@ def _run_job(
         for step in sorted(begun_steps, key=lambda step: step.position)
         if step.answer
     }
-    return result, values
+    return result.replace(http=head.get("http")), values
 
 
 class Functions:
@@ -260,7 +262,6 @@ class Functions:
             head, body = self._invoke(name, call)
         except CallError as error:
             return Error(**{**error.fields(), "id": call.id})
-        head.pop("http", None)
         if warning := head.pop("warning", ""):
             logging.getLogger(__name__).warning("%s", warning)
         return Result(id=call.id, **head, replica=f"{name}.1", body=body)
@@ -296,7 +297,10 @@ class Functions:
         try:
             if is_child_job:
                 result, _ = _run_job(handler, call.content_type, call.body or b"", {}, 0)
-                return {"content_type": result.content_type}, result.body or b""
+                return {
+                    "content_type": result.content_type,
+                    "http": result.http,
+                }, result.body or b""
             call_fields = {"content_type": call.content_type}
             return invoke(prepare_handler(_synchronous(handler)), call_fields, call.body or b"")
         except InvalidArguments as error:

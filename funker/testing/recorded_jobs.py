@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from funker.client.call_encoding import decode_value, encode_value
+from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import FunkerError
 from funker.protocol.messages import Call, Error, Result
 
@@ -178,7 +179,7 @@ class RecordedJobs:
         return _status(job)
 
     def _result(self, job: _Job) -> dict[str, Any]:
-        from funker.jobs.queue import serialize
+        from funker.jobs.queue import retries, serialize
 
         with job.lock:
             if job.state == "waiting":
@@ -187,6 +188,10 @@ class RecordedJobs:
                 if isinstance(outcome, Result):
                     job.result = serialize.content(outcome.body or b"", outcome.content_type)
                     job.state = "done"
+                    if error := retries.error_of(outcome):
+                        job.result["failure"] = {"code": SERVER_ERROR, "message": error.message}
+                        job.result["failure_http"] = outcome.http
+                        job.state = "dead"
                 else:
                     failure = outcome.exception().fields()
                     http = {"failure_http": failure.pop("http")} if outcome.status else {}

@@ -452,3 +452,52 @@ def test_a_signal_that_ends_its_job_is_listed_as_read(local_platform, name):
     assert result(local_platform, order) == [True]
     (wait,) = call_jobs_api(local_platform, do="steps", id=order)
     assert (wait["state"], "may_be_unread" in wait) == ("done", False)
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_patch_stays_while_a_job_needs_its_old_path(local_platform, language):
+    name = f"needed-{language}"
+    ask = "funker.patched('v2')" if language == "py" else 'Promise.resolve(patched("v2"))'
+    plan = "charge wait:approved wait:paid"
+    strict = ("--replay-check", "error")
+    succeeds_quietly(deploy(local_platform, name, plan))
+    order = waiting_order(local_platform, name)
+    succeeds_quietly(deploy(local_platform, name, f"run:{ask} {plan}", *strict))
+    for has_recorded_answer in (False, True):
+        if has_recorded_answer:
+            approve(local_platform, order)
+            until_job(local_platform, order, awaits="paid")
+        refused = deploy(local_platform, name, f"{plan} ship", *strict)
+        assert refused.code == 1, refused
+        assert "needs the old path of the patch 'v2'" in refused.stderr, refused
+    succeeds_quietly(deploy(local_platform, name, plan, *strict))  # the job's own code
+
+
+def test_a_deploy_after_a_removal_is_checked(platform):
+    name, strict = "removed-py", ("--replay-check", "error")
+    succeeds_quietly(deploy(platform, name, OLD))
+    order = waiting_order(platform, name)
+    platform.funker.ok("rm", "-y", name)
+    refused = deploy(platform, name, ADDED, *strict)
+    assert (refused.code, "the step 'fraud' is new" in refused.stderr) == (1, True), refused
+    assert name not in platform.funker.ok("ls", "-q").stdout
+    succeeds_quietly(deploy(platform, name, PATCHED, *strict))
+    approve(platform, order)
+    assert result(platform, order) == "reserve charge ship"
+
+
+def test_a_canary_that_breaks_jobs_from_its_own_time_is_not_promoted(local_platform):
+    name = "promotion-py"
+    succeeds_quietly(deploy(local_platform, name, OLD))
+    options = ("--keep", "--canary", "70%", "--replay-check", "error")
+    with local_platform.funker.started(
+        "deploy", write(local_platform, name, ADDED), *options
+    ) as watch:
+        assert any(b"of the calls go" in line for line in watch.stderr)
+        orders = []
+        while watch.poll() is None:
+            orders.append(waiting_order(local_platform, name))
+        assert (watch.returncode, b"this version breaks" in watch.stderr.read()) == (1, True)
+    for order in orders[:10]:
+        approve(local_platform, order)
+        assert result(local_platform, order) == "reserve charge ship"

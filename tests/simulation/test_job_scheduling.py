@@ -8,9 +8,9 @@ from collections import defaultdict
 
 import pytest
 
-from funker.jobs.queue import retries
+from funker.jobs.queue import steps
 from funker.jobs.queue.runner import _build_call
-from funker.jobs.queue.scheduling import rounds
+from funker.jobs.queue.scheduling import predecessors, rounds
 from funker.jobs.queue.scheduling.capacities import MAX_COUNTED_JOBS, REPORT_INTERVAL_S
 from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import NewJob, State, Store
@@ -25,8 +25,16 @@ from tests.unit.router.core.harness import RouterHarness
 SERVICE, CLIENT = b"service", b"client"
 
 
+#: How long a scheduled run takes.
+RUN_S = 7
+
+
+def _plan(call):
+    return [f"run {call.scheduled_at}", RUN_S, 0] if call.scheduled_at else json.loads(call.body)
+
+
 class World:
-    """A body is [label, seconds to run]. The job service takes no time."""
+    """A body is [label, seconds to run, failing attempts]. The job service takes no time."""
 
     def __init__(self, store):
         self.store = store
@@ -34,6 +42,7 @@ class World:
         #: By function: the label and the start time of each run.
         self.starts = defaultdict(list)
         self.is_reporting = True
+        self.report_interval_s = REPORT_INTERVAL_S
         self._capacities = {}
         self._in_flight = {}
         self._replicas = []
@@ -57,13 +66,13 @@ class World:
             )
             self._handle(self.router.receive(session.encode(), ready))
 
-    def submit(self, function, label, seconds, count=1, **options):
-        job = NewJob(function, json.dumps([label, seconds]).encode(), **options)
+    def submit(self, function, label, seconds, count=1, failures=0, **options):
+        job = NewJob(function, json.dumps([label, seconds, failures]).encode(), **options)
         return self.store.add([job] * count, self.router.now)
 
     def call(self, function, seconds):
         """Start a client that makes one call after another."""
-        body = json.dumps(["call", seconds]).encode()
+        body = json.dumps(["call", seconds, 0]).encode()
         call = Call(id=secrets.token_hex(16), function=function, deadline_ms=600_000, body=body)
         self._handle(self.router.receive(CLIENT, call))
 
@@ -80,14 +89,18 @@ class World:
         while (at := min(self._report_at, self._results[0][0] if self._results else end)) < end:
             self._handle(router.advance(max(0.0, at - router.now)))
             if at == self._report_at:
-                self._report_at += REPORT_INTERVAL_S
+                self._report_at += self.report_interval_s
                 self._report()
             else:
                 _, _, replica, call = heapq.heappop(self._results)
-                self._handle(router.receive(replica, Result(id=call.id)))
+                outcome = Result(id=call.id)
+                if call.failed_runs + call.attempt <= _plan(call)[2]:
+                    outcome = Error(id=call.id, code="function_error", message="on purpose")
+                self._handle(router.receive(replica, outcome))
                 if not call.keep_ms:
                     self.call(call.function, json.loads(call.body)[1])
-            self._start_jobs()
+            if not self._results or self._results[0][0] > at:
+                self._start_jobs()
         self._handle(router.advance(max(0.0, end - router.now)))
 
     def _report(self):
@@ -107,7 +120,9 @@ class World:
         with self.store.transaction():
             started = rounds.begin(self.store, selection, {}, self.router.now).started
         for job in started:
-            call = _build_call(job, self.router.now, resend=False)
+            call = _build_call(
+                job, self.router.now, resend=False, policy=self._policies.get(job.function)
+            )
             self._in_flight[call.id] = job
             self._handle(self.router.receive(SERVICE, call))
 
@@ -115,12 +130,16 @@ class World:
         now = self.router.now
         for peer, message in messages:
             if isinstance(message, Call):
-                label, seconds = json.loads(message.body)
+                label, seconds, _ = _plan(message)
                 self.starts[message.function].append((label, now))
                 heapq.heappush(self._results, (now + seconds, next(self._order), peer, message))
             elif isinstance(message, Result | Error):
                 if job := self._in_flight.pop(message.id, None):
-                    self.store.end(job, retries.after_call(job, message, now), now)
+                    ended = steps.after_call(
+                        self.store, job, message, now, self._policies.get(job.function)
+                    )
+                    self.store.end(job, self.store.unless_superseded(job, ended), now)
+                    predecessors.wake_successor(self.store, job, now)
                 self._handle(self.router.receive(peer, Ack(id=message.id)))
 
 

@@ -288,3 +288,16 @@ def test_the_pytest_plugin_loads_none_of_the_test_doubles():
         "funker.testing",
         "funker.testing.pytest_plugin",
     }
+
+
+def test_a_child_that_responds_with_5xx_fails_its_step() -> None:
+    def handle():
+        try:
+            return funker.start_child("pay", "pay").result()
+        except funker.StepFailed as error:
+            return error.status
+
+    with funker.testing.functions(pay=lambda: funker.Response("down", status=503)):
+        assert funker.testing.job(handle).value == 503
+        job = funker.submit("pay")
+        assert (job.result(), job.status()["state"]) == ("down", "dead")

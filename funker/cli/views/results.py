@@ -11,7 +11,7 @@ from funker.cli import output
 from funker.cli.call_body import as_value, for_pipe, for_terminal
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data, as_json, as_yaml
-from funker.protocol.call_record import SERVER_ERROR
+from funker.protocol.call_record import SERVER_ERROR, outcome_of_status
 from funker.protocol.errors import FunctionError
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def check_status(response: Result | Part, function: str, *, warns: bool = True) 
     """Raise `ServerError` for an HTTP status of 5xx, and warn of a status of 4xx."""
     status = response.http["status"] if response.http else 200
     message = f"{function} responded with status {status}"
-    if status >= 500:
+    if outcome_of_status(status)[0] == SERVER_ERROR:
         raise ServerError(message, id=response.id, replica=response.replica)
     if status >= 400 and warns:
         output.warn(message)

@@ -56,14 +56,15 @@ export function JobsPage({ query, me }) {
         : search ? html`<p class="empty">None of the last 10,000 jobs in each state has “${search}”.</p>`
         : html`<p class="empty">No jobs. <code>funker submit NAME</code> creates one.</p>`}
       ${jobs.length >= limit && limit < MAX_ROWS && html`<button class="plain link more" onClick=${() => setParams({ rows: 2 * limit })}>Show more</button>`}
+      ${jobs.length >= MAX_ROWS && html`<p class="soft">Only the newest ${MAX_ROWS} jobs are shown.</p>`}
     </section>`;
 }
 
 // The page may be seconds old, so these actions report what the job service has done.
 const retry = (ids, reload) => async () => {
-  const { retried } = await callBuiltin("jobs", { do: "retry", ids });
+  const { retried, superseded } = await callBuiltin("jobs", { do: "retry", ids });
   await reload();
-  return retried ? "Retrying" : "Already retried";
+  return retried ? "Retrying" : superseded ? "Superseded by a later job" : "Already retried";
 };
 
 const cancel = (id, reload) => async () => {
@@ -98,7 +99,7 @@ function Schedule({ schedule, reload }) {
       ${schedule.says ? html`<a class="slow" href="#/function/${schedule.function}">${schedule.says}</a>`
         : html`<span>${!schedule.next_at ? "never again" : next < Date.now() / 1000 + 60 ? `runs ${until(next)}` : `next ${date(next)}`}</span>`}
       <span class=${lastRunFailed ? "bad" : "soft"}>${schedule.last_id ? html`<a href="#/job/${schedule.last_id}">${last}</a>` : "hasn’t run yet"}</span>
-      ${schedule.may_run && html`<${Confirm} text="Run now" prompt="Run ${schedule.function} now?" done="Submitted" action=${() => callBuiltin("jobs", { do: "submit", function: schedule.function }).then(reload)} />`}
+      ${schedule.may_run && html`<${Confirm} text="Run now" prompt="Run ${schedule.function} now?" done="Submitted" action=${() => callBuiltin("jobs", { do: "submit", function: schedule.function, manual_run: true }).then(reload)} />`}
     </li>`;
 }
 

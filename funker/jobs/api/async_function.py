@@ -95,7 +95,14 @@ class AsyncFunctions:
 
     async def _status(self, call: Call, id: str) -> dict[str, Any]:
         job = await self._jobs.for_call(call).find(id, call.caller)
-        return serialize.describe(await self._visible(job, call.caller))
+        return await self._describe(job, call.caller)
+
+    async def _describe(self, job: Job, caller: str) -> dict[str, Any]:
+        job = await self._visible(job, caller)
+        is_blocked = job.function in self._jobs.runner.obstacles
+        if is_blocked and await must_hide(self._router, job.function, caller):
+            return serialize.describe(job, {job.function: "can't run: the function has no replica"})
+        return self._jobs.describe(job)
 
     async def _visible(self, job: Job, caller: str) -> Job:
         """Return the job as this caller may see it."""
@@ -167,11 +174,10 @@ class AsyncFunctions:
             job = await self._jobs.for_call(call).wait_until_finished(id, call.caller, wait_s)
         finally:
             self._long_polls -= 1
-        job = await self._visible(job, call.caller)
         if job.state not in FINAL:
-            return json_response(
-                202, serialize.describe(job), **{"retry-after": "1", STATE_HEADER: job.state}
-            )
+            status = await self._describe(job, call.caller)
+            return json_response(202, status, **{"retry-after": "1", STATE_HEADER: job.state})
+        job = await self._visible(job, call.caller)
         outcome = serialize.outcome(job, job)
         if isinstance(outcome, Error):
             raise outcome.exception()

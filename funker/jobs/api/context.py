@@ -8,14 +8,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
 from funker.jobs.api import option_warnings
 from funker.jobs.api.client_admission import ClientAdmission
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.queue import anonymous_keys, callbacks
+from funker.jobs.queue import anonymous_keys, callbacks, serialize
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import FINAL, MOVED, Job, NewJob, Store
@@ -220,6 +220,10 @@ class JobsContext:
                 hint="`funker up --move-jobs` moves it to the store in use.",
             )
         return matches[0]
+
+    def describe(self, job: Job) -> dict[str, Any]:
+        """Return a job's status, with the reason why it waits."""
+        return serialize.describe(job, self.runner.obstacles, self.runner.throttles.exhausted())
 
     async def owner(self, caller: str) -> str:
         """Return the owner of the caller's jobs: the caller, or its function if it is a canary."""

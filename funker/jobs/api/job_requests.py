@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections import Counter
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Annotated, Any
@@ -32,6 +33,7 @@ from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
 from funker.jobs.queue.callback_allowlist import MAX_URL_LENGTH
 from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
+from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.store import FINAL, Job, NewJob, State, Store
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
@@ -92,6 +94,8 @@ class Submit(JobsRequest):
     #: The debounce key. Cancels the caller's jobs with the same key that wait for their start or
     #: a retry, and waits for those in progress.
     debounce: str = Field(default="", max_length=255)
+    #: Whether the job is an additional run of the function's schedule, which waits for it.
+    manual_run: bool = False
 
     @model_validator(mode="wrap")
     @classmethod
@@ -137,6 +141,7 @@ class Submit(JobsRequest):
             share=self.share,
             at_once=self.at_once or DEFAULT_CONCURRENCY_LIMIT,
             debounce=self.debounce,
+            is_manual_run=self.manual_run,
         )
         await jobs.require_admission((self.function, self.callback))
         id = await jobs.submit(job, call.service)
@@ -144,6 +149,12 @@ class Submit(JobsRequest):
             *option_warnings.of_input(self.model_fields_set, has_body=self.body is not None),
             *await jobs.warnings(job, id, now, call.service),
         ]
+        if self.manual_run and self.function in jobs.runner.without_overlap:
+            oldest = await jobs.store_thread.run(
+                lambda store: schedule_runs.unfinished(store, self.function)
+            )
+            if oldest not in ("", id):
+                warnings.append("an earlier run hasn't finished, and this one starts beside it")
         return {"id": id, "warnings": warnings} if warnings else {"id": id}
 
 
@@ -195,9 +206,8 @@ class Ls(JobsRequest):
             )
         )  # fmt: skip
         shown = await jobs.admitting((job.function for job in matches), call.caller)
-        stopped, rates = jobs.runner.stopped, jobs.runner.throttles.exhausted()
         return [
-            serialize.describe(job, stopped, rates) | {"brief": serialize.input_preview(job)}
+            jobs.describe(job) | {"brief": serialize.input_preview(job)}
             for job in matches
             if job.function in shown
         ]
@@ -210,7 +220,7 @@ class Status(SingleJobRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
-        return serialize.describe(job, jobs.runner.stopped, jobs.runner.throttles.exhausted())
+        return jobs.describe(job)
 
 
 class Inspect(SingleJobRequest):
@@ -222,7 +232,7 @@ class Inspect(SingleJobRequest):
         job = await jobs.find(self.id, call.caller)
         job_input = serialize.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
-        status = serialize.describe(job, jobs.runner.stopped, jobs.runner.throttles.exhausted())
+        status = jobs.describe(job)
         calls = job_retries.last_calls(job)
         return {**status, "input": job_input, **http, **serialize.result(job), "calls": calls}
 
@@ -235,7 +245,10 @@ class Result(SingleJobRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
-        return {"id": job.id, "state": job.state, **serialize.result(job)}
+        reply = {"id": job.id, "state": job.state, **serialize.result(job)}
+        if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
+            reply["says"] = reason
+        return reply
 
 
 async def _find_jobs(jobs: JobsContext, ids: Sequence[str], caller: str) -> list[Job]:
@@ -269,7 +282,8 @@ class Retry(_BulkRequest):
     """Run finished jobs again.
 
     If a job is listed in `ids` and its key has been revoked, it is transferred to the caller.
-    The result's `taken_over` counts these jobs, and is omitted if there are none.
+    The result's `taken_over` counts these jobs. `superseded` and `too_large` count the skipped
+    ones (see `Store.unsafe_to_restart`). Each is omitted if there are none.
     """
 
     do = "retry"
@@ -283,9 +297,12 @@ class Retry(_BulkRequest):
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
         orphans = [job.id for job in listed if job.caller in revoked and job.state in FINAL]
 
-        def restart(store: Store, ids: Sequence[str]) -> int:
-            job_owners.transfer(store, [*{*ids}.intersection(orphans)], new_owner)
-            return store.restart(ids, time.time())
+        def restart(store: Store, ids: Sequence[str]) -> Counter[str]:
+            skipped = store.unsafe_to_restart(ids, are_named=bool(listed))
+            ids = [id for id in ids if id not in skipped]
+            taken_over = job_owners.transfer(store, [*{*ids}.intersection(orphans)], new_owner)
+            retried = store.restart(ids, time.time())
+            return Counter(skipped.values()) + Counter(retried=retried, taken_over=taken_over)
 
         selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
         if jobs.admission is not None:
@@ -293,7 +310,7 @@ class Retry(_BulkRequest):
             await jobs.require_admission(name for batch in batches for name in batch)
         counts = await in_batches(jobs, selected_ids, restart)
         jobs.runner.wake()
-        return {"retried": sum(counts)} | ({"taken_over": len(orphans)} if orphans else {})
+        return {"retried": 0, **sum(counts, Counter[str]())}
 
 
 class Transfer(JobsRequest):
@@ -428,7 +445,7 @@ class Schedules(JobsRequest):
         return [
             schedule
             | {"may_run": covers(grants, schedule["function"])}
-            | {"says": serialize.blocked_reason(schedule["function"], jobs.runner.stopped)}
+            | {"says": jobs.runner.obstacles.get(schedule["function"], schedule["says"])}
             for schedule in schedules
             if schedule["function"] in shown and self.function in ("", schedule["function"])
         ]

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from funker.jobs.api.context import JobsContext, JobsRequest
+from funker.jobs.db import images
 from funker.jobs.queue import patches, waiting_places
 from funker.jobs.queue.children import result_sizes
 from funker.jobs.queue.store import FINAL, Store
@@ -83,7 +84,9 @@ class FrozenJob(_FunctionRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         await self.authorize(jobs, call)
-        return await jobs.store_thread.run(self._read)
+        # A canary replays the jobs of its function.
+        request = self.model_copy(update={"function": await jobs.owner(self.function)})
+        return await jobs.store_thread.run(request._read)
 
     def _read(self, store: Store) -> dict[str, Any] | None:
         job = store.get(self.id)
@@ -97,6 +100,10 @@ class FrozenJob(_FunctionRequest):
             "content_type": job.content_type,
             "http": job.http,
             "caller": job.caller,
+            "scheduled_at": job.scheduled_at,
+            "is_new_code": not images.has_served(
+                store, job.function, self.image or "", before=job.started_at or 0.0
+            ),
             "steps": waiting_places.frozen_journal(store, job.id, time.time()),
-            **patches.journal_fields(store, job, self.image),
+            **patches.check_fields(store, job, self.image),
         }

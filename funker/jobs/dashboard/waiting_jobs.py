@@ -103,4 +103,6 @@ class WaitingJobCounter:
             return None
         took_s = time.monotonic() - self._started_at
         self._expires_at = self._started_at + min(REUSE_FACTOR * took_s, MAX_AGE_S)
-        return {name: self._throttles.split(name, jobs) for name, jobs in counts.items()}
+        return {
+            name: self._throttles.split(name, jobs, time.time()) for name, jobs in counts.items()
+        }

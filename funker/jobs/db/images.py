@@ -38,6 +38,13 @@ def current(store: Database, function: str) -> str:
     return _current(store.execute(_select, of_function=function))
 
 
+def has_served(store: Database, function: str, digest: str, *, before: float) -> bool:
+    """Whether an image is the current one, or was last deployed before a time."""
+    rows = store.execute(_select, of_function=function)
+    is_earlier = any(row.digest == digest and 0 < row.deployed_at < before for row in rows)
+    return is_earlier or digest == _current(rows)
+
+
 def ancestry(store: Database, function: str, digest: str) -> set[str]:
     """Return an image and its ancestors. An unknown image is about to replace the current one."""
     rows = store.execute(_select, of_function=function)

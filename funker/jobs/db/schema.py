@@ -71,7 +71,7 @@ jobs = sa.Table(
     sa.Column("debounce", sa.Text, nullable=False, server_default=""),
     # Whether a later job with the same debounce key was submitted.
     sa.Column("is_superseded", sa.Boolean, nullable=False, server_default=sa.false()),
-    # Whether `due_at` was postponed for an earlier job with the same debounce key.
+    # Whether `due_at` was postponed for an earlier job with the same debounce key, or another run.
     sa.Column("awaits_predecessor", sa.Boolean, nullable=False, server_default=sa.false()),
     # The answers of `funker.patched`, and what code without the call must do, both as JSON. See
     # `funker.jobs.queue.patches`.
@@ -79,6 +79,8 @@ jobs = sa.Table(
     sa.Column("patch_checks", sa.Text, nullable=False, server_default=""),
     # Whether the function's canary was the last to write to the job's journal.
     sa.Column("is_in_canary", sa.Boolean, nullable=False, server_default=sa.false()),
+    # Whether `funker jobs run` has submitted the job.
+    sa.Column("is_manual_run", sa.Boolean, nullable=False, server_default=sa.false()),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
@@ -100,6 +102,14 @@ IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancell
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
 #: Jobs created by a schedule, an event or a callback, rather than submitted directly.
 IS_DERIVED = _c.source != sa.literal_column("'call'")
+#: Unfinished jobs of a schedule or of `funker jobs run`.
+IS_OPEN_RUN = sa.and_(
+    _c.state.in_([sa.literal_column("'waiting'"), sa.literal_column("'running'")]),
+    _c.is_manual_run.is_(sa.true())
+    | (sa.literal_column("substr(source, 1, 9)") == sa.literal_column("'schedule:'")),
+)
+#: Debounced jobs in any state, unless a later one is known.
+IS_UNSUPERSEDED = sa.and_(_c.debounce != sa.literal_column("''"), _c.is_superseded.is_(sa.false()))
 HAS_IDEMPOTENCY_KEY = _c.idempotency_key.is_not(None)
 # Always true where they are used. Without a range condition, SQLite 3.46 sorts all jobs in the
 # state instead of scanning the partial index in order.
@@ -125,6 +135,8 @@ _index("jobs_suspended", _c.function, _c.created_at, where=IS_SUSPENDED)
 # Without `state`, SQLite would prefer `jobs_by_function`, and read the whole backlog.
 _index("jobs_retrying", _c.function, _c.state, _c.created_at, where=IS_RETRYING)
 _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
+_index("jobs_unsuperseded", _c.debounce, where=IS_UNSUPERSEDED)
+_index("jobs_open_runs", _c.function, _c.created_at, where=IS_OPEN_RUN)
 _index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
 sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at)
@@ -152,6 +164,8 @@ _STATISTICS = {
     "jobs_suspended": "1000 100 1",
     "jobs_retrying": "1000 100 100 1",
     "jobs_debounced": "1000 1",
+    "jobs_unsuperseded": "10000 2",
+    "jobs_open_runs": "100 1 1",
     "jobs_by_key": "100000 1",
     "jobs_by_state": "1000000 200000 1",
     "jobs_by_function": "1000000 20000 4000 1",

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 
+from funker.admin.jobs_admin_api import old_path_error
 from funker.jobs.db import images
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import jobs
@@ -94,6 +95,18 @@ def journal_fields(store: Store, job: Job, image: str | None) -> dict[str, Any]:
             error = _error(job, name, "departs from the steps that the job has taken since")
             required[name] = {"error": error, "position": check["position"]}
     return {"patches": recorded, "required_patches": required}
+
+
+def check_fields(store: Store, job: Job, image: str | None) -> dict[str, Any]:
+    """Return the `journal_fields` for a replay check, which also requires the false answers.
+
+    Code without the call has probably lost the old path, unless it is from before the answer.
+    """
+    fields = journal_fields(store, job, image)
+    for name, (answer, at) in _stored(store, job.id).items():
+        if image and not answer and not images.has_served(store, job.function, image, before=at):
+            fields["required_patches"][name] = {"error": old_path_error(name), "position": None}
+    return fields
 
 
 def _error(job: Job, name: str, reason: str) -> str:

@@ -8,6 +8,8 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from funker.jobs.queue.store import Job, State, Transition
+from funker.protocol.call_record import SERVER_ERROR, outcome_of_status
+from funker.protocol.errors import FunctionError, InitFailed
 from funker.protocol.messages import BYTES, Error, Result
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, backoff_delay
 
@@ -64,12 +66,38 @@ def may_run_twice(job: Job) -> bool:
     return job.idempotent or bool(job.retries)
 
 
-def with_function_retries(job: Job, policy: CallPolicy | None) -> Job:
-    """Return the job with the retries that the router leaves to it if its function has a rate."""
-    if not (policy and policy.job_rate and (policy.idempotent or may_run_twice(job))):
-        return job
+def error_of(outcome: Result | Error) -> Error | None:
+    """Return why a call has failed, or None if it has succeeded."""
+    if isinstance(outcome, Error):
+        return outcome
+    code, message = outcome_of_status(outcome.http["status"] if outcome.http else 200)
+    if code != SERVER_ERROR:
+        return None
+    return Error(id=outcome.id, code=FunctionError.code, message=message, replica=outcome.replica)
+
+
+def with_function_retries(
+    job: Job, policy: CallPolicy | None, outcome: Result | Error
+) -> tuple[Job, float]:
+    """Return the job with the retries that the router leaves to it, and their initial backoff.
+
+    The router retries no response, and no job of a function with a rate.
+    """
+    if policy is None or not (policy.job_rate or isinstance(outcome, Result)):
+        return job, INITIAL_BACKOFF_S
+    if not (policy.idempotent or may_run_twice(job)):
+        return job, INITIAL_BACKOFF_S
     attempts = (1 + (job.retries or 0)) * (1 + policy.retries)
-    return job._replace(idempotent=True, retries=attempts - 1)
+    backoff_s = policy.backoff if policy.retries else INITIAL_BACKOFF_S
+    return job._replace(idempotent=True, retries=attempts - 1), backoff_s
+
+
+def failed_runs(job: Job, policy: CallPolicy | None) -> int:
+    """Return the job's `failures`, with the retries that the router has made within each."""
+    if not (job.failures and policy) or policy.job_rate or job.answer_http:
+        return job.failures
+    has_router_retries = policy.idempotent or may_run_twice(job)
+    return job.failures * (1 + policy.retries) if has_router_retries else job.failures
 
 
 def after_call(
@@ -79,6 +107,7 @@ def after_call(
     *,
     cancel_requested: bool = False,
     progress: Progress = NO_STEPS,
+    backoff_s: float = INITIAL_BACKOFF_S,
 ) -> Transition:
     """Return the job's new state after a call. A cancelled job isn't retried.
 
@@ -87,15 +116,32 @@ def after_call(
     """
     if progress.paused_until is not None:
         return Transition(State.CANCELLED) if cancel_requested else _suspended(job, progress, now)
-    if isinstance(outcome, Result):
-        return Transition(
-            State.DONE,
-            failures=job.failures,
-            answer=outcome.body or b"",
-            # Functions can set any content type, but databases don't accept all characters.
-            answer_type=outcome.content_type if outcome.content_type.isprintable() else BYTES,
-            answer_http=json.dumps(outcome.http) if outcome.http else "",
+    if error := error_of(outcome):
+        ended = _after_error(
+            job, error, now, progress, backoff_s, cancel_requested=cancel_requested
         )
+    else:
+        ended = Transition(State.DONE, failures=job.failures)
+    if isinstance(outcome, Error) or ended.state == State.CANCELLED:
+        return ended
+    return ended._replace(
+        error=ended.error and {**ended.error, "code": SERVER_ERROR},
+        answer=outcome.body or b"",
+        # Functions can set any content type, but databases don't accept all characters.
+        answer_type=outcome.content_type if outcome.content_type.isprintable() else BYTES,
+        answer_http=json.dumps(outcome.http) if outcome.http else "",
+    )
+
+
+def _after_error(
+    job: Job,
+    outcome: Error,
+    now: float,
+    progress: Progress,
+    backoff_s: float,
+    *,
+    cancel_requested: bool,
+) -> Transition:
     error = {name: value for name, value in outcome.__dict__.items() if value}
     for newer_field in ("permanent", "invalid_arguments", "http"):
         # Up to release 0.2.0-4, an error with unknown fields is unreadable.
@@ -103,6 +149,12 @@ def after_call(
     failures = job.failures
     if outcome.code == "cancelled":
         return Transition(State.CANCELLED, failures=failures, error=error)
+    if outcome.code == InitFailed.code:
+        # Only a call that was about to run gets this error. `scheduling.expiry` limits the wait.
+        if cancel_requested:
+            return Transition(State.CANCELLED, failures=failures)
+        due_at = now + backoff_delay(job.id, job.attempt, INITIAL_BACKOFF_S)
+        return Transition(State.WAITING, due_at, failures, error=error, is_paused=job.is_paused)
     if progress.open_step and not job.idempotent:
         error["message"] = (
             f"the step {progress.open_step!r} may have run: {outcome.message}\nCheck whether it "
@@ -118,7 +170,7 @@ def after_call(
         retry_delay_s: float | None = backoff_delay(job.id, job.attempt, INITIAL_BACKOFF_S)
     else:
         failures += 1
-        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).retry_delay(
+        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=backoff_s).retry_delay(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
         is_interrupted = (progress.is_workflow and outcome.code in CRASH_ERRORS) or (

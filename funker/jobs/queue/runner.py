@@ -30,7 +30,7 @@ from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, patches, retries, steps
 from funker.jobs.queue.claim import Claim
 from funker.jobs.queue.hidden_errors import hide_in_transition, must_hide
-from funker.jobs.queue.scheduling import expiry, predecessors, rates, rounds
+from funker.jobs.queue.scheduling import expiry, predecessors, rates, rounds, schedule_runs
 from funker.jobs.queue.scheduling.capacities import Capacities
 from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import FINAL, Job, State, Store
@@ -44,7 +44,7 @@ from funker.protocol.errors import NEVER_DISPATCHED, CallError, FunkerError
 from funker.protocol.messages import Call, Error, Faulted, Result, Withdraw
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus
-from funker.telemetry.function_conditions import is_stopped
+from funker.telemetry.function_conditions import is_stopped, one_line, start_failure
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -75,6 +75,10 @@ class Runner:
         self._router = router
         #: Stopped functions, which have no replicas until a user scales them up.
         self.stopped: set[str] = set()
+        #: Why no job of a function can run, for the status of its jobs.
+        self.obstacles: dict[str, str] = {}
+        #: The functions whose scheduled runs must not overlap.
+        self.without_overlap: frozenset[str] = frozenset()
         self.throttles = rates.Throttles()
         self._capacities = Capacities(
             store_thread,
@@ -117,10 +121,14 @@ class Runner:
 
     def update_function(self, name: str, status: FunctionStatus) -> None:
         """Record the router's status of a function, which is empty if the function was removed."""
+        self.obstacles.pop(name, None)
         if is_stopped(status):
             self.stopped.add(name)
+            self.obstacles[name] = f"can't run: {name} is stopped"
         else:
             self.stopped.discard(name)
+            if not status.replicas and (cause := start_failure(status)):
+                self.obstacles[name] = f"can't run: {name} can't start: {one_line(cause)}"
         if status.updating:
             self._updating.add(name)
         else:
@@ -272,10 +280,17 @@ class Runner:
         def begin(store: Store) -> rounds.Round:
             now = time.time()
             rates.postpone(store, accepted_at, now)
-            return rounds.begin(store, selection, routers, now, may_skip_expiry=may_skip_expiry)
+            return rounds.begin(
+                store,
+                selection,
+                routers,
+                now,
+                may_skip_expiry=may_skip_expiry,
+                without_overlap=self.without_overlap,
+            )
 
         started, due, expired, next_at, allowances = await self._query(begin)
-        self.throttles.observe(allowances, accepted_at, time.time())
+        self.throttles.observe(allowances, accepted_at)
         for job in started:
             self._start(job)
         self._capacities.observe(due, self._running)
@@ -309,7 +324,8 @@ class Runner:
             del self._running[job.id]  # `_reconcile` decides who runs the job
             return
         outcome = await self._call(job, resend=resend)
-        if isinstance(outcome, Error) and job.function in self.throttles.allowances:
+        has_rate = job.function in self.throttles.allowances
+        if retries.error_of(outcome) and (has_rate or isinstance(outcome, Result)):
             await self.refresh_status()  # the router has left the function's retries to the job
         is_hidden = bool(job.callback) and await must_hide(self._router, job.function, job.caller)
         if self._router.is_closed:
@@ -328,6 +344,7 @@ class Runner:
             callback = callbacks.create(owned, visible, now, max_body=max_body())
             is_stored = store.end(job, ended, now, callback)
             predecessors.wake_successor(store, job, now)
+            schedule_runs.wake_next(store, job, now)
             return ended.state, is_stored
 
         state, is_stored = await self._store_outcome(job, end)
@@ -339,7 +356,7 @@ class Runner:
 
     async def _call(self, job: Job, *, resend: bool) -> Result | Error:
         now = time.time()
-        call = _build_call(job, now, resend=resend)
+        call = _build_call(job, now, resend=resend, policy=self.policies.get(job.function))
         if expiry.is_expired(job, now):
             if not resend:
                 return expiry.EXPIRED
@@ -381,7 +398,7 @@ def _with_job_attempt(error: Error, job: Job) -> Error:
     return error.replace(message=_ROUTER_ATTEMPT.sub(both_counts, error.message))
 
 
-def _build_call(job: Job, now: float, *, resend: bool) -> Call:
+def _build_call(job: Job, now: float, *, resend: bool, policy: CallPolicy | None = None) -> Call:
     """Build the job's call. `resend` marks a call that may have been sent before."""
     remaining_s = (
         DEFAULT_CALL_DEADLINE_S if job.expires_at is None else max(job.expires_at - now, 0.001)
@@ -397,6 +414,8 @@ def _build_call(job: Job, now: float, *, resend: bool) -> Call:
         caller=job.caller,
         parent=job.parent or None,
         source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
+        failed_runs=retries.failed_runs(job, policy),
+        scheduled_at=job.scheduled_at,
         keep_ms=round(CALL_RETENTION_S * 1000),
         priority=job.priority,
         in_canary=job.is_in_canary,

@@ -6,10 +6,9 @@ import json
 from functools import partial
 from itertools import islice
 
+from funker.admin.jobs_admin_api import MAX_SEARCHED_JOBS
 from funker.jobs.queue.store import Job, State, Store
 
-#: How many of the newest jobs in each state are searched. Other queries wait during a search.
-MAX_SEARCHED_JOBS = 10_000
 #: Only this many leading bytes of each input are searched.
 MAX_SEARCHED_BYTES = 2000
 

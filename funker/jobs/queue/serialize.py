@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64encode
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from funker.jobs.queue.anonymous_keys import original_key
 from funker.jobs.queue.store import FINAL, Job, State, Transition
+from funker.protocol.call_record import SERVER_ERROR
+from funker.protocol.errors import BadRequest
 from funker.protocol.messages import JSON, Error, Result, media_type
 from funker.spec.parse.values import rfc3339, utc_datetime
 
@@ -19,12 +21,13 @@ _NUMBER = re.compile(r"\d+")
 
 
 def describe(
-    job: Job, stopped: Container[str] = (), rates: Mapping[str, str] | None = None
+    job: Job, obstacles: Mapping[str, str] | None = None, rates: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
     """Return a job's status, without input or result.
 
-    `stopped` lists the stopped functions, and `rates` those whose rate lets no job start now.
+    `obstacles` says why functions can't run any job, and `rates` has those that let none start now.
     """
+    obstacle = job.state not in FINAL and obstacles and obstacles.get(job.function)
     rate = job.is_due and rates and rates.get(job.function)
     error = json.loads(job.error) if job.error else {}
     return {
@@ -45,13 +48,8 @@ def describe(
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,
-        "says": (job.state not in FINAL and blocked_reason(job.function, stopped))
-        or (f"waits for the job rate of {rate}" if rate else _activity(job)),
+        "says": obstacle or (f"waits for the job rate of {rate}" if rate else _activity(job)),
     }
-
-
-def blocked_reason(function: str, stopped: Container[str]) -> str:
-    return f"can't run: {function} is stopped" if function in stopped else ""
 
 
 def input_preview(job: Job) -> str:
@@ -80,7 +78,7 @@ def _activity(job: Job) -> str:
         if job.is_held:
             return f"waits for its turn in {job.share}"
         if job.awaits_predecessor:
-            return "waits for an earlier debounced job"
+            return "waits for an earlier debounced job" if job.debounce else "waits for another run"
         if job.awaits:
             return f"waits for {job.awaits}"
         if job.is_paused and (count := job.open_children):
@@ -117,26 +115,39 @@ def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
     return [*groups.values()]
 
 
+def _error(ended: Job | Transition) -> dict[str, Any]:
+    return dict(json.loads(ended.error or "{}") if isinstance(ended, Job) else ended.error or {})
+
+
+def has_response(ended: Job | Transition) -> bool:
+    """Whether a job has ended with a response, which is a failure if its status is 5xx."""
+    return ended.state == State.DONE or (
+        ended.state in FINAL and _error(ended).get("code") == SERVER_ERROR
+    )
+
+
 def result(ended: Job | Transition) -> dict[str, Any]:
-    """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`.
+    """Return a response as `value` (JSON), or `body` (base64) and `content_type`, and a `failure`.
 
     A `CallerError` also has `failure_http`, its status and headers. They aren't in `failure`,
     because clients up to release 0.2.0-4 can't read one with unknown fields.
     """
-    if ended.state == State.DONE:
-        return content(ended.answer or b"", ended.answer_type)
-    error = json.loads(ended.error) if isinstance(ended.error, str) and ended.error else ended.error
-    if error and ended.state == State.DEAD and ended.answer_http:
-        return {"failure": error, "failure_http": json.loads(ended.answer_http)}
-    return {"failure": error} if error else {}
+    fields = content(ended.answer or b"", ended.answer_type) if has_response(ended) else {}
+    if ended.error:
+        fields["failure"] = error = _error(ended)
+        if ended.state == State.DEAD and ended.answer_http and error["code"] == BadRequest.code:
+            fields["failure_http"] = json.loads(ended.answer_http)
+    return fields
 
 
 def outcome(job: Job, ended: Job | Transition) -> Result | Error:
-    if ended.state == State.DONE:
-        http = json.loads(ended.answer_http) if ended.answer_http else None
-        body = ended.answer or b""
-        content_type = ended.answer_type
-        return Result(id=job.id, content_type=content_type, http=http, body=body)
+    if not has_response(ended):
+        return failure(job, ended)
+    http = json.loads(ended.answer_http) if ended.answer_http else None
+    return Result(id=job.id, content_type=ended.answer_type, http=http, body=ended.answer or b"")
+
+
+def failure(job: Job, ended: Job | Transition) -> Error:
     cancelled = {"code": "cancelled", "message": f"the job {job.id} was cancelled"}
     fields = result(ended)
     details = {"function": job.function, "http": fields.get("failure_http")}

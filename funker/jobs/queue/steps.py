@@ -29,6 +29,7 @@ from __future__ import annotations
 import contextlib
 import json
 import math
+import re
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
@@ -37,7 +38,7 @@ from funker.jobs.queue import retries, serialize, step_rows
 from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step, of_job
-from funker.jobs.queue.store import FINAL, Job, State, Store, Transition
+from funker.jobs.queue.store import FINAL, RESULT_TOO_LARGE, Job, State, Store, Transition
 from funker.protocol.errors import FunctionError, FunkerError, PayloadTooLarge
 from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
 from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_delay
@@ -49,6 +50,9 @@ from funker.spec.policies.schedule import Schedule
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 #: Maximum number of a job's steps, sleeps, waits and children.
 MAX_STEPS = 200_000
+#: Matches the refusals of a result for its size, by `complete`, a client, a gateway or a router.
+#: Runtimes report only their text.
+_SIZE_REFUSAL = re.compile(r"\d bytes\b")
 
 
 class StepRefused(FunkerError):
@@ -141,15 +145,16 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
         return step._replace(**success)
     if child is None:
         return _failed(step, {"message": f"the job {step.child} has been removed"})
-    error = serialize.outcome(child, child)
-    assert isinstance(error, Error)
+    error = serialize.failure(child, child)
     failure: dict[str, Any] = {
         "message": f"the job {child.id} is {child.state}: {error.message}",
         "exception_type": error.exception_type,
     }
-    if error.status:
+    if serialize.has_response(child):
+        failure["status"] = str(json.loads(child.answer_http)["status"])
+    elif error.status:
         failure["status"] = str(error.status)
-    if child.state == State.LOST:
+    if child.state == State.LOST or error.exception_type == RESULT_TOO_LARGE:
         failure["is_lost"] = True
     return _failed(step._replace(until=child.ended_at), failure)
 
@@ -260,18 +265,20 @@ def after_call(
 
     `policy` is that of the job's function, if it is known.
     """
-    if isinstance(outcome, Result) and outcome.content_type != PAUSE:
+    has_failed = retries.error_of(outcome) is not None
+    if isinstance(outcome, Result) and not has_failed and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
     is_cancelled = store.is_cancel_requested(job.id)  # locks the job's row
     job_steps = of_job(store, job.id, with_results=False)
     defaults = with_defaults(job, policy)
     if not is_cancelled and (unstored := [step for step in job_steps if step.unstored_reason]):
         return _needs_result(job, unstored[0])
-    if isinstance(outcome, Result):
+    backoff_s = INITIAL_BACKOFF_S
+    if isinstance(outcome, Result) and not has_failed:
         job_steps = _assign_groups(store, job_steps, outcome.body or b"")
         progress = _suspension(job, job_steps, outcome.body or b"", now)
     else:
-        job = retries.with_function_retries(job, policy)
+        job, backoff_s = retries.with_function_retries(job, policy, outcome)
         running = [step for step in job_steps if step.state == State.RUNNING]
         unsafe = [step for step in running if not step.is_idempotent(defaults)]
         if running:
@@ -284,7 +291,9 @@ def after_call(
             ),
             open_step=next((step.name for step in unsafe or running), ""),
         )
-    ended = retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
+    ended = retries.after_call(
+        job, outcome, now, cancel_requested=is_cancelled, progress=progress, backoff_s=backoff_s
+    )
     if isinstance(outcome, Error) and _is_oversized_result(outcome):
         return _with_oversized_result(ended, outcome)
     if ended.state == State.DEAD and (name := _interrupted_step(defaults, job_steps)):
@@ -298,12 +307,13 @@ def _is_oversized_result(error: Error) -> bool:
 
 
 def _with_oversized_result(ended: Transition, outcome: Error) -> Transition:
-    """Mark the job as `lost`, like one whose step has run, so that no bulk retry repeats it."""
+    """Say that the job has run, and mark it so that no bulk retry repeats it."""
     explanation = {
+        "exception_type": RESULT_TOO_LARGE,
         "message": f"the job has run, but {outcome.message}",
         "hint": "Return a reference to the data.",
     }
-    return ended._replace(state=State.LOST, error={**(ended.error or {}), **explanation})
+    return ended._replace(error={**(ended.error or {}), **explanation})
 
 
 def _interrupted_step(job: Job, job_steps: list[Step]) -> str:
@@ -334,7 +344,10 @@ def _needs_result(job: Job, step: Step) -> Transition:
         "would otherwise run the step again."
     )
     error = {"code": FunctionError.code, "message": message}
-    return Transition(State.LOST, failures=job.failures + 1, error=error)
+    if not _SIZE_REFUSAL.search(step.unstored_reason):
+        return Transition(State.LOST, failures=job.failures + 1, error=error)
+    error["exception_type"] = RESULT_TOO_LARGE
+    return Transition(State.DEAD, failures=job.failures + 1, error=error)
 
 
 def _assign_groups(store: Store, job_steps: list[Step], body: bytes) -> list[Step]:

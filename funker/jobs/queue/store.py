@@ -34,6 +34,7 @@ from funker.jobs.db.schema import (
     IS_DUE,
     IS_RUNNING,
     IS_SCHEDULED,
+    IS_UNSUPERSEDED,
     jobs,
     notes,
     runners,
@@ -61,6 +62,8 @@ ROW_OVERHEAD_BYTES = 1024
 MOVED = "moved:"
 #: The `exception_type` of a job that has stopped in code without its patch. See `patches`.
 UNASKED_PATCH = "UnaskedPatch"
+#: The `exception_type` of a job that has run, or whose step has, but whose result doesn't fit.
+RESULT_TOO_LARGE = "ResultTooLarge"
 
 
 class State(StrEnum):
@@ -117,6 +120,8 @@ class NewJob(NamedTuple):
     #: The debounce key. The job replaces the caller's jobs with the same key that wait for their
     #: start or a retry, and waits for those in progress. See `scheduling.predecessors`.
     debounce: str = ""
+    #: Whether the job counts as a run of its function's schedule. See `scheduling.schedule_runs`.
+    is_manual_run: bool = False
 
 
 class Job(NamedTuple):
@@ -167,6 +172,11 @@ class Job(NamedTuple):
     is_in_canary: bool = False
     awaits_predecessor: bool = False
     is_due: bool = False
+
+    @property
+    def scheduled_at(self) -> int:
+        """The time for which a schedule has submitted the job, or 0."""
+        return int(self.source.rpartition("@")[2]) if self.source.startswith("schedule:") else 0
 
 
 class DueJob(NamedTuple):
@@ -345,7 +355,7 @@ class Store(Database):
 
         That happens after the clock is set back. Delayed and suspended jobs aren't affected.
         """
-        is_backoff = ((_c.attempt > 1) & ~_c.is_paused) | _c.awaits_predecessor
+        is_backoff = (_c.started_at.is_not(None) & ~_c.is_paused) | _c.awaits_predecessor
         overlong_backoff = (is_backoff, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
             connection.execute(
@@ -497,17 +507,46 @@ class Store(Database):
     def record_version(self, id: str, *, is_canary: bool) -> None:
         self.execute(_update_job, of_id=id, is_in_canary=is_canary)
 
+    def unsafe_to_restart(self, ids: Sequence[str], *, are_named: bool) -> dict[str, str]:
+        """Return the finished jobs that a retry skips, each with its reason.
+
+        A `superseded` job would overwrite the work of a later one with its debounce key. One that
+        is `too_large` has had its effect. Only a person who names such a job may repeat it, or
+        bring a superseded workflow that is halfway to its end.
+        """
+        is_too_large = _c.error.contains(f'"exception_type": "{RESULT_TOO_LARGE}"')
+        ended = (_c.id.in_(ids), _c.state.in_(FINAL))
+        debounced = sa.select(
+            _c.id, _c.function, _c.caller, _c.debounce, _c.created_at, _c.is_superseded
+        ).where(*ended, _c.debounce != "")
+        reasons = {}
+        with self.transaction() as connection:
+            if are_named:
+                debounced = debounced.where(~_is_halfway | (_c.state == State.DONE))
+            else:
+                too_large = connection.scalars(sa.select(_c.id).where(*ended, is_too_large))
+                reasons = dict.fromkeys(too_large, "too_large")
+            for row in connection.execute(debounced).all():
+                # Finished jobs weren't marked up to release 0.3.0.
+                job = NewJob(row.function, id=row.id, caller=row.caller, debounce=row.debounce)
+                later = (IS_UNSUPERSEDED, *_same_debounce_key(job), _c.created_at > row.created_at)
+                if row.is_superseded or connection.scalar(sa.select(_c.id).where(*later).limit(1)):
+                    reasons[row.id] = "superseded"
+        return reasons
+
     def restart(self, ids: Sequence[str], now: float) -> int:
         """Requeue finished jobs, and return how many.
 
         Completed steps are kept. A failed or cancelled step runs again, unless the handler has
         moved past it. Only a replay can tell that for a step in a branch, so it is just marked.
-        A job that older code has stopped may go on in that code.
+        A job that older code has stopped may go on in that code. A start time in the future stays.
         """
         has_unasked_patch = _c.error.contains(f'"exception_type": "{UNASKED_PATCH}"')
+        is_delayed = _c.started_at.is_(None) & (_c.due_at > now)
         values = {
-            "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
-            "attempt": _c.attempt + 1,
+            "state": State.WAITING, "due_at": sa.case((is_delayed, _c.due_at), else_=now),
+            "is_due": ~(HAS_CONCURRENCY_KEY | is_delayed),
+            "attempt": _c.attempt + 1, "answer_http": "",
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "", "is_superseded": False, "awaits_predecessor": False,
             "patch_checks": sa.case((has_unasked_patch, "{}"), else_=_c.patch_checks),
@@ -730,7 +769,7 @@ class Store(Database):
             return id
 
     def _supersede(self, job: NewJob, now: float) -> None:
-        """Cancel the waiting jobs that this job replaces, and mark the other unfinished ones."""
+        """Cancel the waiting jobs that this job replaces, and mark all earlier ones."""
         mark = jobs.update().where(*_same_debounce_key(job)).values(is_superseded=True)
         with self.transaction() as connection:
             self.lock()
@@ -738,7 +777,7 @@ class Store(Database):
             connection.execute(mark.where(IS_RUNNING))
             for id in self.replaced_by(job):
                 self.cancel(id, now)
-            connection.execute(mark.where(IS_DEBOUNCED))
+            connection.execute(mark.where(IS_UNSUPERSEDED))
 
 
 def _of_jobs(*conditions: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:

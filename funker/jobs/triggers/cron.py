@@ -7,8 +7,9 @@ import math
 from collections.abc import Container, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.serialize import format_time
-from funker.jobs.queue.store import FINAL, NewJob, Store
+from funker.jobs.queue.store import NewJob, Store
 from funker.protocol.status import HealthReport
 from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
@@ -19,13 +20,15 @@ MISSED_AFTER_S = 60
 LATE_AFTER_S = 10
 #: Maximum number of missed runs to catch up on per check. The rest follow in later checks.
 MAX_CATCH_UP_RUNS = 100
+#: Maximum number of skipped runs to count per check, because other queries wait meanwhile.
+MAX_COUNTED_RUNS = 10_000
 
 
 def due_runs(triggers: Triggers, *, last: int, now: float, is_running: bool) -> list[int]:
     """Return the scheduled times of the runs to start now.
 
     `last` is the time of the previous run, or when the schedule was first seen. `is_running` is
-    True if the previous run hasn't finished.
+    True if another run hasn't finished.
     """
     schedule = Schedule(triggers.schedule)
     latest = schedule.latest(now)
@@ -67,24 +70,45 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
         if stored_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
             store.set_metadata(metadata_key(name), json.dumps([triggers.schedule, last]))
-        previous_job = store.duplicate_of(_scheduled_job(name, last))
-        is_running = previous_job is not None and previous_job.state not in FINAL
-        if ticks := due_runs(triggers, last=last, now=now, is_running=is_running):
+        _count_skipped(store, name, triggers, last, now)
+        open_run = schedule_runs.unfinished(store, name)
+        if ticks := due_runs(triggers, last=last, now=now, is_running=bool(open_run)):
             last = ticks[-1]
             jobs = [_scheduled_job(name, tick) for tick in ticks]
             store.add(jobs, now, notes={metadata_key(name): json.dumps([triggers.schedule, last])})
-        next_tick = Schedule(triggers.schedule).after(last) or math.inf
-        is_blocked = next_tick <= now and not triggers.overlap
-        if is_blocked and (blocker := store.duplicate_of(_scheduled_job(name, last))):
-            blocking.append(blocker.id)
-        next_at = min(next_at, next_tick)
+        if blocker := _blocker(store, name, triggers, last, now):
+            blocking.append(blocker)
+        next_at = min(next_at, Schedule(triggers.schedule).after(last) or math.inf)
     return NextCheck(next_at, blocking)
+
+
+def _blocker(store: Store, name: str, triggers: Triggers, last: int, now: float) -> str:
+    """Return the ID of the unfinished run for which a due run waits, or ""."""
+    is_due = (Schedule(triggers.schedule).after(last) or math.inf) <= now
+    return schedule_runs.unfinished(store, name) if is_due and not triggers.overlap else ""
+
+
+def _count_skipped(store: Store, name: str, triggers: Triggers, last: int, now: float) -> None:
+    """Count the scheduled times since the `last` run that can no longer get one."""
+    schedule = Schedule(triggers.schedule)
+    if triggers.missed == "all" or (schedule.after(last) or math.inf) > now:
+        return
+    next_run = min(due_runs(triggers, last=last, now=now, is_running=False), default=now)
+    count, counted_until = before = _skipped(store, name)
+    for _ in range(MAX_COUNTED_RUNS):
+        tick = schedule.after(max(last, counted_until))
+        if tick is None or tick >= next_run:
+            break
+        count += 1
+        counted_until = tick
+    if (count, counted_until) != before:
+        store.set_metadata(skipped_key(name), json.dumps([count, counted_until]))
 
 
 def missed_runs(
     store: Store, functions: Mapping[str, Triggers], stopped: Container[str], now: float
 ) -> Iterator[HealthReport]:
-    """Yield a report for each schedule that is late, or is blocked by a stopped function.
+    """Yield a report for each schedule that is late, or is blocked.
 
     A run that is only waiting for the previous run to finish isn't late.
     """
@@ -94,13 +118,16 @@ def missed_runs(
         stored_schedule, last = _last_run(store, name)
         if stored_schedule != triggers.schedule:
             continue  # `add_runs` will see the new schedule first
-        previous_job = store.duplicate_of(_scheduled_job(name, last))
-        is_running = previous_job is not None and previous_job.state not in FINAL
+        is_running = bool(schedule_runs.unfinished(store, name))
         late = due_runs(triggers, last=last, now=now - LATE_AFTER_S, is_running=is_running)
         if is_running and name in stopped:
             yield HealthReport("schedule", name, f"{name} is stopped", now - last)
         elif late:
             yield HealthReport("schedule", name, "", now - late[0])
+        elif blocker := _blocker(store, name, triggers, last, now):
+            skipped, _ = _skipped(store, name)
+            reason = f"is blocked by the run {blocker[:12]} ({skipped} skipped)"
+            yield HealthReport("blocked", name, reason, now - last)
 
 
 def describe_schedules(
@@ -111,6 +138,7 @@ def describe_schedules(
         if triggers.schedule:
             _, last = _last_run(store, name)
             job = store.duplicate_of(_scheduled_job(name, last))
+            blocker = _blocker(store, name, triggers, last, now)
             schedules.append(
                 {
                     "function": name,
@@ -119,6 +147,8 @@ def describe_schedules(
                     "last_id": None if job is None else job.id,
                     "last_state": None if job is None else job.state,
                     "next_at": format_time(Schedule(triggers.schedule).after(now)),
+                    "skipped": _skipped(store, name)[0],
+                    "says": blocker and f"blocked by the run {blocker}",
                 }
             )
     return schedules
@@ -128,6 +158,16 @@ def _last_run(store: Store, name: str) -> tuple[str, int]:
     """Return a function's stored schedule, and the time of its last run."""
     schedule, last = json.loads(store.get_metadata(metadata_key(name)) or '["", 0]')
     return schedule, last
+
+
+def _skipped(store: Store, name: str) -> tuple[int, int]:
+    """Return the number of a function's skipped runs, and the time of the last one."""
+    count, last = json.loads(store.get_metadata(skipped_key(name)) or "[0, 0]")
+    return count, last
+
+
+def skipped_key(name: str) -> str:
+    return f"skipped-runs:1:{name}"  # the number is the version of the format
 
 
 def metadata_key(name: str) -> str:

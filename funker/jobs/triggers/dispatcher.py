@@ -29,6 +29,7 @@ from funker.jobs.triggers.cron import (
     describe_schedules,
     metadata_key,
     missed_runs,
+    skipped_key,
 )
 from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.canaries import canary_of
@@ -268,10 +269,11 @@ class TriggeredJobs:
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""
         unscheduled = [
-            metadata_key(name)
+            key
             for name, triggers in changes.items()
             if self._functions.get(name, Triggers()).schedule
             and not (triggers and triggers.schedule)
+            for key in (metadata_key(name), skipped_key(name))
         ]
         # Forget the last run, so that a schedule that is added back has no missed runs.
         with contextlib.suppress(FunkerError):
@@ -281,6 +283,9 @@ class TriggeredJobs:
         # A new dictionary, because the store's thread may be reading the old one.
         functions = {**self._functions, **changes}
         self._functions = {name: each for name, each in functions.items() if each is not None}
+        self._runner.without_overlap = frozenset(
+            name for name, each in self._functions.items() if each.schedule and not each.overlap
+        )
         self._changed.set()
 
 

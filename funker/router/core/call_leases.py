@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from funker.names.canaries import canary_of
 from funker.protocol.bypass.limits import BYPASS_TTL_S
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import CallRecord, outcome_of_status
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Cancel, Error, Lease, Query, Reply, is_id
 from funker.router.core.events import Action, LogCall, Send
@@ -29,7 +29,6 @@ from funker.router.core.functions.bypasses import Bypasses
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.scheduling.prefetch import MIN_SLOT_TIME_S
 from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
-from funker.router.core.stats.call_log import outcome_of_status
 from funker.router.core.stats.records import RawPayloadSample
 from funker.telemetry.leased_calls import LeasedCall, LeaseReport, LeaseTerms
 from funker.util import fast_json

@@ -16,13 +16,13 @@ from collections import Counter, OrderedDict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import CallRecord, outcome_of_status
 from funker.protocol.errors import ReplicaLost
 from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
-from funker.router.core.stats.call_log import gateway_status, outcome_of_status
+from funker.router.core.stats.call_log import gateway_status
 from funker.telemetry.proxy_stats import (
     NO_RESERVATIONS,
     SWITCHING_PROTOCOLS,

@@ -21,6 +21,11 @@ from funker.util.secret_masker import SecretMasker
 _SECRETS_DIRECTORY = "/run/secrets"
 #: Matches the variables that Funker, the system or the base image sets.
 _PLATFORM_VARIABLES = r"(FUNKER_|LC_|PYTHON).*|GPG_KEY|HOSTNAME|LANG|TZ|USER|NODE_(ENV|VERSION)"
+#: Matches a few words or small numbers, such as `created_at`, `createdAt` or `reports/2024.csv`.
+_WORD = r"([A-Za-z][a-z]{1,11}([A-Z][a-z]{1,11}){0,2}|[A-Z]{1,12}|[a-z]?\d{1,4})"
+_WORDS_PATTERN = rf"[-_]?{_WORD}([-_.,:/ ]{{1,2}}{_WORD}){{0,3}}"
+#: Matches the names that leave no doubt. As a password, any word looks like a credential.
+_CERTAIN_NAME_PATTERN = r"(?i)PASS|PWD|_PW|SECRET|(API|ACCESS|AUTH|PRIVATE)_?(KEY|TOKEN)"
 
 
 class HiddenValues:
@@ -30,6 +35,10 @@ class HiddenValues:
         self._environ = environ
         self._function = environ.get("FUNKER_FUNCTION", "")
         self._masker = SecretMasker(self._function)
+        #: Lacks the variables that only their name makes suspect. None if there are none.
+        self._narrow: HiddenValues | None = None
+        if guesses := {name for name in environ if _is_mere_guess(name, environ)}:
+            self._narrow = HiddenValues({name: environ[name] for name in environ.keys() - guesses})
         #: When each secret's file was last changed, as of its last read.
         self._changed_ns = dict.fromkeys(_secret_files(environ), -1)
         for name, value in environ.items():
@@ -50,6 +59,10 @@ class HiddenValues:
         """Mask each value that a secret has had since this object was created."""
         self._read_changed_files()
         return self._masker.mask(text)
+
+    def mask_credentials(self, text: str) -> str:
+        """Mask a text that programs act on. It keeps a value such as that of `SORT_KEY`."""
+        return (self._narrow or self).mask(text)
 
     def mask_with_variables(self, text: str) -> str:
         """Also mask the variables, for a text that becomes the function's status.
@@ -72,9 +85,20 @@ class HiddenValues:
 
 def mask_step_failure(failure: Mapping[str, Any]) -> dict[str, Any]:
     """Mask a failure in a worker. It goes to the job service without passing the main process."""
-    mask = HiddenValues(os.environ).mask
+    mask = HiddenValues(os.environ).mask_credentials
     fields = failure.keys() & {"message", "hint", "traceback"}
     return {**failure, **{field: mask(failure[field]) for field in fields}}
+
+
+def _is_mere_guess(name: str, environ: Mapping[str, str]) -> bool:
+    """Whether a variable's name suggests a credential, but its value doesn't look like one."""
+    return (
+        is_credential_name(name)
+        and _may_be_secret(name, environ[name])
+        and SECRET_VARIABLE_PREFIX + name not in environ
+        and not re.search(_CERTAIN_NAME_PATTERN, name)
+        and bool(re.fullmatch(_WORDS_PATTERN, environ[name]))
+    )
 
 
 def _may_be_secret(name: str, value: str) -> bool:

@@ -98,6 +98,7 @@ class MainLoop:
             supervised=self._parent_pipe is not None,
             health_check="" if self._parent_pipe else health.command(),
             mask=hidden.mask,
+            mask_caller_error=hidden.mask_credentials,
             mask_status=hidden.mask_with_variables,
         )
         self._workers = workers

@@ -179,6 +179,7 @@ class Replica:
         supervised: bool = False,
         health_check: str = "",
         mask: Callable[[str], str] = str,
+        mask_caller_error: Callable[[str], str] | None = None,
         mask_status: Callable[[str], str] = str,
     ) -> None:
         # BOOT, DRAINING, FAILED, or IDLE for any replica in service. `state` refines IDLE.
@@ -195,6 +196,7 @@ class Replica:
         self._once = settings.isolation == "container"
         self._health_check = health_check
         self._mask = mask
+        self._mask_caller_error = mask_caller_error or mask
         self._mask_status = mask_status
         self._sandbox_status = ""
         self._exit_status = 0  # the exit status
@@ -799,9 +801,10 @@ class Replica:
             self._send(ROUTER, health)
 
     def _masked(self, error: Error) -> Error:
+        mask = self._mask_caller_error if error.status else self._mask
         return error.replace(
-            message=self._mask(error.message),
-            hint=self._mask(error.hint),
+            message=mask(error.message),
+            hint=mask(error.hint),
             traceback=self._mask(error.traceback),
             output_tail=self._mask(error.output_tail),
         )

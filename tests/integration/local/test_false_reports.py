@@ -262,9 +262,10 @@ def test_a_response_with_an_error_status_is_no_success(machine, funker):
 def test_a_job_that_responded_with_an_error_status_says_so(machine, funker):
     machine.deploy(RESPONDS, isolation="none")
     job = funker("submit", "add", "status=500").stdout.strip()
-    assert "the job responded with status 500" in funker("jobs", "result", job).stderr
-    assert "done: responded with status 500" in funker("jobs", "ls", "add").stdout
-    assert funker("jobs", "inspect", job).json["says"] == "responded with status 500"
+    result = funker("jobs", "result", job)
+    assert (result.code, "add responded with status 500" in result.stderr) == (1, True)
+    assert "responded with status 500" in funker("jobs", "ls", "add", "--state", "dead").stdout
+    assert funker("jobs", "inspect", job).json["error"] == "server_error: responded with status 500"
     assert funker("replay", job).code == 1
 
 

@@ -183,3 +183,21 @@ plain.flush(30)
     assert unchanged == [b"\xff" * 20_000, b""]
     line = parse_structured_line(LogLine(text=last.decode(), stream="stdout"))
     assert (line.text, line.quotable) == ("a zq7marker", "a (hidden)")
+
+
+@pytest.mark.parametrize(
+    ("environ", "is_kept"),
+    [
+        ({"SORT_KEY": "created_at"}, True),
+        ({"PARTITION_KEY": "customerId"}, True),
+        ({"S3_KEY": "reports/2024.csv"}, True),
+        ({"SORT_KEY": "created_at", "FUNKER_SECRET_ENV_SORT_KEY": "sort"}, False),
+        ({"STRIPE_KEY": "sk_zq7marker81x"}, False),
+        ({"SIGNING_KEY": "qwhzkrtpxmvbnslfdgjc"}, False),
+        ({"DB_PASSWORD": "swordfish"}, False),
+    ],
+)
+def test_a_guess_from_a_name_changes_no_text_that_programs_act_on(environ, is_kept):
+    hidden, value = HiddenValues(environ), next(iter(environ.values()))
+    assert hidden.mask_credentials(value) == (value if is_kept else "(hidden)")
+    assert hidden.mask(value) == "(hidden)"

@@ -15,9 +15,10 @@ from funker.cli.call_body import EMPTY_PAYLOAD
 from funker.cli.commands.call import payload, transport
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
-from funker.cli.views.results import print_result
+from funker.cli.views.results import ServerError, print_result
 from funker.client import jobs_api
 from funker.client.builtin_request import BuiltinRequest
+from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import FunctionError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, JOBS, is_reserved
 from funker.protocol.messages import TEXT
@@ -36,6 +37,8 @@ T = TypeVar("T")
 
 #: Number of hex digits in a full job id.
 JOB_ID_LENGTH = 32
+#: A shorter number may be a mistyped idempotency key, so no change takes it for an id's prefix.
+_MIN_NUMERIC_PREFIX = 8
 
 _COLUMNS = columns_of("id", "function", "state", "attempt", "due", "age", "error")
 _SCHEDULE_COLUMNS = {
@@ -43,6 +46,7 @@ _SCHEDULE_COLUMNS = {
     "SCHEDULE": "schedule",
     "LAST": "last_at",
     "STATE": "last_state",
+    "SKIPPED": "skipped",
     "NEXT": "next_at",
 }
 
@@ -229,23 +233,45 @@ def list_jobs(
 ) -> None:
     """List recent jobs."""
     output_format = options.resolve_format(format, json, default=Format.TABLE)
+    omissions: list[str] = []
 
     def fetch(function: str) -> Sequence[Mapping[str, Any]]:
         if schedules:
             return send_request(ctx, router, jobs_admin_api.schedules(function=function))
         request = jobs_admin_api.ls(function=function, state=state, search=search, limit=limit)
-        return send_request(ctx, router, request)
+        jobs = send_request(ctx, router, request)
+        if search or len(jobs) == limit:
+            counts = send_request(ctx, router, jobs_admin_api.count(function=function))
+            totals = [counts[state]] if state else [*counts.values()]
+            omissions[:] = _omissions(
+                totals, limit, is_full=len(jobs) == limit, is_search=bool(search)
+            )
+        return jobs
 
     rows = _with_name_fallback(ctx, router, name or "", fetch)
     columns, key = (_SCHEDULE_COLUMNS, "function") if schedules else (_COLUMNS, "id")
     if output_format is Format.TABLE and schedules:
         rows = [
-            {**schedule, "next_at": schedule.get("says") or schedule["next_at"]}
+            {"skipped": None, **schedule, "next_at": schedule.get("says") or schedule["next_at"]}
             for schedule in rows
         ]
     elif output_format is Format.TABLE:
         rows = [_row(job, now=time.time()) for job in rows]
     output.data(render(rows, output_format, columns=columns, key=key))
+    for omission in omissions:
+        output.note(omission)
+
+
+def _omissions(totals: Sequence[int], limit: int, *, is_full: bool, is_search: bool) -> list[str]:
+    """Say what a list leaves out. `totals` has the number of jobs in each listed state."""
+    if is_full and sum(totals) > limit:
+        of_all = "matches, and there may be more" if is_search else f"of {sum(totals)} jobs"
+        return [f"These are the newest {limit} {of_all}. `-n` sets the number."]
+    if is_search and max(totals) > jobs_admin_api.MAX_SEARCHED_JOBS:
+        return [
+            f"Only the newest {jobs_admin_api.MAX_SEARCHED_JOBS} jobs in each state were searched."
+        ]
+    return []
 
 
 @app.command()
@@ -258,10 +284,17 @@ def run(
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
     output_format = options.resolve_format(format, json, default=Format.NAME)
-    request = jobs_api.submit(
-        _full_name(ctx, name, router), EMPTY_PAYLOAD.body, EMPTY_PAYLOAD.content_type
-    )
-    output.data(render_one(send_request(ctx, router, request), output_format, key="id"))
+    function = _full_name(ctx, name, router)
+    try:
+        submitted = send_request(ctx, router, jobs_admin_api.run(function))
+    except UsageError as error:
+        if "run: no such setting" not in error.message:  # up to release 0.3.0
+            raise
+        request = jobs_api.submit(function, EMPTY_PAYLOAD.body, EMPTY_PAYLOAD.content_type)
+        submitted = send_request(ctx, router, request)
+    for warning in submitted.get("warnings", ()):
+        output.warn(warning)
+    output.data(render_one(submitted, output_format, key="id"))
 
 
 @app.command()
@@ -296,14 +329,25 @@ def result(
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(
-        resolve_job_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request)
-    )
+    obstacles = set()
+
+    def poll(request: BuiltinRequest[Any]) -> Any:
+        reply = send_request(ctx, router, request)
+        if (reason := reply.get("says", "")).startswith("can't") and reason not in obstacles:
+            obstacles.add(reason)
+            output.note(f"The job waits, because it {reason}")
+        return reply
+
+    job = Job(resolve_job_id(ctx, router, id), ask=poll)
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
     print_result(body, content_type, output_format)
-    if detail := send_request(ctx, router, jobs_api.status(job.id)).get("says"):
+    status = send_request(ctx, router, jobs_api.status(job.id))
+    code, _, message = status["error"].partition(": ")
+    if code == SERVER_ERROR:
+        raise ServerError(f"{status['function']} {message}")
+    if detail := status.get("says"):
         output.warn(f"the job {detail}")
 
 
@@ -340,14 +384,18 @@ def cancel(
     if id is None:
         reply = _cancel_all(ctx, router, function, children=children, yes=yes)
     else:
-        request = jobs_api.cancel(resolve_job_id(ctx, router, id), children=children)
+        request = jobs_api.cancel(
+            resolve_job_id(ctx, router, id, to_change=True), children=children
+        )
         reply = send_request(ctx, router, request)
         if reply["state"] in ("waiting", "running"):
             output.warn(f"the job hasn't stopped yet; `funker jobs inspect {id}` shows its state")
         elif reply["state"] != "cancelled":
             output.warn(f"the job wasn't cancelled, because it is already {reply['state']}")
-        elif detail := reply.get("says"):
-            output.warn(detail)
+        else:
+            output.note(f"Cancelled {job_label(reply)}.")
+            if detail := reply.get("says"):
+                output.warn(detail)
     if count := reply.get("unconfirmed"):
         output.warn(f"{count} of the cancelled jobs may still run: no replica confirmed the stop")
     if children:
@@ -376,15 +424,34 @@ def retry(
     ctx: typer.Context,
     ids: Ids = None,
     function: FunctionFilter = "",
+    yes: options.Yes = False,
     router: options.Router = None,
 ) -> None:
     """Retry finished jobs and print their number.
 
-    If you name a job by its id and its key no longer exists, you become its owner.
+    Skips jobs that a later one with the same debounce key has superseded. If you name a job by its
+    id and its key no longer exists, you become its owner.
     """
+    named = _finished_jobs(ctx, router, ids or [], function)
+    for job in named:
+        if job["state"] == "done" and not yes:
+            if output.can_ask():
+                output.confirm(f"Run {job_label(job)} again, although it is done", yes=False)
+            else:
+                output.warn(f"{job_label(job)} is already done, so a retry repeats its effects")
 
     def retry_jobs(job_ids: list[str], function: str) -> int:
         result = send_request(ctx, router, jobs_admin_api.retry(job_ids, function=function))
+        if superseded := result.get("superseded"):
+            output.warn(
+                "superseded jobs are skipped, because a newer job has their debounce key: "
+                f"{', '.join(job_ids) or superseded}"
+            )
+        if too_large := result.get("too_large"):
+            output.warn(
+                "jobs whose result was too large aren't retried in bulk, because they have run: "
+                f"{too_large}. Retry them by id"
+            )
         if taken_over := result.get("taken_over"):
             output.note(
                 f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
@@ -398,7 +465,7 @@ def retry(
                 )
         return result["retried"]
 
-    _apply_to_jobs(ctx, router, ids or [], function, retry_jobs)
+    _apply_to_jobs(ctx, router, named, "" if ids else function, retry_jobs, verb="Retrying")
 
 
 @app.command()
@@ -416,9 +483,12 @@ def transfer(
     """Transfer jobs to another key. They continue with its permissions. Prints their number."""
     if bool(ids) == bool(from_key):
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
-    job_ids = [resolve_job_id(ctx, router, id) for id in ids or []]
+    named = _jobs_to_change(ctx, router, ids or [])
+    job_ids = [job["id"] for job in named]
     request = jobs_admin_api.transfer(job_ids, from_key=from_key, to_key=to_key)
     count = send_request(ctx, router, request)["transferred"]
+    for job in named if count else ():
+        output.note(f"Transferred {job_label(job)}.")
     if from_key and not count:
         output.warn(f"the key {from_key} has no jobs to transfer")
     output.data(f"{count}\n")
@@ -438,24 +508,54 @@ def remove(
             "removed"
         ]
 
-    _apply_to_jobs(ctx, router, ids or [], function, remove_jobs)
+    named = _finished_jobs(ctx, router, ids or [], function)
+    _apply_to_jobs(ctx, router, named, "" if ids else function, remove_jobs, verb="Removed")
+
+
+def _jobs_to_change(
+    ctx: typer.Context, router: str | None, ids: list[str]
+) -> list[jobs_api.JobStatus]:
+    resolved = (resolve_job_id(ctx, router, id, to_change=True) for id in ids)
+    jobs = (send_request(ctx, router, jobs_api.status(id)) for id in resolved)
+    return [*{job["id"]: job for job in jobs}.values()]
+
+
+def _finished_jobs(
+    ctx: typer.Context, router: str | None, ids: list[str], function: str
+) -> list[jobs_api.JobStatus]:
+    """Look up the jobs that a command names, and warn of those that haven't finished."""
+    if not ids and not function:
+        raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
+    jobs = _jobs_to_change(ctx, router, ids)
+    finished = [job for job in jobs if job["ended_at"]]
+    if len(finished) < len(jobs):
+        output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
+    return finished
 
 
 def _apply_to_jobs(
     ctx: typer.Context,
     router: str | None,
-    ids: list[str],
+    jobs: list[jobs_api.JobStatus],
     function: str,
     change: Callable[[list[str], str], int],
+    *,
+    verb: str,
 ) -> None:
     """Apply `change` to the given jobs, or to a function's failed jobs, and print the count."""
-    if not ids and not function:
-        raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
-    ids = [resolve_job_id(ctx, router, id) for id in ids]
-    count = _with_name_fallback(ctx, router, function, functools.partial(change, ids))
-    if count < len(set(ids)):
-        output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
+    count = 0
+    if function:
+        count = _with_name_fallback(ctx, router, function, functools.partial(change, []))
+    for job in jobs:
+        if change([job["id"]], ""):
+            count += 1
+            output.note(f"{verb} {job_label(job)}.")
     output.data(f"{count}\n")
+
+
+def job_label(job: Mapping[str, Any]) -> str:
+    key = f" with the key {job['idempotency_key']!r}" if job.get("idempotency_key") else ""
+    return f"the job {job['id']} of {job['function']}{key}"
 
 
 def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
@@ -474,27 +574,32 @@ def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
     return {**job, **times, "state": state}
 
 
-def resolve_job_id(ctx: typer.Context, router: str | None, id: str) -> str:
+def resolve_job_id(
+    ctx: typer.Context, router: str | None, id: str, *, to_change: bool = False
+) -> str:
     """Expand an id prefix to the full id of a recent job. An idempotency key takes precedence.
 
-    Raises `UsageError` if the prefix is ambiguous.
+    Raises `UsageError` if the prefix is ambiguous, or is a short number and the job is `to_change`.
     """
-    if len(id) >= JOB_ID_LENGTH:
+    if not 0 < len(id) < JOB_ID_LENGTH:
         return id
     latest = send_request(ctx, router, jobs_admin_api.ls(limit=1000))
     matches = [job["id"] for job in latest if job["id"].startswith(id.lower())]
-    if matches and (job_with_key := _job_with_key(ctx, router, id)):
+    if matches and (job_with_key := find_job(ctx, router, id)):
         if job_with_key["caller"] != ANONYMOUS_OWNER:
             return str(job_with_key["id"])
         # An anonymous caller can choose any idempotency key, so it must not shadow an id.
         matches = [*{*matches, job_with_key["id"]}]
+    elif matches and to_change and id.isdecimal() and len(id) < _MIN_NUMERIC_PREFIX:
+        hint = f"If you mean the start of an id, give at least {_MIN_NUMERIC_PREFIX} characters."
+        raise UsageError(f"there is no job with the idempotency key {id}", hint=hint)
     if len(matches) > 1:
         raise UsageError(f"{id!r} matches {len(matches)} jobs", hint="Give more digits.")
     return matches[0] if matches else id
 
 
-def _job_with_key(ctx: typer.Context, router: str | None, key: str) -> jobs_api.JobStatus | None:
-    """Return the job with this idempotency key, or None. Raises `UsageError` if several have it."""
+def find_job(ctx: typer.Context, router: str | None, key: str) -> jobs_api.JobStatus | None:
+    """Return the job with this key or full id, or None. Raises `UsageError` if several have it."""
     try:
         return send_request(ctx, router, jobs_api.status(key))
     except UsageError as error:

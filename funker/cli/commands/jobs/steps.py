@@ -11,7 +11,14 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.commands.jobs.group import Id, app, resolve_job_id, send_request
+from funker.cli.commands.jobs.group import (
+    Id,
+    app,
+    find_job,
+    job_label,
+    resolve_job_id,
+    send_request,
+)
 from funker.cli.output import Format, age, milliseconds, render
 from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
@@ -69,11 +76,13 @@ def signal(
     from funker.client.jobs import Job
 
     content_type, body = encode_value(arguments.value(value))
-    job_id = resolve_job_id(ctx, router, id)
+    job_id = resolve_job_id(ctx, router, id, to_change=True)
+    job = find_job(ctx, router, job_id)  # None if the key may only send signals
     result = send_request(ctx, router, jobs_api.complete_step(job_id, name, content_type, body))
     if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
         return
+    output.note(f"Sent {name} to {job_label(job) if job else f'the job {job_id}'}.")
     if value in _JSON_SPELLINGS:
         output.warn(
             f'{value} isn\'t JSON, so the job gets the string "{value}", which counts as true. '

@@ -134,9 +134,10 @@ class Capacities:
             return Backlog(caller=self._callers[function])
         age_s = round(max(0.0, time.time() - job.due_at), 3)
         due = WaitingJobs(due=self._counts.get(function, 1), due_age_s=age_s)
-        due = self._throttles.split(function, due)
-        allowance = self._throttles.allowances.get(function)
-        return Backlog(due.due, due.due_age_s, job.caller, allowance.rate if allowance else "")
+        if (allowance := self._throttles.allowances.get(function)) is None:
+            return Backlog(due.due, age_s, job.caller)
+        age_s = self._throttles.split(function, due, time.time()).due_age_s
+        return Backlog(min(due.due, allowance.starts), age_s, job.caller, allowance.rate)
 
     def _fallback(self, function: str) -> JobCapacity:
         return STOPPED_FALLBACK_CAPACITY if function in self._stopped else FALLBACK_CAPACITY

@@ -31,6 +31,8 @@ KEPT_STARTS = 10_000
 ACCEPT_POLL_INTERVAL_S = 0.01
 #: A start that is further in the future shows that the clock was set back.
 MAX_CLOCK_SKEW_S = 1.0
+#: A rate that hasn't been reached for this long isn't what holds a backlog. Covers a cold start.
+UNREACHED_AFTER_S = 5.0
 
 _c = job_starts.c
 _of_function = _c.function == sa.bindparam("of_function")
@@ -55,6 +57,8 @@ class Allowance(NamedTuple):
     starts: int
     #: If none may start, the earliest time at which one may.
     opens_at: float = math.inf
+    #: Otherwise, the time since which some may. 0 if the rate has never been reached.
+    open_since: float = 0.0
 
 
 def remember(store: Store, function: str, rate: str | None) -> str:
@@ -79,9 +83,15 @@ def allowance(
         return last
     store.lock()
     store.execute(_update_later, of_function=function, since=now + MAX_CLOCK_SKEW_S, at=now)
+    key = f"job-rate-opens:1:{function}"  # the number is the version of the format
     if (used := store.execute(_count, of_function=function, since=now - period_s)[0][0]) < limit:
-        return Allowance(rate, limit - used)
+        open_since = float(store.get_metadata(key) or 0.0)
+        if open_since > now:  # the rate was raised
+            open_since = now
+            store.set_metadata(key, str(now))
+        return Allowance(rate, limit - used, open_since=open_since)
     ((at,),) = store.execute(_select_latest, of_function=function, offset=limit - 1)
+    store.set_metadata(key, str(at + period_s))
     return Allowance(rate, 0, at + period_s)
 
 
@@ -114,8 +124,6 @@ class Throttles:
     def __init__(self) -> None:
         #: Replaced on each change, so that the store's thread may read it.
         self.allowances: Mapping[str, Allowance] = {}
-        # For each of these functions, the time since which its rate has let jobs start.
-        self._open_since: dict[str, float] = {}
         #: The argument of the next `postpone`.
         self.accepted_at: dict[str, float | None] = {}
 
@@ -132,38 +140,35 @@ class Throttles:
         return task
 
     def observe(
-        self,
-        allowances: Mapping[str, Allowance],
-        postponed: Mapping[str, float | None],
-        now: float,
+        self, allowances: Mapping[str, Allowance], postponed: Mapping[str, float | None]
     ) -> None:
         """Take in the allowances of a round, which has stored the times in `postponed`."""
         for call, at in postponed.items():
             if at is not None:
                 self.accepted_at.pop(call, None)
-        for function, each in allowances.items():
-            since = min(self._open_since.get(function, now), now)
-            self._open_since[function] = since if each.starts else each.opens_at
         self.allowances = {**self.allowances, **allowances}
 
     def forget(self, function: str) -> None:
         """Note that a function has no rate."""
-        if self._open_since.pop(function, None) is not None:
+        if function in self.allowances:
             self.allowances = {n: each for n, each in self.allowances.items() if n != function}
 
     def exhausted(self) -> dict[str, str]:
         """Return the rates that let no job start now, by function."""
         return {name: each.rate for name, each in self.allowances.items() if not each.starts}
 
-    def split(self, function: str, jobs: WaitingJobs) -> WaitingJobs:
-        """Count the due jobs beyond the rate as `throttled`. Ages omit the wait for it."""
+    def split(self, function: str, jobs: WaitingJobs, now: float) -> WaitingJobs:
+        """Count the due jobs that the rate holds as `throttled`. Ages omit the wait for it."""
         if (current := self.allowances.get(function)) is None:
             return jobs
-        open_s = round(max(0.0, time.time() - self._open_since[function]), 3)
+        open_s = round(
+            max(0.0, now - (current.open_since if current.starts else current.opens_at)), 3
+        )
+        throttled = max(0, jobs.due - current.starts) if open_s < UNREACHED_AFTER_S else 0
         return dataclasses.replace(
             jobs,
-            due=min(jobs.due, current.starts),
-            throttled=max(0, jobs.due - current.starts),
+            due=jobs.due - throttled,
+            throttled=throttled,
             due_age_s=min(jobs.due_age_s, open_s),
             held_age_s=min(jobs.held_age_s, open_s),
         )

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import NamedTuple
 
-from funker.jobs.queue.scheduling import expiry, predecessors, rates
+from funker.jobs.queue.scheduling import expiry, predecessors, rates, schedule_runs
 from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import DueJob, Job, Store
 
@@ -33,12 +33,18 @@ def begin(
     now: float,
     *,
     may_skip_expiry: bool = False,
+    without_overlap: Container[str] = (),
 ) -> Round:
     """Run a round. `routers` may receive the calls of the started jobs.
 
     With `may_skip_expiry`, expired jobs are looked for only if one is next in its queue.
+    `without_overlap` has the functions whose scheduled runs must not overlap.
     """
-    expired = [] if may_skip_expiry else expiry.expire(store, now)
+    expired = []
+    if not may_skip_expiry:
+        expired = expiry.expire(store, now) or expiry.expire_unloadable(
+            store, selection.capacities, now
+        )
     allowances = {
         function: rates.allowance(store, function, rate, now, selection.allowances.get(function))
         for function, rate in selection.rates().items()
@@ -56,8 +62,10 @@ def begin(
         }
     ids = selection.choose(heads)
     chosen = {*ids}
-    chosen_jobs = (job for job in due if job.id in chosen)
+    chosen_jobs = [job for job in due if job.id in chosen]
     postponed = predecessors.postpone_successors(store, chosen_jobs, now)
+    exclusive_jobs = (job for job in chosen_jobs if job.function in without_overlap)
+    postponed |= schedule_runs.postpone_overlapping(store, exclusive_jobs, now)
     ids = [id for id in ids if id not in postponed]
     started = store.begin(ids, now, routers) if ids else []
     allowances = rates.record(store, started, allowances, now)

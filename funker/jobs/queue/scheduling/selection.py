@@ -37,7 +37,7 @@ class Selection:
         in_flight: Sequence[Job],
         allowances: Mapping[str, Allowance] | None = None,
     ) -> None:
-        self._capacities = capacities
+        self.capacities = capacities
         self._in_flight = in_flight
         self.allowances = allowances or {}
         # The priorities of each function's jobs in flight.
@@ -48,10 +48,10 @@ class Selection:
 
     def rates(self) -> dict[str, str]:
         """Return the rates of the functions that have one."""
-        return {name: each.rate for name, each in self._capacities.items() if each.rate}
+        return {name: each.rate for name, each in self.capacities.items() if each.rate}
 
     def with_allowances(self, allowances: Mapping[str, Allowance]) -> Selection:
-        return Selection(self._capacities, self._in_flight, allowances)
+        return Selection(self.capacities, self._in_flight, allowances)
 
     def _allowed(self, function: str) -> int:
         return self.allowances[function].starts if function in self.allowances else sys.maxsize
@@ -100,7 +100,7 @@ class Selection:
         return self._bytes + job.size <= MAX_IN_FLIGHT_BYTES - reserved
 
     def _capacity(self, function: str) -> JobCapacity:
-        return self._capacities.get(function, JobCapacity())
+        return self.capacities.get(function, JobCapacity())
 
     def _add(self, function: str, priority: int, size: int) -> None:
         self._priorities.setdefault(function, []).append(priority)

@@ -4,6 +4,7 @@
   other calls don't count, so jobs wait in the store instead of the queue.
 - A function with a replica always gets one job, which waits for its turn (see `state.job_load`).
 - A function without replicas gets none. Its backlog counts as queued calls, so replicas start.
+  If they can't load the handler, the job service learns why, and for how long.
 - A backlog doesn't count until the job service has left out the jobs that wait for the rate.
 - If the next job can only fail, it is let through to get its error, and starts no replica.
 """
@@ -65,8 +66,11 @@ class JobCapacities:
         free = sum(map(_free_slots, pools))
         rate = pool.policy.job_rate
         self._record_backlog(pool, backlog if rate in ("", backlog.rate) else Backlog(), free, now)
-        if self._scheduler.loading_error(pool, now) is not None:
-            return JobCapacity(dequeued + 1, rate=rate)
+        if (error := self._scheduler.loading_error(pool, now)) is not None:
+            outage_s = int(now - pool.load_failures.since)
+            return JobCapacity(
+                dequeued + free, rate=rate, load_error=error.message, load_error_age_s=outage_s
+            )
         slots = dequeued + free
         lookahead = _lookahead(pool, slots - stalled)
         if len(pool.replicas) > pool.draining and not (free or lookahead or dequeued):

@@ -244,6 +244,8 @@ class Scheduler:
         """
         if call.cancelled or not call.has_body or call.message.seen:
             return None
+        if call.is_background and error.code == "init_failed":
+            return None  # the job waits in the store, and uses up no retry
         has_rate = call.is_background and self._replicas.policy(call.message.function).job_rate
         if has_rate and not error.retry_safe:
             return None  # the job service retries it, because that is another start

@@ -18,6 +18,8 @@ from funker.protocol.messages import Failed
 MAX_LOAD_BACKOFF_S = 60.0
 #: How long after the backoff calls still fail with the load error: the time to start and load.
 FAILURE_TTL_S = 10.0
+#: A failure this long after the last backoff begins a new outage: no replica has tried meanwhile.
+OUTAGE_GAP_S = 900.0
 #: Number of consecutive kills that are treated as transient.
 MAX_TRANSIENT_KILLS = 3
 #: Kills within this window count as one.
@@ -30,11 +32,21 @@ ROLLBACK_WAIT_S = DEFAULT_LOAD_TIMEOUT_S
 class LoadFailures:
     """A function's load failures since a replica last loaded the handler."""
 
-    __slots__ = ("_killed", "_killed_at", "_tolerated_until", "_wait_s", "_wait_until", "last")
+    __slots__ = (
+        "_killed",
+        "_killed_at",
+        "_tolerated_until",
+        "_wait_s",
+        "_wait_until",
+        "last",
+        "since",
+    )
 
     def __init__(self) -> None:
         #: The most recent failure. None if the handler isn't known to be failing.
         self.last: Failed | None = None
+        #: When the outage began that `last` belongs to.
+        self.since = 0.0
         self._killed = 0
         self._killed_at = float("-inf")
         self._wait_s = 0.0
@@ -63,6 +75,8 @@ class LoadFailures:
                 self._killed_at = now
             if self._killed <= MAX_TRANSIENT_KILLS:
                 return 0.0
+        if self.last is None or now > self._wait_until + OUTAGE_GAP_S:
+            self.since = now
         if now >= self._wait_until:
             self._wait_s = min(max(LOAD_FAILURE_DELAY_S, 2 * self._wait_s), MAX_LOAD_BACKOFF_S)
             self._wait_until = now + self._wait_s

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
-from funker.protocol.call_record import MAX_PATH_CHARS, SERVER_ERROR, CallRecord
+from funker.protocol.call_record import MAX_PATH_CHARS, CallRecord, outcome_of_status
 from funker.protocol.errors import CODES, BadRequest, CallError, Cancelled
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Denied, Error
@@ -112,11 +112,6 @@ def build_record(
             None if call.streaming_since is None else round((now - call.streaming_since) * 1000),
         )
     )
-
-
-def outcome_of_status(status: int) -> tuple[str, str]:
-    """Return the outcome and the error message of a call that responded with this HTTP status."""
-    return (SERVER_ERROR, f"responded with status {status}") if status >= 500 else ("ok", "")
 
 
 def gateway_status(outcome: str) -> int | None:

@@ -141,6 +141,7 @@ class JavaScript(SubprocessHandler):
                 "callId": call["id"],
                 "caller": call.get("caller", ""),
                 "jobId": call.get("job", ""),
+                **({"job": _job_fields(call)} if "job" in call else {}),
                 **({"lambda": call["lambda"]} if "lambda" in call else {}),
             },
         }
@@ -185,6 +186,10 @@ class JavaScript(SubprocessHandler):
         with contextlib.suppress(OSError):
             self._link.shutdown(socket.SHUT_RDWR)
             os.waitpid(self._pid, 0)
+
+
+def _job_fields(call: Mapping[str, Any]) -> dict[str, Any]:
+    return {"attempt": call.get("job_attempt", 1), "scheduledAt": call.get("scheduled_at")}
 
 
 def mask_reply(request: dict[str, Any]) -> dict[str, Any]:

@@ -102,6 +102,8 @@ def call_header(call: Call) -> dict[str, Any]:
     }
     if ":" in call.source:
         header["job"] = call.source.partition(":")[2]
+        header["job_attempt"] = call.failed_runs + call.attempt
+        header["scheduled_at"] = call.scheduled_at
     elif call.source == "mcp":
         header["is_tool"] = True
     if call.caller:

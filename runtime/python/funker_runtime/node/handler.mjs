@@ -148,6 +148,8 @@ async function callHandler(handler, value, request, signal, timeoutMs) {
   if (call.jobId) {
     const {steps, runJob} = await load()
     const mentions = (name) => Function.prototype.toString.call(handler).includes(name)
+    const {attempt, scheduledAt} = request.job
+    request.job = {id: call.jobId, attempt, scheduledAt: scheduledAt ? new Date(1000 * scheduledAt) : null}
     const context = {request, signal, ...steps, patched: (name) => steps.patched(patchName(name))}
     return runJob(() => runWith(context), {hasSteps: WORKFLOW_FUNCTIONS.some(mentions), hasPatches: mentions('patched')})
   }

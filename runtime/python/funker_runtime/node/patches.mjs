@@ -38,6 +38,10 @@ export class Patches {
       'so the job goes on. If this version has the old path instead of the new one, put the call to `patched` back'
   }
 
+  get hasUnrecorded() {
+    return this.#unrecorded.length > 0
+  }
+
   /** Returns the answers that the next request must record, or undefined if there are none. */
   takeUnrecorded() {
     return this.#unrecorded.length ? Object.fromEntries(this.#unrecorded.splice(0)) : undefined

@@ -241,7 +241,7 @@ export class Run {
     const isWaiting = replay.open.size > 0 && this.#running.size === 0
     if (isWaiting && (now >= this.#deadline || this.#activity.isIdle(this.#deadline))) {
       if (!replay.isLive) return replay.unblock()
-      if (replay.seen.length) return this.#exchange([])
+      if (replay.seen.length || (this.#isCheck && this.#patches.hasUnrecorded)) return this.#exchange([])
       // A branch that is still active may be about to wait for any child.
       return this.#suspend(now >= this.#deadline ? [...replay.open.keys()].join('\n') : pauseBody([...replay.open.values()]))
     }

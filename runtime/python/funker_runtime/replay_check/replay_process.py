@@ -35,6 +35,7 @@ def replay(
         "function": os.environ["FUNKER_FUNCTION"],
         "content_type": job["content_type"],
         "job": id,
+        "scheduled_at": job.get("scheduled_at"),
         "caller": job["caller"],
     }
     if job["http"]:

@@ -31,8 +31,9 @@ from funker_runtime.settings import Settings, own_image, read_settings
 REPLAY_LIMIT_S = 20.0
 #: Limit on fetching one job.
 _FETCH_LIMIT_S = 10.0
-#: Keeps a verdict within one line of a container's log.
+#: These keep a verdict within one line of a container's log.
 _MAX_REASON_CHARS = 600
+_MAX_PATCHES = 50
 
 
 def check_jobs(ids: Sequence[str], limit_s: float) -> None:
@@ -48,7 +49,7 @@ def check_jobs(ids: Sequence[str], limit_s: float) -> None:
         else:
             verdict = _check(id, settings, deadline)
         reason = hidden.mask(verdict.reason).partition("\n")[0][:_MAX_REASON_CHARS]
-        print(json.dumps({"id": id, "result": verdict.result, "reason": reason}), flush=True)
+        print(json.dumps({"id": id, **verdict._asdict(), "reason": reason}), flush=True)
 
 
 def _check(id: str, settings: Settings, deadline: float) -> Verdict:
@@ -59,10 +60,13 @@ def _check(id: str, settings: Settings, deadline: float) -> Verdict:
         return Verdict("unknown", f"the new version can't read the job: {problem}")
     if (job := json.loads(worker_link.require_body(received[1]))) is None:
         return Verdict("resumed")
+    job["asked"] = {}  # `_Request` adds the answers of `patched`
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         with _child(lambda link: replay_process.replay(id, job, settings, link, port)) as link:
-            return _watch(job, link, listener, deadline, min(settings.timeout, REPLAY_LIMIT_S))
+            verdict = _watch(job, link, listener, deadline, min(settings.timeout, REPLAY_LIMIT_S))
+    patches = dict(sorted(job["asked"].items(), key=lambda item: item[1])[:_MAX_PATCHES])
+    return verdict._replace(patches=patches, is_new_code=job.get("is_new_code", False))
 
 
 def _fetch(id: str, link: socket.socket) -> None:
@@ -158,6 +162,7 @@ class _Request(BaseHTTPRequestHandler):
         if self.path == f"/function/{JOBS}":
             with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
                 request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+                self._job["asked"].update(request.get("patches") or {})
                 reply = verdicts.respond(self._job, request)
         if isinstance(reply, Verdict):
             self.verdict = reply

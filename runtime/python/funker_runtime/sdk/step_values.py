@@ -9,6 +9,7 @@ Invariants:
   and validators don't run again, so they can't change the value.
 - The only classes that a body can have instantiated by name are dataclasses, enums, and pydantic's
   models and URLs. Names are stable because the runtime imports a handler by its module name.
+- A set is restored with its order. One that was stored up to release 0.3.0 has none.
 - Plain JSON imports nothing, which is why imports are local. pydantic is never imported here.
 """
 
@@ -119,9 +120,11 @@ def _dump_by_type(value: Any, path: str, ancestors: set[int]) -> Any:
     if cls in (list, tuple):
         items = [_dump(item, f"{path}[{index}]", ancestors) for index, item in enumerate(value)]
         return items if cls is list else _node("tuple", items)
-    if cls in (set, frozenset):
-        items = [_dump(item, f"list({path})[{i}]", ancestors) for i, item in enumerate(value)]
-        return _node(cls.__name__, sorted(items, key=json.dumps))
+    if isinstance(value, set | frozenset):
+        kind = "set" if isinstance(value, set) else "frozenset"
+        if cls is _COLLECTIONS[kind] or isinstance(value, _ordered_class(kind)):
+            items = [_dump(item, f"list({path})[{i}]", ancestors) for i, item in enumerate(value)]
+            return _node(kind, items) | {"is_ordered": True}
     if cls is dict:
         pairs = []
         for index, (key, item) in enumerate(value.items()):
@@ -268,7 +271,8 @@ def _load(node: Any) -> Any:
     if kind == "dict":
         return dict(_load(node["value"]))
     if kind in _COLLECTIONS:
-        return _COLLECTIONS[kind](_load(node["value"]))
+        collection = _ordered_class(kind) if node.get("is_ordered") else _COLLECTIONS[kind]
+        return collection(_load(node["value"]))
     if "class" not in node:
         return _load_scalar(kind, node)
     cls = _load_class(node["class"])
@@ -405,6 +409,12 @@ def _incompatible(problem: str) -> ValueCodecError:
 
 
 # Shared by both directions
+
+
+def _ordered_class(kind: str) -> type:
+    from funker_runtime.sdk.ordered_sets import OrderedFrozenSet, OrderedSet
+
+    return OrderedSet if kind == "set" else OrderedFrozenSet
 
 
 def _class_kind(cls: type) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import threading
 import time
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
@@ -47,6 +48,8 @@ PROGRESS_INTERVAL_S = 0.2
 _current_step: ContextVar[str] = ContextVar("funker_step", default="")
 #: The run token and name of the previous step in this context, used to name unnamed sleeps.
 _previous_step: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
+#: Has an item for each step that is running in this process.
+_running_steps: list[str] = []
 _progress_throttles: WeakKeyDictionary[Run, Throttle] = WeakKeyDictionary()
 
 
@@ -145,8 +148,43 @@ def job_id() -> str | None:
     return run.job_id if run else None
 
 
+class JobInfo(NamedTuple):
+    id: str
+    #: 1 in the first run, and one more after each failed run. A workflow's wait resets it.
+    attempt: int
+    #: The time, in UTC, for which a schedule has submitted the job. None for other jobs.
+    scheduled_at: datetime | None
+
+
+def job_info() -> JobInfo | None:
+    """Return the running job's `id`, `attempt` and `scheduled_at`, or None in an ordinary call."""
+    from datetime import UTC, datetime
+
+    if (run := current_run()) is None:
+        return None
+    at = run.job.call.get("scheduled_at")
+    scheduled_at = datetime.fromtimestamp(at, UTC) if at else None
+    return JobInfo(run.job_id, run.job.call.get("job_attempt", 1), scheduled_at)
+
+
 def idempotency_key() -> str:
-    """Return an idempotency key for other services, the same for every run of this step."""
+    """Return an idempotency key for other services, the same for every run of this step.
+
+    Raises `FunkerError` in a thread that may belong to a step, but hasn't got that step's context.
+    """
+    has_context = (
+        _current_step.get()
+        or call_context.current_job.get()
+        or call_context.current_call.get()
+        or threading.current_thread() is threading.main_thread()
+    )
+    # A thread may outlive its step.
+    if not has_context and (_running_steps or ((run := current_run()) and run.has_run_step)):
+        message = (
+            "this thread doesn't know its step. Call `idempotency_key()` in the step and pass the "
+            "key on, or start the thread with `contextvars.copy_context().run`"
+        )
+        raise permanent(FunkerError(message))
     return f"{job_id() or call_context.parent() or os.urandom(16).hex()}:{_current_step.get()}"
 
 
@@ -242,6 +280,7 @@ def _failure(error: Exception, policy: Step) -> dict[str, Any]:
 def _outcome(policy: Step, call: Call) -> Flow:
     """Run a step's function, and return the fields of its result or its failure."""
     token = _current_step.set(policy.name)
+    _running_steps.append(policy.name)
     try:
         returned = yield call
     except flows.StepTimedOut:
@@ -252,6 +291,7 @@ def _outcome(policy: Step, call: Call) -> Flow:
     except Exception as error:  # noqa: BLE001 - a step can raise anything
         return {"failure": _failure(error, policy)}
     finally:
+        _running_steps.remove(policy.name)
         _current_step.reset(token)
     if isinstance(returned, CoroutineType):  # its code hasn't run
         returned.close()

@@ -64,6 +64,10 @@ class Patches:
             "version has the old path instead of the new one, put the call to `patched` back"
         )
 
+    @property
+    def has_unrecorded(self) -> bool:
+        return bool(self._unrecorded)
+
     def take_unrecorded(self) -> dict[str, bool]:
         """Return the answers that the next request must record."""
         unrecorded, self._unrecorded = self._unrecorded, {}

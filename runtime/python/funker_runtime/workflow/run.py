@@ -96,7 +96,7 @@ class Run:
         self._unconfirmed: list[tuple[str, int, bool]] = []
         self._final_seen: list[tuple[str, int, bool]] = []
         self._is_check = False
-        self._has_run_step = False
+        self.has_run_step = False
         self._first_step_at = math.inf
         self._polled_at = 0.0
         #: Once the handler has failed or must stop, only the running steps may still finish.
@@ -279,7 +279,7 @@ class Run:
         """Note that a step's function is no longer running."""
         with self._changed:
             self._running.discard(operation)
-            self._has_run_step = True
+            self.has_run_step = True
             self._notify()
 
     def cancel(self, operation: Operation) -> None:
@@ -464,7 +464,7 @@ class Run:
                 self._changed.wait_for(lambda: self._version != version, timeout_s)
 
     def _needs_new_call(self, ready: Sequence[Operation], now: float) -> bool:
-        return (self._has_run_step and now >= self._handoff_at) or step_timeouts.need_new_call(
+        return (self.has_run_step and now >= self._handoff_at) or step_timeouts.need_new_call(
             (operation.fields.get("options", {}).get("timeout") for operation in ready),
             call_timeout_s=self._timeout_s,
             left_s=self.times_out_at - now,
@@ -522,7 +522,9 @@ class Run:
                 body = "\n".join(operations)
             else:
                 body = pause_body(operations.values(), [*self.child_waits.values()])
-            is_recorded = not self._replay.seen
+            # A check also wants the answers that the job would get when it resumes.
+            has_answers = self._is_check and self._patches and self._patches.has_unrecorded
+            is_recorded = not (self._replay.seen or has_answers)
         if not is_recorded:
             self._exchange([])
             return

@@ -175,3 +175,41 @@ class Publisher(User):
             (event,) = json.loads(response)
             operation.jobs += event["jobs"].values()
             assert {*event["jobs"]} == {"packer", "greeter"}, event
+
+
+class ImportOutageUser(User):
+    """Submits jobs while their function's import fails for a minute, and checks their results."""
+
+    interval_s = 300.0
+    outage_s = 60.0
+
+    def first_step_s(self, _stagger_s: float) -> float:
+        return 0.0
+
+    def set_up(self) -> None:
+        self.deploy("archive", ARCHIVE, "--replicas", "1", "--watch", "off")
+
+    def step(self) -> None:
+        outage = self.soak.deployment.harness.directory / "database-is-down"
+        jobs = {}
+        with self.fault(BAD_VERSION, function="archive") as fault:
+            outage.touch()
+            while time.time() < fault.began + self.outage_s and not self.soak.interrupted.is_set():
+                # The last failed start delays the next one by up to a minute.
+                with self.operation(due=fault.began + self.outage_s + 60) as operation:
+                    jobs[operation.key] = self.run("submit", "archive", f"key={operation.key}")
+                    operation.jobs.append(jobs[operation.key])
+                self.pause(8)
+            outage.unlink()
+            fault.repair_began = time.time()
+            for key, job in jobs.items():
+                with self.operation(runs=0):
+                    assert (result := self.run("jobs", "result", job)) == key, result
+
+
+ARCHIVE = f"""
+import os
+
+if os.path.exists(os.environ["LEDGER"] + "/database-is-down"):
+    raise ConnectionError("the database is down")
+{NOTE}"""

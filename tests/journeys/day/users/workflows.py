@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+
+from tests.faults import symptoms
 from tests.journeys.day.user import User
 
 
@@ -98,4 +101,72 @@ import funker
 
 def handle(trip):
     return funker.Job(trip).signal("paid", True)
+"""
+
+
+class WorkflowCanaryUser(User):
+    """Tries a new step in a canary while workflows wait: without a patch, and then with one."""
+
+    interval_s = 200.0
+    callers = 2
+    options = ("--isolation", "process", "--workflow")
+
+    def set_up(self) -> None:
+        self._steps = 0
+        self.deploy("loan", LOAN.replace("CHANGE", "pass"), *self.options)
+
+    def step(self) -> None:
+        self._steps += 1
+        breaks = self._steps % 2 == 1
+        change = f'funker.step("check {self._steps}", int)'
+        if not breaks:
+            change = f'if funker.patched("check {self._steps}"): {change}'
+        source = self.source("loan", LOAN.replace("CHANGE", change))
+        words = ("deploy", source, "--keep", "--canary", "50%", "--replay-check", "error")
+        jobs: dict[str, str] = {}
+        with self.operation(runs=0) as release:
+            with self.soak.deployment.start(*words) as deploy:
+                output = ""
+                for line in deploy.stdout or ():  # until the deploy's own check has passed
+                    output += line
+                    if "of the calls go" in line:
+                        break
+                while deploy.poll() is None:
+                    self._apply(jobs)
+                    self.pause(0.2)
+                output += deploy.communicate()[0]
+            if deploy.returncode and not (breaks and "this version breaks" in output):
+                symptom = symptoms.of_command(deploy.returncode, output)
+                raise symptoms.Failure(symptom, output, release.at)
+            assert deploy.returncode == breaks, output
+        for key, job in jobs.items():
+            with self.operation(runs=0):
+                self.run("jobs", "signal", job, "approved")
+                rates = json.loads(self.run("jobs", "result", job))
+                assert rates == {bank: f"{key} at {bank}" for bank in "abcdef"}, rates
+
+    def _apply(self, jobs: dict[str, str]) -> None:
+        """Start a workflow. Once both versions are sure to have some, make plain calls instead."""
+        if len(jobs) >= 16:
+            with self.operation(runs=0):
+                self.call("loan")
+            return
+        with self.operation() as operation:
+            jobs[operation.key] = self.run("submit", "loan", f"key={operation.key}")
+            operation.jobs.append(jobs[operation.key])
+
+
+LOAN = """
+import funker
+from notes import begin
+
+def handle(key=""):
+    if not key:
+        return "open"
+    funker.step("apply", begin, key)
+    banks = funker.step("banks", set, "abcdef")
+    rates = funker.step("rates", lambda: [f"{key} at {bank}" for bank in banks])
+    CHANGE
+    funker.wait_for("approved", within="1h")
+    return dict(zip(banks, rates))
 """

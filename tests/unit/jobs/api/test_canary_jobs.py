@@ -112,6 +112,7 @@ class JobService:
             pass
 
         runner = SimpleNamespace(
+            obstacles={},
             run_and_wake=thread.run, wake=lambda: None, notify_ended=lambda _: None, policies={},
             stopped={}, throttles=SimpleNamespace(exhausted=dict),
         )  # fmt: skip

@@ -198,12 +198,14 @@ def test_a_long_backoff_is_not_capped(store: Store, job: Job, backoff_s: int) ->
     assert backoff_s / 4 < max(step.until for step in failed) - NOW < backoff_s
 
 
-@pytest.mark.parametrize(("payload", "state"), [("result", State.LOST), ("body", State.DEAD)])
-def test_a_job_whose_result_is_too_large_has_run(store: Store, job: Job, payload, state) -> None:
+@pytest.mark.parametrize(("payload", "has_run"), [("result", True), ("body", False)])
+def test_a_job_whose_result_is_too_large_has_run(store: Store, job: Job, payload, has_run) -> None:
     message = f"the {payload} has 9 bytes, the limit is 8"
     ended = end_call(store, job, Error(code="payload_too_large", message=message))
-    assert ended.state == state
-    assert ("the job has run, but" in ended.error) == (state == State.LOST)
+    assert ended.state == State.DEAD
+    assert ("the job has run, but" in ended.error) == has_run
+    assert bool(store.unsafe_to_restart([job.id], are_named=False)) == has_run
+    assert not store.unsafe_to_restart([job.id], are_named=True)
 
 
 def test_the_step_of_a_failed_child_says_how_it_has_ended(store: Store, job: Job) -> None:

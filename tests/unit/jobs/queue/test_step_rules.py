@@ -192,19 +192,19 @@ def test_a_job_that_is_cancelled_during_its_call_is_not_retried(store: Store, jo
 
 
 @pytest.mark.parametrize(
-    ("code", "message", "state"),
+    ("code", "message", "has_run"),
     [
-        ("payload_too_large", "the result has 9 bytes", State.LOST),
-        ("payload_too_large", "the input has 9 bytes", State.DEAD),
-        ("function_error", "the result has 9 bytes", State.DEAD),
+        ("payload_too_large", "the result has 9 bytes", True),
+        ("payload_too_large", "the input has 9 bytes", False),
+        ("function_error", "the result has 9 bytes", False),
     ],
 )
 def test_a_job_whose_result_is_too_large_counts_as_having_run(
-    store: Store, job: Job, code: str, message: str, state: State
+    store: Store, job: Job, code: str, message: str, has_run: bool
 ) -> None:
     ended = steps.after_call(store, job, Error(code=code, message=message), NOW)
-    assert (ended.state, ended.error["code"]) == (state, code)
-    assert ("has run" in ended.error["message"]) == ("hint" in ended.error) == (state == State.LOST)
+    assert (ended.state, ended.error["code"]) == (State.DEAD, code)
+    assert ("has run" in ended.error["message"]) == ("hint" in ended.error) == has_run
 
 
 @pytest.mark.parametrize(

@@ -246,8 +246,9 @@ def test_a_step_whose_result_is_too_large_is_not_retried(
     (step,) = step_rows.of_job(store, job.id)
     assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
     ended = end_call(store, job._replace(retries=5), "charge")
-    assert ended.state == State.LOST
+    assert ended.state == State.DEAD
     assert "the step 'charge' has run, but" in ended.error
+    assert store.unsafe_to_restart([job.id], are_named=False) == {job.id: "too_large"}
 
 
 @pytest.mark.parametrize("outcome", ["charge", LOST], ids=["suspended", "crashed"])

@@ -202,7 +202,8 @@ def test_a_typed_value_is_restored_exactly(value) -> None:
     content_type, body = encode(value)
     restored = decode(content_type, body)
     assert content_type == STEP_VALUE
-    assert (restored, type(restored), repr(restored)) == (value, type(value), repr(value))
+    restored_type = getattr(type(restored), "builtin", type(restored))  # a set gets a subclass
+    assert (restored, restored_type, repr(restored)) == (value, type(value), repr(value))
     if isinstance(value, BaseModel):
         assert restored.model_dump_json(exclude_unset=True) == value.model_dump_json(
             exclude_unset=True

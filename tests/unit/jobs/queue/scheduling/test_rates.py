@@ -123,18 +123,30 @@ async def test_a_restart_without_a_catalogue_keeps_the_rate_and_reports_no_backl
     assert store.count()["waiting"] == 5
 
 
-@pytest.mark.parametrize(("starts", "due", "throttled"), [(0, 0, 50), (10, 10, 40), (99, 50, 0)])
-def test_only_the_due_jobs_beyond_the_rate_are_throttled(starts, due, throttled):
-    throttles, now = Throttles(), time.time()
-    throttles.observe({"mail": Allowance("99/h", 0, now - 700)}, {}, now - 800)
-    throttles.observe({"mail": Allowance("99/h", starts, now + 60)}, {}, now)
+@pytest.mark.parametrize(
+    ("starts", "open_s", "due", "throttled"),
+    [(0, 0, 0, 50), (10, 1, 10, 40), (10, 700, 50, 0), (99, 1, 50, 0)],
+)
+def test_only_the_due_jobs_beyond_the_rate_are_throttled(starts, open_s, due, throttled):
+    throttles = Throttles()
+    throttles.observe({"mail": Allowance("99/h", starts, NOW + 60, NOW - open_s)}, {})
     jobs = WaitingJobs(due=50, due_age_s=9000, held=1, held_age_s=9000)
-    split = throttles.split("mail", jobs)
+    split = throttles.split("mail", jobs, NOW)
     assert (split.due, split.throttled) == (due, throttled)
     # Jobs that don't start although the rate lets them are still late.
-    assert split.due_age_s == split.held_age_s == pytest.approx(700 if starts else 0, abs=30)
+    assert split.due_age_s == split.held_age_s == open_s
     throttles.forget("mail")
-    assert throttles.split("mail", jobs) == jobs
+    assert throttles.split("mail", jobs, NOW) == jobs
+
+
+@pytest.mark.parametrize(("started", "age_s"), [(1, 331), (3, 271)])
+def test_a_new_process_knows_the_age_of_a_backlog(store, started, age_s):
+    store.add([NewJob("mail")] * started, NOW)
+    begin(store, "3/m", NOW)
+    throttles = Throttles()
+    throttles.observe(begin(store, "3/m", NOW + 331).allowances, {})
+    jobs = throttles.split("mail", WaitingJobs(due=50, due_age_s=331), NOW + 331)
+    assert jobs == WaitingJobs(due=50, due_age_s=age_s)
 
 
 @pytest.mark.parametrize(

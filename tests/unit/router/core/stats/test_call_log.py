@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import CallRecord, outcome_of_status
 from funker.protocol.messages import Query
 from funker.protocol.status import FunctionStatus
-from funker.router.core.stats.call_log import CallLog, outcome_of_status
+from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.records import MAX_OUTPUT_CHARS
 
 
