@@ -73,14 +73,18 @@ class Funker:
         return Finished(process.returncode, *texts, out)
 
     def started(
-        self, *words: str | Path, env: Mapping[str, str] | None = None, cwd: Path | None = None
+        self,
+        *words: str | Path,
+        env: Mapping[str, str] | None = None,
+        cwd: Path | None = None,
+        **streams: int,
     ) -> Popen:
-        """Start a command with pipes for its standard streams."""
+        """Start a command with pipes for its standard streams, except those in `streams`."""
         environ = {**(os.environ if self._environ is None else self._environ), **(env or {})}
         command = [str(FUNKER), *map(str, words)]
         if self._new_interpreter:
             command = ["env", *command]  # `Popen` forks only Python and `funker` themselves
-        pipes = {"stdin": PIPE, "stdout": PIPE, "stderr": PIPE}
+        pipes = {"stdin": PIPE, "stdout": PIPE, "stderr": PIPE} | streams
         return Popen(command, through=self._through, env=environ, cwd=cwd, **pipes)
 
     def ok(self, *words: str | Path, **options) -> Finished:

@@ -121,5 +121,5 @@ def test_a_run_knows_its_attempt_and_time_and_a_manual_one_blocks_the_next(
     assert run["source"] == f"schedule:{name}@{scheduled_at.timestamp():.0f}"
     manual = funker.ok("jobs", "run", name).stdout.strip()
     if language == "py":  # the status takes up to 15 s
-        until(lambda: f"blocked by the run {manual[:12]}" in funker.ok("ls").stdout)
+        until(lambda: f"blocked by the run {manual[:12]}" in funker.ok("ls", "--json").stdout)
     funker.ok("rm", "-y", name)

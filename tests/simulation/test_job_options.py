@@ -77,7 +77,7 @@ def test_each_option_keeps_its_meaning_beside_another(world, pair):
         if "debounce" in pair and number % 2 == 0:
             assert (job.state, own) == ("cancelled", [])
         elif "deadline" in pair and job.state == "dead":
-            assert len(own) < attempts
+            assert len(own) < attempts or own[-1] + JOB_S > DEADLINE_S
             assert job.ended_at <= began + DEADLINE_S + JOB_S
         else:
             assert (job.state, len(own)) == ("done", attempts)

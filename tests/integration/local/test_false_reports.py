@@ -304,7 +304,7 @@ def test_the_commands_for_jobs_say_that_they_have_done_nothing(machine, funker):
         assert "jobs that are waiting or running stay" in unchanged.stderr
     assert funker("jobs", "result", waiting, "--timeout", "0.1").code == 124
     assert funker("jobs", "transfer", waiting, "--to", "nobody").code == 2
-    assert funker("jobs", "cancel", waiting).stderr == ""
+    assert funker("jobs", "cancel", waiting).stderr == f"Cancelled the job {waiting} of add.\n"
     assert "no function subscribes" in funker("publish", "ordered").stderr
     assert funker("jobs", "result", waiting).code != 0
 

@@ -135,10 +135,10 @@ def test_a_backlog_asks_for_replicas_whenever_it_grows():
         assert bool(router.core.take_demand(router.now)) == is_demand
 
 
-def test_a_job_that_can_only_fail_is_let_through_to_get_its_error():
+def test_a_job_is_let_through_to_get_its_error_unless_that_is_a_load_failure():
     router = router_with()
     router.receive(REPLICA_1, load_failed())
-    assert (capacity(router, 5), capacity(router, 5, "unknown")) == ((1, 0), (1, 64))
+    assert (capacity(router, 5), capacity(router, 5, "unknown")) == ((0, 0), (1, 64))
     router.feed(Catalogue({"mail": ()}, unrouted={"mail"}))
     assert capacity(router, 5, "mail") == (1, 0)
 
