@@ -11,7 +11,7 @@ import ast
 import contextlib
 import inspect
 import linecache
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -43,7 +43,7 @@ def varied(handler: Callable[..., Any], replay_number: Callable[[], int]) -> Ite
 def _wrapper(replay_number: Callable[[], int]) -> Callable[[Any], Any]:
     def iterate(self: Any) -> Iterator[Any]:
         items = [*self.builtin.__iter__(self)]
-        if all(isinstance(item, int | float) for item in items):  # their hashes never vary
+        if _are_numbers(items):
             return iter(items)
         start = replay_number() % len(items)
         return iter(items[start:] + items[:start])
@@ -52,7 +52,18 @@ def _wrapper(replay_number: Callable[[], int]) -> Callable[[Any], Any]:
         base.builtin: type(base.builtin.__name__, (base,), {"__iter__": iterate})
         for base in (OrderedSet, OrderedFrozenSet)
     }
-    return lambda value: classes[type(value)](value) if type(value) in classes else value
+
+    def wrap(value: Any) -> Any:
+        if type(value) not in classes or (value and _are_numbers(value)):
+            return value
+        return classes[type(value)](value)
+
+    return wrap
+
+
+def _are_numbers(items: Iterable[Any]) -> bool:
+    """Numbers have the same hashes in every process."""
+    return all(isinstance(item, int | float) for item in items)
 
 
 class _WrapSets(ast.NodeTransformer):

@@ -46,8 +46,8 @@ _SCHEDULE_COLUMNS = {
     "SCHEDULE": "schedule",
     "LAST": "last_at",
     "STATE": "last_state",
-    "SKIPPED": "skipped",
     "NEXT": "next_at",
+    "SKIPPED": "skipped",
 }
 
 Id = Annotated[str, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")]

@@ -113,7 +113,8 @@ class WorkflowCanaryUser(User):
 
     def set_up(self) -> None:
         self._steps = 0
-        self.deploy("loan", LOAN.replace("CHANGE", "pass"), *self.options)
+        self._code = LOAN
+        self.deploy("loan", LOAN, *self.options)
 
     def step(self) -> None:
         self._steps += 1
@@ -121,7 +122,9 @@ class WorkflowCanaryUser(User):
         change = f'funker.step("check {self._steps}", int)'
         if not breaks:
             change = f'if funker.patched("check {self._steps}"): {change}'
-        source = self.source("loan", LOAN.replace("CHANGE", change))
+        code = self._code.replace("funker.wait_for", f"{change}\n    funker.wait_for")
+        self._code = self._code if breaks else code  # later versions keep the patch
+        source = self.source("loan", code)
         words = ("deploy", source, "--keep", "--canary", "50%", "--replay-check", "error")
         jobs: dict[str, str] = {}
         with self.operation(runs=0) as release:
@@ -166,7 +169,6 @@ def handle(key=""):
     funker.step("apply", begin, key)
     banks = funker.step("banks", set, "abcdef")
     rates = funker.step("rates", lambda: [f"{key} at {bank}" for bank in banks])
-    CHANGE
     funker.wait_for("approved", within="1h")
     return dict(zip(banks, rates))
 """
