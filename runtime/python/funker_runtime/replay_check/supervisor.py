@@ -1,7 +1,9 @@
 """Runs each replay in a child process, and takes the place of the gateway and the job service.
 
 The supervisor starts no threads, because it forks. It prints a line of JSON for each job, with its
-`id` and the fields of its `Verdict`.
+`id` and the fields of its `Verdict`. A replayed job also has `patches`, the handler's answers of
+`patched` except the recorded false ones, and `is_new_code`: whether the image is neither the
+current one, nor from before the job's last call.
 """
 
 from __future__ import annotations
@@ -42,31 +44,37 @@ def check_jobs(ids: Sequence[str], limit_s: float) -> None:
     settings = read_settings(os.environ)
     hidden = HiddenValues(os.environ)
     for id in ids:
+        details: dict[str, Any] = {}
         if settings.server_port or os.environ.get("FUNKER_COMMAND"):
             verdict = Verdict("unknown", "only Python and JavaScript handlers can be replayed")
         elif time.monotonic() >= deadline:
             verdict = Verdict("unknown", f"the check has used up its {limit_s:g} s")
         else:
-            verdict = _check(id, settings, deadline)
+            verdict, details = _check(id, settings, deadline)
         reason = hidden.mask(verdict.reason).partition("\n")[0][:_MAX_REASON_CHARS]
-        print(json.dumps({"id": id, **verdict._asdict(), "reason": reason}), flush=True)
+        print(
+            json.dumps({"id": id, "result": verdict.result, "reason": reason} | details), flush=True
+        )
 
 
-def _check(id: str, settings: Settings, deadline: float) -> Verdict:
+def _check(id: str, settings: Settings, deadline: float) -> tuple[Verdict, dict[str, Any]]:
     with _child(lambda link: _fetch(id, link)) as link:
         received = worker_link.receive(link)
     if received is None or "error" in received[0]:
         problem = received[0]["error"] if received else "its process has exited"
-        return Verdict("unknown", f"the new version can't read the job: {problem}")
+        return Verdict("unknown", f"the new version can't read the job: {problem}"), {}
     if (job := json.loads(worker_link.require_body(received[1]))) is None:
-        return Verdict("resumed")
+        return Verdict("resumed"), {}
     job["asked"] = {}  # `_Request` adds the answers of `patched`
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         with _child(lambda link: replay_process.replay(id, job, settings, link, port)) as link:
             verdict = _watch(job, link, listener, deadline, min(settings.timeout, REPLAY_LIMIT_S))
-    patches = dict(sorted(job["asked"].items(), key=lambda item: item[1])[:_MAX_PATCHES])
-    return verdict._replace(patches=patches, is_new_code=job.get("is_new_code", False))
+    false_first = sorted(job["asked"].items(), key=lambda item: item[1])
+    return verdict, {
+        "patches": dict(false_first[:_MAX_PATCHES]),
+        "is_new_code": job.get("is_new_code"),
+    }
 
 
 def _fetch(id: str, link: socket.socket) -> None:

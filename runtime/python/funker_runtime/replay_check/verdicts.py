@@ -29,10 +29,6 @@ class Verdict(NamedTuple):
     result: Literal["compatible", "diverged", "unknown", "resumed"]
     #: For `compatible`, a caveat, if there is one.
     reason: str = ""
-    #: The handler's answers of `patched`, except the false ones that the job has recorded.
-    patches: Mapping[str, bool] = {}
-    #: Whether the image is neither the current one, nor from before the job's last call.
-    is_new_code: bool = False
 
 
 def blocked(target: str) -> Verdict:

@@ -152,7 +152,7 @@ async def test_both_versions_share_their_jobs(service, first, second):
     earlier = await service.submit(first, debounce="save", delay=60)
     await service.submit(second, debounce="save", delay=60)
     assert service.store.get(earlier).state == State.CANCELLED
-    assert await service.send(second, "retry", ids=[earlier]) == {"retried": 1}
+    assert await service.send(second, "retry", ids=[earlier]) == {"retried": 0, "superseded": 1}
 
     events = [{"type": "paid", "id": "7"}]
     (published,) = await service.send(first, "publish", events=events)

@@ -137,7 +137,7 @@ def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None
     assert missed(START + 46, "report") == [
         HealthReport("schedule", "report", "report is stopped", 31)
     ]
-    assert missed(START + 300) == []  # waits for the run before
+    assert [report.kind for report in missed(START + 300)] == ["blocked"]  # but not missed
     finish(store, START + 301)
     assert missed(START + 76, "report") == []
     assert missed(START + 115) == [HealthReport("schedule", "report", "", 40)]
