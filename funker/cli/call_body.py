@@ -21,7 +21,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.output import as_json
 from funker.protocol import arguments
 from funker.protocol.errors import PayloadTooLarge
-from funker.protocol.messages import BYTES, JSON, TEXT
+from funker.protocol.messages import BYTES, JSON, TEXT, TEXT_ARGUMENTS
 
 
 class Payload(NamedTuple):
@@ -50,7 +50,7 @@ EMPTY_PAYLOAD = Payload(b"{}", JSON)
 
 def from_arguments(words: Sequence[str]) -> Payload:
     """Build a JSON object from `x=1 y=2`. Raises `UsageError` for a malformed or repeated name."""
-    values: dict[str, object] = {}
+    values: dict[str, str] = {}
     for word in words:
         name, equals, text = word.partition("=")
         if not equals or not name:
@@ -61,9 +61,8 @@ def from_arguments(words: Sequence[str]) -> Payload:
         if name in values:
             raise UsageError(f"the argument {name!r} is given twice")
         _require_utf8(name if text.startswith("@") else word)  # a path may be in any encoding
-        values[name] = _parse_value(name, text)
-    # A lone surrogate from an escape in a JSON value becomes that escape again.
-    return Payload(json.dumps(values, ensure_ascii=False).encode(errors="backslashreplace"), JSON)
+        values[name] = _text_of(name, text)
+    return Payload(arguments.to_json(values), TEXT_ARGUMENTS)
 
 
 def from_data(data: str, *, content_type: str | None = None, flag: str = "--data") -> Payload:
@@ -176,7 +175,7 @@ def _require_utf8(word: str) -> None:
         ) from None
 
 
-def _parse_value(name: str, text: str) -> object:
+def _text_of(name: str, text: str) -> str:
     if text.startswith("@"):
         literal = json.dumps(text, ensure_ascii=False)
         body = _read(Path(text[1:]), hint=f"For the text itself, write {name}='{literal}'.")
@@ -187,7 +186,7 @@ def _parse_value(name: str, text: str) -> object:
         except TextError as error:
             hint = f"{error.hint} Or send bytes as the raw body: -d {text}"
             raise UsageError(f"{name}={text}: {error.message}", hint=hint) from None
-    return arguments.value(text)
+    return text
 
 
 def _pretty(text: str) -> str:

@@ -19,6 +19,7 @@ from funker.client.transport.base import invoke
 from funker.progress_log import report_warning
 from funker.protocol import arguments
 from funker.protocol.errors import CallError
+from funker.protocol.messages import TEXT_ARGUMENTS
 from funker.spec import SpecError
 
 #: Encodes a call's arguments as a JSON object.
@@ -45,7 +46,9 @@ def check(
     with backend.transport(served_as) as transport:
         for text, body, expected in parsed:
             try:
-                result = invoke(transport, served_as, body, deadline=_CALL_TIMEOUT_S)
+                result = invoke(
+                    transport, served_as, body, TEXT_ARGUMENTS, deadline=_CALL_TIMEOUT_S
+                )
             except CallError as error:
                 raise DeployFailed(
                     f"{function}: the check `{text}` failed: {error.message}",
@@ -78,8 +81,8 @@ def encode_without_files(words: Sequence[str]) -> bytes:
         name, equals, text = word.partition("=")
         if not equals or text.startswith("@"):
             raise SpecError("checks", f"{word} isn't NAME=VALUE", hint="Files can't be read here.")
-        values[name] = arguments.value(text)
-    return json.dumps(values).encode()
+        values[name] = text
+    return arguments.to_json(values)
 
 
 def _parsed(text: str, read: EncodeArguments) -> tuple[bytes, list[Any]]:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NoReturn
 from urllib.parse import parse_qsl
+
+_SEPARATOR = re.compile(r"\s*[{:,] ?(\s*)")
+_SPACES = re.compile(" *")
 
 
 def value(text: str, largest: int | None = None) -> Any:
@@ -19,6 +23,33 @@ def value(text: str, largest: int | None = None) -> Any:
         return parse_json(text, largest)
     except (ValueError, RecursionError):
         return text
+
+
+def to_json(texts: Mapping[str, str]) -> bytes:
+    """Return a JSON object on one line with the `value` of each text. `1.10` keeps its spelling."""
+    members = []
+    for name, text in texts.items():
+        parsed = value(text)
+        is_literal = not isinstance(parsed, str) and text.strip().isprintable()
+        literal = text.strip("\r\n") if is_literal else json.dumps(parsed, ensure_ascii=False)
+        members.append(f"{json.dumps(name, ensure_ascii=False)}: {literal}")
+    # A lone surrogate from an escape in a JSON value becomes that escape again.
+    return f"{{{', '.join(members)}}}".encode(errors="backslashreplace")
+
+
+def json_fields(document: str) -> Iterator[tuple[str, str, Any]]:
+    """Yield the name, text and value of each member of a valid JSON object."""
+    decoder = json.JSONDecoder()
+    tokens = []
+    end = 0
+    while (separator := _SEPARATOR.match(document, end)) and document[separator.end()] != "}":
+        parsed, end = decoder.raw_decode(document, separator.end())
+        if spaces := _SPACES.match(document, end):
+            end = spaces.end()
+        text = parsed if isinstance(parsed, str) else document[separator.start(1) : end]
+        tokens.append((text, parsed))
+    for (name, _), (text, parsed) in zip(tokens[::2], tokens[1::2], strict=True):
+        yield name, text, parsed
 
 
 def from_form(form: str, largest: int | None = None) -> dict[str, Any]:

@@ -38,6 +38,9 @@ MAX_BODY = 16 * 1024 * 1024
 REPLICA_PORT = 5570
 
 JSON = "application/json"
+#: A JSON object whose values were typed as text, as in `funker call add x=1`. Runtimes convert them
+#: by the handler's annotations. Up to release 0.3.0, they read it as any other JSON.
+TEXT_ARGUMENTS = f"{JSON}; values=text"
 TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
 #: Content type of the result of a suspended job: one line per step that the job is waiting for.

@@ -32,7 +32,7 @@ from funker.cli.exit_codes import UsageError
 def test_an_argument_is_parsed_as_json_or_else_taken_as_text(words, value):
     sent = call_body.from_arguments(words)
     assert json.loads(sent.body) == value
-    assert sent.content_type == "application/json"
+    assert sent.content_type == "application/json; values=text"
 
 
 @pytest.mark.parametrize("word", ["3", "=3", "-"])

@@ -1,12 +1,14 @@
-"""Inspects type annotations to find the parameters that take files or text."""
+"""Inspects type annotations to find the parameters that take files, text or plain types."""
 
 from __future__ import annotations
 
 import io
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
+
+from funker_runtime.codec.plain_types import PlainType
 
 _FILE_TYPES = (typing.BinaryIO, typing.IO, typing.IO[bytes], typing.IO[Any])
 _UNION_TYPES = (typing.Union, types.UnionType)
@@ -44,6 +46,18 @@ def is_text_list(annotation: Any) -> bool:
     return _all_match(annotation, lambda member: typing.get_args(member) in ((str,), (str, ...)))
 
 
+def plain_type(annotation: Any) -> PlainType | None:
+    """Return the type if it is `bool`, `int`, `float`, `str`, a list of one, or optional."""
+    members = _members(annotation)
+    required = [member for member in members if member is not types.NoneType]
+    is_list = len(required) == 1 and typing.get_origin(required[0]) in (list, Sequence)
+    if is_list:
+        required = [member for item in typing.get_args(required[0]) for member in _members(item)]
+    if len(required) != 1 or not any(required[0] is kind for kind in (bool, int, float, str)):
+        return None
+    return PlainType(required[0], is_list, is_optional=types.NoneType in members)
+
+
 def _evaluated(annotation: Any, names: dict[str, Any]) -> Any:
     """A type-only import resolves to that name in `typing`, or to `typing`."""
     holder = types.SimpleNamespace(__annotations__={"it": annotation})
@@ -60,13 +74,18 @@ def _evaluated(annotation: Any, names: dict[str, Any]) -> Any:
 
 def _all_match(annotation: Any, matches: Callable[[Any], bool]) -> bool:
     """Return whether the type matches or, for a union, whether every member except None does."""
+    members = [member for member in _members(annotation) if member is not types.NoneType]
+    return bool(members) and all(map(matches, members))
+
+
+def _members(annotation: Any) -> list[Any]:
+    """Return the members of a union, or else the type itself, with aliases resolved."""
     for alias in ("__value__", "__supertype__"):  # `type X = …`, NewType
         if hasattr(annotation, alias):
-            return _all_match(getattr(annotation, alias), matches)
+            return _members(getattr(annotation, alias))
     if typing.get_origin(annotation) not in _UNION_TYPES:
-        return matches(annotation)
-    members = [member for member in typing.get_args(annotation) if member is not types.NoneType]
-    return all(_all_match(member, matches) for member in members)
+        return [annotation]
+    return [member for option in typing.get_args(annotation) for member in _members(option)]
 
 
 def _is_file(annotation: Any) -> bool:

@@ -50,6 +50,10 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
     decoded = None
     if body and is_json(body_type):
         value = from_json(body)
+        if "has_text_arguments" in call and parameters.plain_types and isinstance(value, dict):
+            from funker.protocol.arguments import json_fields
+
+            return parameters.from_texts([*json_fields(body.decode("utf-8-sig"))])
         if body_type == JSON or not isinstance(value, dict) or parameters.accepts_fields(value):
             return value
     elif body and body_type == FORM:
@@ -68,6 +72,14 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
             return body.decode("utf-8-sig")
         except UnicodeDecodeError:
             raise ValueError("the body isn't UTF-8, but the handler takes text") from None
+    name = parameters.sole_required
+    if (
+        http
+        and body_type in (FORM, "text/plain")
+        and name in parameters.plain_types
+        and not parameters.plain_types[name].is_list
+    ):
+        return parameters.from_texts([(name, body.decode(errors="replace").strip(), body)])[name]
     return body
 
 

@@ -34,7 +34,7 @@ def has_invalid_arguments(error: BaseException) -> bool:
 
 
 class InvalidArguments(BadRequest):
-    """Raised if the arguments don't match the annotations of a typed handler."""
+    """Raised if the arguments don't match the annotations of the handler."""
 
 
 class InvalidResult(TypeError):

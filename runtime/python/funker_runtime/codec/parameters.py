@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from funker_runtime.codec.plain_types import PlainType
 
 #: `CO_VARARGS`: the function takes `*args`.
 VARARGS = 0x04
@@ -36,6 +39,8 @@ class Parameters:
     #: The parameters that are annotated as `str`, and as collections of `str`.
     texts: Collection[str] = ()
     text_lists: Collection[str] = ()
+    #: The types to which text is converted, by parameter.
+    plain_types: Mapping[str, PlainType] = {}
     #: Whether the handler has a decorator, which may take arguments of its own.
     is_decorated = False
     #: The parameters that are annotated as files. The first one receives a raw body.
@@ -68,6 +73,11 @@ class Parameters:
             self.text_lists = {
                 name for name in body_names if annotations.is_text_list(types.get(name))
             }
+            self.plain_types = {
+                name: plain
+                for name in body_names
+                if (plain := annotations.plain_type(types.get(name)))
+            }
             self.files = tuple(name for name in body_names if annotations.is_file(types.get(name)))
 
     @property
@@ -90,7 +100,7 @@ class Parameters:
 
     def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
         """Return the arguments in a form. Each field's value is text, or an uploaded file."""
-        from funker.protocol.arguments import group_by_name, value
+        from funker.protocol.arguments import value
 
         def parse(name: str, text: Any) -> Any:
             if name in self.texts or not isinstance(text, str):
@@ -98,7 +108,21 @@ class Parameters:
             parsed = value(text, self.max_safe_integer)
             return text if name in self.text_lists and not isinstance(parsed, list) else parsed
 
-        return group_by_name((name, parse(name, text)) for name, text in fields)
+        return self.from_texts([(name, text, parse(name, text)) for name, text in fields])
+
+    def from_texts(self, fields: Sequence[tuple[str, Any, Any]]) -> dict[str, Any]:
+        """Convert fields, each a name, its text and its parsed value, by the annotations.
+
+        All text that becomes an argument passes through here. Raises `InvalidArguments`.
+        """
+        from funker.protocol.arguments import group_by_name
+
+        arguments = group_by_name((name, parsed) for name, _, parsed in fields)
+        for name, plain in self.plain_types.items():
+            given = [(text, parsed) for field, text, parsed in fields if field == name]
+            if given and all(isinstance(text, str) for text, _ in given):  # not an uploaded file
+                arguments[name] = plain.convert(name, given, arguments[name])
+        return arguments
 
     def from_query(self, fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
         """Return the arguments in a query, without the fields that the handler can't take."""

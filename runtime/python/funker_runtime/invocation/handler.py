@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from funker.client import call_context
-from funker.protocol.messages import JSON, PAUSE
+from funker.protocol.messages import JSON, PAUSE, TEXT_ARGUMENTS
 from funker_runtime.codec.arguments import decode_arguments, is_multipart
 from funker_runtime.codec.errors import mark_invalid_arguments
 from funker_runtime.codec.json_body import from_json
@@ -110,6 +110,8 @@ class FileHandler(CallableHandler):
 Handler = Callable[..., Any] | RawHandler
 #: `CO_COROUTINE | CO_ASYNC_GENERATOR`, spelled out because `inspect` is slow to import.
 _ASYNC_FLAGS = 0x80 | 0x200
+#: Handlers and programs see `TEXT_ARGUMENTS` as plain JSON.
+_AS_JSON = {"content_type": JSON, "has_text_arguments": True}
 
 
 class Paused(BaseException):
@@ -123,6 +125,8 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
     the handler's exceptions, `ValueError` if the body doesn't match its content type, and
     `TypeError` if the result can't be encoded.
     """
+    if call["content_type"] == TEXT_ARGUMENTS:
+        call = {**call, **_AS_JSON}
     if "source" in call and not _reads_stream(handler, call):
         from funker_runtime.codec import request_stream
 
@@ -145,6 +149,8 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
 
 async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
     """Like `invoke`, for a handler that `is_async`."""
+    if call["content_type"] == TEXT_ARGUMENTS:
+        call = {**call, **_AS_JSON}
     if "source" in call and not _reads_stream(handler, call):
         import asyncio
 
@@ -217,7 +223,7 @@ def is_async(handler: Handler) -> bool:
 
 def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: bytes) -> Any:
     # Fast path for most calls. In a fresh fork, touching anything else costs page faults.
-    if body and call["content_type"] == JSON:
+    if body and call["content_type"] == JSON and "has_text_arguments" not in call:
         try:
             value = from_json(body)
         except ValueError:

@@ -20,6 +20,7 @@ class TypedParameters(Parameters):
     ) -> None:
         declaration = declaration or Declaration(function)
         super().__init__(declaration.function)
+        self.plain_types = {}  # pydantic converts the arguments
         supplied = {*self.names[: declaration.bound_count], *declaration.bound_names}
         self.files = tuple(name for name in self.files if name not in supplied)
         self.takes_kwargs = self.takes_kwargs or declaration.is_opaque
