@@ -18,7 +18,7 @@ from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
-from funker.spec.labels import UNPUSHED_LABEL
+from funker.spec.labels import UNPUSHED_LABEL, temporary_owner
 from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults
@@ -87,6 +87,7 @@ def build_spec(
         config = without_build_settings(config)
     else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
+        source = replace(source, is_for_development=bool(temporary_owner(config.labels)))
     if config.worker:
         config = _without_calls(config)
     signature = signature_of(source, config)

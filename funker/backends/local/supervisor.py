@@ -328,6 +328,7 @@ class Supervisor:
         has_copy = is_writable or volumes.needs_copy(self._state, record.spec)
         return {
             **runtime_variables,
+            **image.variables,
             "FUNKER_HANDLER": image.handler,
             "FUNKER_JAVASCRIPT": image.node,
             **function_secrets.paths(self._state, record.spec),

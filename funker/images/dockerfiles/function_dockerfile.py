@@ -175,6 +175,8 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
         lines.append(f"RUN cd /app && {source.check}")
     if source.command and source.needs_node:
         lines.append(f"ENV PATH=$PATH:/app/{javascript_packages.PROGRAMS}")
+    if variables := source.default_variables():
+        lines.append("ENV " + " ".join(f"{name}={value}" for name, value in variables.items()))
     lines += [
         *handler_lines(source.handler),
         *port_lines(source.port),

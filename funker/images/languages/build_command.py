@@ -40,6 +40,9 @@ class BuildCommand:
 
 def plan(tree: Tree, options: BuildOptions, modules: Step | None) -> BuildCommand:
     run = f"/bin/sh -ec {shlex.quote(options.command)}"
+    if options.variables.get("NODE_ENV") == "production":
+        # Otherwise an install in the command would omit the tools of the build.
+        run = f"NPM_CONFIG_PRODUCTION=false {run}"
     commands = [
         f'export PATH="$PWD/{javascript_packages.PROGRAMS}:$PATH"',
         f"{{ {run} || {{ echo {shlex.quote(_ON_FAILURE)} >&2; false; }}; }}",
@@ -56,6 +59,8 @@ def plan(tree: Tree, options: BuildOptions, modules: Step | None) -> BuildComman
     )
     # The function's PATH is for its replicas, and lacks the build's tools.
     variables = {name: value for name, value in options.variables.items() if name != "PATH"}
+    if modules is None:  # otherwise its manifests have no `devEngines`
+        variables = javascript_packages.variables_for_scripts(tree) | variables
     return BuildCommand(modules=modules, step=step, variables=variables)
 
 

@@ -108,6 +108,12 @@ def script_names(tree: Tree) -> list[str]:
     return [*(_package(tree, tree.function_dir).get("scripts") or ())]
 
 
+def variables_for_scripts(tree: Tree) -> dict[str, str]:
+    """Return the variables with which npm runs scripts although `devEngines` names other tools."""
+    manifests = (tree.text(join(top, "package.json")) for top in tree.ancestors())
+    return {"NPM_CONFIG_FORCE": "true"} if any('"devEngines"' in text for text in manifests) else {}
+
+
 def filled_by_install(tree: Tree, local: Sequence[str], modules: Sequence[str]) -> list[str]:
     """Return those of the `modules` directories that the function's installation would fill."""
     top, _ = _lock(tree)
@@ -243,10 +249,7 @@ def _manager(tree: Tree, top: str, lock: str) -> _Manager:
     text = tree.text(join(top, lock)) if lock else ""
     match _LOCKS.get(lock, "npm"):
         case "pnpm":
-            lock_version = re.search(r"lockfileVersion: '?(\d+)", text)
-            return _Manager(
-                "pnpm", _PNPM_BY_LOCK_VERSION.get(lock_version[1] if lock_version else "", "latest")
-            )
+            return _Manager("pnpm", _pnpm_version(text, _package(tree, top)))
         case "yarn":
             lock_version = re.search(r"(?m)^__metadata:\n\s+version: (\d+)", text)
             return _Manager(
@@ -254,6 +257,17 @@ def _manager(tree: Tree, top: str, lock: str) -> _Manager:
                 _YARN_BY_LOCK_VERSION.get(lock_version[1], "4") if lock_version else "1.22.22",
             )
     return _Manager("npm")
+
+
+def _pnpm_version(lock: str, package: Mapping[str, Any]) -> str:
+    match = re.search(r"lockfileVersion: '?(\d+)", lock)
+    lock_version = match[1] if match else ""
+    engines = package.get("engines")
+    wanted = str(engines.get("pnpm")) if isinstance(engines, dict) else ""
+    # All versions from 9 on write this lock file, but only 9 runs the scripts of all packages.
+    if lock_version == "9" and re.fullmatch(r"[\^~]?(9|\d\d)(\.[\dx]+)*", wanted):
+        return wanted
+    return _PNPM_BY_LOCK_VERSION.get(lock_version, "latest")
 
 
 def _requested_manager(package: Mapping[str, Any]) -> _Manager | None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from funker.images.languages import (
     build_command,
@@ -33,6 +33,8 @@ class Recipe:
     build_command: BuildCommand | None = None
     check: str = ""
     needs_node: bool = False
+    #: Environment variables that the command needs.
+    variables: Mapping[str, str] = field(default_factory=dict)
     #: Directories of the source that are left out, because a step installs them.
     replaced: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -121,6 +123,9 @@ def _with_javascript(
         replaced=(*recipe.replaced, *replaced),
         warnings=(*warnings,),
     )
+    if recipe.needs_node and recipe.command:
+        variables = {**recipe.variables, **javascript_packages.variables_for_scripts(tree)}
+        recipe = replace(recipe, variables=variables)
     if options.command:
         return replace(recipe, build_command=build_command.plan(tree, options, packages.step))
     return replace(recipe, build=recipe.build or packages.step)

@@ -7,7 +7,7 @@ import json
 import os
 import re
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -89,6 +89,8 @@ class Source:
     command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
     port: int | None = None  # set for a web server
     is_background_worker: bool = False
+    is_for_development: bool = False  # under `funker dev` or `run`
+    variables: Mapping[str, str] = field(default_factory=dict)  # that its command needs
     commit: str = ""  # set if the source was fetched from git
     subject: str = ""  # of that commit
     #: Reads the source as if it had no Dockerfile, for a backend that builds no images.
@@ -97,6 +99,17 @@ class Source:
     @property
     def has_custom_dockerfile(self) -> bool:
         return self.dockerfile_path is not None
+
+    def default_variables(self) -> dict[str, str]:
+        """Return the variables that the image sets. The function's own override them."""
+        if self.has_custom_dockerfile:
+            return {}
+        variables = {**self.variables}
+        if self.needs_node and not self.is_for_development:
+            variables["NODE_ENV"] = "production"
+        if self.port is not None or self.is_background_worker:
+            variables["WEB_CONCURRENCY"] = "1"  # an app scales by replicas
+        return variables
 
     def dockerfile(self) -> str:
         """Return the text of the custom Dockerfile. Raises `SourceError`."""
@@ -298,6 +311,7 @@ def _source(
         needs_node=steps.needs_node,
         requested_versions=_requested_versions(tree, entry, steps),
         warnings=(*steps.warnings, *copy_warnings(files)),
+        variables=steps.variables,
         check=steps.check,
         runtime=entry.runtime,
         command=steps.command,

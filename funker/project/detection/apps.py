@@ -125,7 +125,7 @@ def _railway_app(files: Files) -> App | None:
 def _with_build(app: App, files: Files) -> App:
     # Unlike a build, a server that collects its own static files has the app's secrets.
     is_collected = "collectstatic" in app.settings.get("command", "")
-    commands = (node.build_command(files), "" if is_collected else python.build_command(files))
+    commands = (*node.build_steps(files), "" if is_collected else python.build_command(files))
     command = " && ".join(filter(None, commands))
     build = {"build_command": command} if command else {}
     if base := _base_image(files):

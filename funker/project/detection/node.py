@@ -6,6 +6,7 @@ import re
 from typing import NamedTuple
 
 from funker.project.detection.app import App, Files, json_text, json_value, port_in, server
+from funker.project.detection.python import has_manifest
 
 
 class _Generator(NamedTuple):
@@ -33,6 +34,8 @@ _BUILT_SERVERS = {
     "@sveltejs/adapter-node": "node build",
     "nuxt": "node .output/server/index.mjs",
 }
+#: Does nothing, but any build command causes `devDependencies` to be installed.
+_EMPTY_BUILD = "echo installed with devDependencies"
 #: Matches a `start` script that runs a generator's development server.
 _is_for_development = re.compile(
     r"(\w+=\S+ )*(npx )?"
@@ -44,6 +47,19 @@ def build_command(files: Files) -> str:
     """Return the command that runs the package's build script, or ""."""
     names = (name for name in ("heroku-postbuild", "build") if _script(files, name))
     return next((f"npm run {name}" for name in names), "")
+
+
+def build_steps(files: Files) -> list[str]:
+    """Return the commands for the scripts that Heroku runs in a build."""
+    before, after = (
+        f"npm run {name}" if _script(files, name) else ""
+        for name in ("heroku-prebuild", "heroku-cleanup")
+    )
+    steps = [*filter(None, (before, build_command(files), after))]
+    has_tools = json_value(files.get("package.json", ""), "devDependencies")
+    if not steps and has_tools and _script(files, "postinstall") and not has_manifest(files):
+        return [_EMPTY_BUILD]
+    return steps
 
 
 def node_app(files: Files) -> App | None:

@@ -41,7 +41,7 @@ def run_python(
             subprocess.run(
                 [*launcher, image.interpreter, "-P", "-B", *arguments],
                 cwd=directory,
-                env={**runtime, "HOME": str(home), "TMPDIR": str(home), **env},
+                env={**runtime, **image.variables, "HOME": str(home), "TMPDIR": str(home), **env},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.DEVNULL,

@@ -18,7 +18,7 @@ import shutil
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -63,6 +63,8 @@ class Snapshot:
     node: str = ""
     #: Debian packages from `packages.txt`. The local backend doesn't install them.
     packages: tuple[str, ...] = ()
+    #: Like `ENV` in an image. Missing up to release 0.3.0.
+    variables: Mapping[str, str] = field(default_factory=dict)
     #: Whether the interpreter and linked directories exist. If not, `restore` reinstalls them.
     is_complete: bool = True
     #: The paths of the interpreters and linked directories, which point into the cache.
@@ -95,6 +97,7 @@ def without_build_options(source: Source) -> Source:
             plain,
             port=source.port,
             is_background_worker=source.is_background_worker,
+            is_for_development=source.is_for_development,
             commit=source.commit,
             subject=source.subject,
         )
@@ -159,6 +162,7 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
     if manifest.get("linked") == []:  # the snapshot contains its packages, if it has any
         source = replace(source, build=None)
     installed = _install(source, environ)
+    installed.manifest["variables"] = manifest.get("variables", {})
     if not installed.directories and "linked" in manifest:  # intact links look like own packages
         installed.manifest["linked"] = manifest["linked"]
     with state.translate_errors(), state.write_lock():
@@ -206,6 +210,8 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
         "node": node,
         "packages": list(source.packages),
     }
+    if variables := source.default_variables():
+        manifest["variables"] = variables
     return _Installed(manifest, environ, directories)
 
 
@@ -308,6 +314,7 @@ def load(state: StateDirectory, name: str) -> Snapshot:
         command=[interpreter, *isolated, *manifest["arguments"]],
         node=node,
         packages=tuple(manifest["packages"]),
+        variables=manifest.get("variables", {}),
         is_complete=manifest.get("python") == _PYTHON_TAG and all(path.exists() for path in needed),
         dependencies=tuple(needed),
     )

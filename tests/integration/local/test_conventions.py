@@ -1,0 +1,58 @@
+"""Small apps that rely on the conventions of Node.js, Python and Heroku."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from tests.integration.local.test_packages import PACKAGES, write
+
+NODE_SERVER = """
+import http from "node:http"
+import "ms"
+const {NODE_ENV, WEB_CONCURRENCY, PORT} = process.env
+http.createServer((_, out) => out.end(`${NODE_ENV} ${WEB_CONCURRENCY}`)).listen(PORT, "127.0.0.1")
+"""
+USES_TOOL = "node -e \"require('is-number')\""
+
+
+def new_project(machine, tool, scripts):
+    """Return an app with the files from `init` and `add` of npm 12, pnpm 12 or Yarn 4.19."""
+    source = shutil.copytree(PACKAGES / f"new-{tool}", machine.sources / "shop")
+    manifest = json.loads((source / "package.json").read_text())
+    manifest["scripts"] = {"start": "node index.mjs", **scripts}
+    write(source, {"package.json": manifest, "index.mjs": NODE_SERVER})
+    return source
+
+
+@pytest.mark.parametrize("scripts", [{}, {"postinstall": USES_TOOL}], ids=["plain", "built"])
+@pytest.mark.parametrize("tool", ["npm", "pnpm", "yarn"])
+def test_a_new_node_project_runs_in_production_mode(shared_machine, tool, scripts):
+    shared_machine.funker.ok("deploy", new_project(shared_machine, tool, scripts))
+    assert shared_machine.funker.ok("call", "shop").stdout == "production 1"
+
+
+def test_own_variables_win_and_do_not_break_an_install_in_the_build(shared_machine):
+    build = "cd client && npm ci && test -d node_modules/is-number"
+    source = new_project(shared_machine, "npm", {"build": build})
+    shutil.copytree(PACKAGES / "new-npm", source / "client")
+    shared_machine.funker.ok("deploy", source, "-eNODE_ENV=production", "-eWEB_CONCURRENCY=3")
+    assert shared_machine.funker.ok("call", "shop").stdout == "production 3"
+
+
+def test_a_temporary_function_is_not_in_production_mode(command):
+    code = "export const handle = () => String(process.env.NODE_ENV)"
+    done = command.run("run", command.write(code, file="handler.mjs"), "--call", "{}")
+    assert done.stdout == "undefined"
+
+
+def test_checks_calls_and_jobs_of_the_command_line_follow_annotations(shared_machine):
+    funker = shared_machine.funker
+    source = shared_machine.write("def handle(delete: bool, month: int): return [delete, month]")
+    funker.ok("deploy", source, "--check", "delete=no month=08 => [false, 8]")
+    assert funker.ok("call", "add", "delete=False", "month=08").json == [False, 8]
+    job = funker.ok("submit", "add", "delete=False", "month=08").stdout.strip()
+    assert funker.ok("jobs", "result", job).json == [False, 8]
+    assert "must be true or false" in funker("call", "add", "delete=maybe", "month=1").stderr
