@@ -35,7 +35,7 @@ from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
 from funker.images.errors import BaseImageError, BuildError
 from funker.images.files.dockerignore import DOCKERIGNORE
 from funker.images.files.selection import SourceFile, in_memory
-from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_python
+from funker.images.languages.language_versions import has_newer_python
 from funker.images.languages.requested_versions import version_warnings, versions_in_image
 from funker.images.plan import Plan, repository
 from funker.images.references import is_local_name
@@ -94,7 +94,7 @@ def plan_build(
     """
     if source.has_custom_dockerfile and buildx is None:
         _check_for_classic_builder(source)
-    base = base or DEFAULT_BASE
+    base = base or source.default_base
     with engine_errors(f"can't build {source.name}"):
         base_attrs = base_image(docker, base)
         environment = base_attrs["Config"].get("Env") or []

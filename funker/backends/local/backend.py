@@ -119,12 +119,14 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         Raises `SourceError` or a `BackendError` such as `RequirementsFailed`.
         """
         from funker.backends.local.builder import snapshot
+        from funker.backends.local.builder.interpreters import OWN_PYTHON, find_python
         from funker.images.source.reader import check_syntax
 
         if tag:
             _raise_unsupported("tag")
         source = snapshot.without_build_options(source)
-        check_syntax(source)
+        if find_python(source.requested_versions, self._environ) == OWN_PYTHON:
+            check_syntax(source)
         self._state.create()
         digest = snapshot.create_snapshot(self._state, source, environ=self._environ)
         return PreparedImage(image=f"sha256:{digest}", image_name=f"{source.name}:{digest[:12]}")

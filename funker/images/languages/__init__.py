@@ -9,5 +9,6 @@ javascript_packages  package.json, and the lock files of npm, yarn and pnpm
 programs             languages whose functions are programs: PHP, Ruby, Go, Java, Rust and shells
 static_site          the server of a static site, and the files that it may have
 language_versions    default and minimum versions of Python, Node.js and their tools
+python_ranges        ranges of Python versions, as in `requires-python`
 requested_versions   the versions of Python and Node.js that a source asks for
 """

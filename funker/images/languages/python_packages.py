@@ -6,8 +6,7 @@ The handler's file can declare them as inline script metadata (PEP 723):
     # dependencies = ["pillow==11.0"]
     # ///
 
-These `dependencies` are added to requirements.txt. `requires-python` is ignored, because the base
-image determines the Python version.
+These `dependencies` are added to requirements.txt.
 
 The order of precedence is requirements.txt, a lock file, then pyproject.toml. pip installs the
 first, and uv the others. The project itself isn't installed: a handler imports modules from its
@@ -16,6 +15,7 @@ directory and from `src`, and `python_project` gives a command the same.
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 import tomllib
@@ -25,7 +25,9 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from funker.images.errors import SourceError
+from funker.images.languages import python_ranges
 from funker.images.languages.build_step import Packages, Step, Tree, is_within, join
+from funker.images.languages.requested_versions import required_python
 
 #: The pattern of a prefix that runs a command in a package manager's environment.
 LAUNCHER_PATTERN = "(?:uv|poetry|pipenv) run "
@@ -36,6 +38,8 @@ _REFER_TO_FILES = re.compile(
     r"|\.\s*$|\.\[|file:|[^#\n]*@\s*file:"
     r"|[^-#\s:@;][^\s:@;]*\.(?:whl|zip|tar|tgz|tbz|txz|tlz)\b|[^-#\s:@;]?[^\s:@;]*/)"
 )
+#: Matches a line that includes a requirements file or a constraints file, and captures its path.
+_INCLUDE = re.compile(r"(?m)^[ \t]*(?:-[rc]|--(?:requirement|constraint)[ =])[ \t]*(\S+).*")
 #: Matches a `${NAME}` reference to an environment variable in a requirements file or Pipfile.
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 #: The reference pattern from PEP 723, restricted to `script` blocks.
@@ -106,17 +110,18 @@ def packages(tree: Tree, local: Sequence[str], *, requirements_only: bool = Fals
         join(top, name) for top in tree.ancestors() for name in (*_LOCKS, _UNSUPPORTED_LOCK)
     ]
     locks = [path for path in lock_paths if path in tree]
-    requirements = tree.text(tree.function_path(REQUIREMENTS))
-    if requirements.strip():
-        # Only pip knows which files a requirements.txt refers to.
-        reads = (
-            None if refers_to_files(requirements) else frozenset([tree.function_path(REQUIREMENTS)])
-        )
+    if tree.text(tree.function_path(REQUIREMENTS)).strip():
+        paths, requirements = _with_included(tree)
+        # Only pip knows which other files, such as local packages, the requirements need.
+        reads = None if refers_to_files(requirements) else paths
         warnings = (
             () if requirements_only or reads is None else _missing_requirements(requirements, tree)
         )
         command = "python3 -m pip install -r requirements.txt"
         step = _step(command, tree.function_dir, reads, _VARIABLE.findall(requirements))
+        lines = re.findall(r"(?m)^\w.*", requirements)
+        if lines and all(re.search(r"==.*; *python_(full_)?version", line) for line in lines):
+            step = _with_version_check(step, tree)  # the output of `poetry export`
         return Packages(step, (*_ignored(locks, REQUIREMENTS), *warnings))
     if requirements_only:
         return Packages()
@@ -130,12 +135,46 @@ def packages(tree: Tree, local: Sequence[str], *, requirements_only: bool = Fals
         )
         command = _LOCKS[name].replace("{member}", member)
         step = _step(command, top, manifests, _credentials(tree))
+        if name == "poetry.lock" and _has_dependencies(project):
+            step = _with_version_check(step, tree)
         return Packages(step, _ignored([path for path in locks if path != lock], name))
     if project.get("project", {}).get("dependencies"):
         command = f"uv pip install --requirements {PROJECT}"
         step = _step(command, tree.function_dir, manifests, _credentials(tree))
         return Packages(step, _ignored(locks, PROJECT))
     return Packages(None, tuple(_not_installed(tree, project)))
+
+
+def _with_included(tree: Tree) -> tuple[frozenset[str], str]:
+    """Return the paths of requirements.txt and of the files that it includes, and their text."""
+    paths = [tree.function_path(REQUIREMENTS)]
+    lines = []
+    for path in paths:  # grows during the loop
+        for line in tree.text(path).splitlines():
+            match = _INCLUDE.match(line)
+            included = posixpath.normpath(posixpath.join(path, "..", match[1])) if match else ""
+            if included not in tree or tree.files[included].kind != "file":
+                lines.append(line)
+            elif included not in paths:
+                paths.append(included)
+    return frozenset(paths), "\n".join(lines)
+
+
+def _has_dependencies(project: dict[str, Any]) -> bool:
+    of_poetry = project.get("tool", {}).get("poetry", {}).get("dependencies", {})
+    return bool(project.get("project", {}).get("dependencies") or of_poetry.keys() - {"python"})
+
+
+def _with_version_check(step: Step, tree: Tree) -> Step:
+    """Make a step fail outside of the project's range, which Poetry adds to each package."""
+    if not (required := required_python(tree.text(tree.function_path(PROJECT)))):
+        return step
+    problem = f"{PROJECT} requires Python {required}, so no package would be installed on Python "
+    code = (
+        "import sys; any(first <= sys.version_info[:3] < end for first, end in "
+        f"{python_ranges.intervals(required)}) or sys.exit({problem!r} + sys.version.split()[0])"
+    )
+    return replace(step, command=f"python3 -I -c {shlex.quote(code)} && {step.command}")
 
 
 def with_requirements(step: Step | None, *requirements: str) -> Step:
@@ -148,7 +187,7 @@ def with_requirements(step: Step | None, *requirements: str) -> Step:
 
 def with_pkg_resources(step: Step | None, tree: Tree) -> Step | None:
     """Add the module that Gunicorn imports up to version 20, and that setuptools 82 has dropped."""
-    text = "".join(tree.text(tree.function_path(name)) for name in (REQUIREMENTS, "Pipfile.lock"))
+    text = _with_included(tree)[1] + tree.text(tree.function_path("Pipfile.lock"))
     if step and _OLD_GUNICORN.search(text) and not re.search(r"(?im)^setuptools\s*[=~<>]", text):
         return with_requirements(step, "setuptools<81")
     return step
@@ -260,6 +299,12 @@ def merged(text: str, extra: Sequence[str]) -> str:
     return "".join(f"{line}\n" for line in [*lines, *(item for item in extra if item not in lines)])
 
 
+def script_metadata(code: str) -> str:
+    """Return the TOML in a file's PEP 723 block, or ""."""
+    block = _SCRIPT_METADATA.search(code.replace("\r\n", "\n"))
+    return "\n".join(line[2:] for line in block["content"].splitlines()) if block else ""
+
+
 def dependencies(code: str) -> tuple[str, ...]:
     """Return the requirements in a file's PEP 723 block. Raises `ValueError` if it is invalid."""
     blocks = _SCRIPT_METADATA.findall(code.replace("\r\n", "\n"))
@@ -268,7 +313,7 @@ def dependencies(code: str) -> tuple[str, ...]:
     if len(blocks) > 1:
         raise ValueError("there are two blocks `# /// script`")
     try:
-        table = tomllib.loads("\n".join(line[2:] for line in blocks[0].splitlines()))
+        table = tomllib.loads(script_metadata(code))
     except tomllib.TOMLDecodeError as exc:
         raise ValueError(f"the block `# /// script` isn't valid TOML: {exc}") from exc
     requirements = table.get("dependencies", [])

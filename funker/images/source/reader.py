@@ -27,11 +27,14 @@ from funker.images.files.selection import (
 from funker.images.languages import programs, python_packages, recipe, static_site
 from funker.images.languages.build_command import BuildCommand, missing_inputs
 from funker.images.languages.build_step import Step, Tree, is_within, join
+from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.languages.requested_versions import (
     NODE_JS,
     PYTHON,
     RequestedVersion,
+    python_request,
     requested_versions,
+    required_python,
 )
 from funker.images.source.build_inputs import (
     located,
@@ -99,6 +102,12 @@ class Source:
     @property
     def has_custom_dockerfile(self) -> bool:
         return self.dockerfile_path is not None
+
+    @property
+    def default_base(self) -> str:
+        """The image to build on without `--base`."""
+        images = (each.base_image() for each in self.requested_versions if each.excludes_default)
+        return ("" if self.has_custom_dockerfile else next(images, "")) or DEFAULT_BASE
 
     def default_variables(self) -> dict[str, str]:
         """Return the variables that the image sets. The function's own override them."""
@@ -331,7 +340,16 @@ def _requested_versions(
         PYTHON: has_python and not static_site.is_server(steps.command),
         NODE_JS: steps.needs_node,
     }
-    return tuple(each for each in requested_versions(read).values() if is_used[each.language])
+    requests = requested_versions(read)
+    file = python_packages.PROJECT
+    required = required_python(read(file))
+    if entry.file and (
+        inline := required_python(python_packages.script_metadata(read(entry.file)))
+    ):
+        file, required = entry.file, inline
+    if request := python_request(requests.get(PYTHON), required, file=file):
+        requests[PYTHON] = request
+    return tuple(each for each in requests.values() if is_used[each.language])
 
 
 def _uses_typed(tree: Tree) -> bool:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -56,3 +59,20 @@ def test_checks_calls_and_jobs_of_the_command_line_follow_annotations(shared_mac
     job = funker.ok("submit", "add", "delete=False", "month=08").stdout.strip()
     assert funker.ok("jobs", "result", job).json == [False, 8]
     assert "must be true or false" in funker("call", "add", "delete=maybe", "month=1").stderr
+
+
+def test_a_project_runs_on_the_python_of_the_machine_that_it_asks_for(shared_machine, tmp_path):
+    version = "3.14" if sys.version_info[:2] == (3, 13) else "3.13"
+    if not shutil.which(f"python{version}"):
+        if not shutil.which("micromamba"):
+            pytest.skip(f"needs python{version} or micromamba on the PATH")
+        create = ["micromamba", "create", "-qy", "-c", "conda-forge", f"python={version}"]
+        subprocess.run([*create, "-p", tmp_path / "conda"], check=True)
+    source = shared_machine.write(
+        "import six, sys\ntype Text = str\ndef handle(): return sys.version",
+        pyproject_toml=f'[project]\nname = "a"\nversion = "1"\nrequires-python = "=={version}.*"',
+        requirements_txt="six",
+    )
+    path = f"{os.environ['PATH']}:{tmp_path}/conda/bin"
+    assert "warning" not in shared_machine.funker.ok("deploy", source, env={"PATH": path}).stderr
+    assert shared_machine.call().startswith(version)

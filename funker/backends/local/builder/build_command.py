@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from funker.backends.local.builder.dependencies import build_cached, copy, run_step
+from funker.backends.local.builder.interpreters import Python
+from funker.backends.local.builder.python_environment import pip_directory, tools_environment
 from funker.images.files.temporary_directory import temporary_directory
 from funker.progress_log import report_progress
 
@@ -27,7 +29,13 @@ _is_inherited = re.compile(
 
 
 def run_build_command(
-    directory: Path, source: Source, environ: Mapping[str, str], *, interpreter: str, runtime: str
+    directory: Path,
+    source: Source,
+    environ: Mapping[str, str],
+    *,
+    interpreter: str,
+    python: Python,
+    runtime: str,
 ) -> None:
     """Run the command, if there is one. `runtime` is the directory with the package `funker`.
 
@@ -47,16 +55,18 @@ def run_build_command(
     }
     report_progress("running the build command")
     with temporary_directory("funker-tools-") as tools:
+        packages = tools_environment(tools, interpreter, environ, python)
         path = [str(tools / "bin"), str(Path(interpreter).parent), environ.get("PATH", os.defpath)]
-        python_path = [build.variables.get("PYTHONPATH"), str(tools)]
+        if "pip" in build.step.manual_command:  # an image has it, but this machine may not
+            path.insert(-1, str(pip_directory(environ, python)))
+        python_path = [build.variables.get("PYTHONPATH"), str(packages)]
         variables = {
             **inherited,
             **build.variables,
             "PATH": os.pathsep.join(path),
             "FUNKER_RUNTIME": runtime,
             # As in an image's build, `pip install` and `npm install -g` only last for the command.
-            "PIP_PYTHON": interpreter,
-            "PIP_TARGET": str(tools),
+            "PIP_PYTHON": str(tools / "bin/python3"),
             "PYTHONPATH": os.pathsep.join(filter(None, python_path)),
             "npm_config_prefix": str(tools),
         }

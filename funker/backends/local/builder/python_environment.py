@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from funker.backends.local.builder.dependencies import cached, copy, run, run_step, step_cache_key
-from funker.backends.local.builder.runtime_files import interpreter
+from funker.backends.local.builder.interpreters import OWN_PYTHON, Python
 from funker.images.files.temporary_directory import temporary_directory
+from funker.images.languages.language_versions import PYZMQ, UV
 from funker.progress_log import report_progress
 from funker.spec.parse.text_files import TextError, read_text
 
@@ -56,7 +57,11 @@ _INSTALLER_SETTINGS = {
 
 
 def python_with(
-    source: Source, *, environ: Mapping[str, str], programs: Mapping[str, str] = {}
+    source: Source,
+    *,
+    environ: Mapping[str, str],
+    programs: Mapping[str, str] = {},
+    python: Python = OWN_PYTHON,
 ) -> str:
     """Return a Python interpreter with the source's requirements. Raises `RequirementsFailed`.
 
@@ -64,15 +69,17 @@ def python_with(
     """
 
     def make(venv: Path) -> None:
-        _make_environment(venv, ["--without-pip"], environ)
+        _make_environment(venv, ["--without-pip"], environ, python)
+        if python != OWN_PYTHON:
+            _add_zmq(venv, environ, python)
         if source.python is not None:
-            _install(venv, source, source.python, environ)
+            _install(venv, source, source.python, environ, python)
         for name, target in programs.items():
             with contextlib.suppress(FileExistsError):  # a requirement provides it
                 (venv / "bin" / name).symlink_to(target)
 
     content = step_cache_key(source, source.python) if source.python else ""
-    key = _cache_key("\0".join([content, *programs.values()]))
+    key = _cache_key("\0".join([content, *programs.values()]), python)
     venv = cached(key, make, environ, expected_path=_PYTHON)
     return str(venv / _PYTHON)
 
@@ -84,31 +91,79 @@ def tool(package: str, environ: Mapping[str, str], *, expected_path: str) -> Pat
     """
 
     def make(directory: Path) -> None:
-        python = str(_pip(environ) / _PYTHON)
-        run(
-            [python, "-m", "pip", "install", "--target", str(directory), package],
-            directory.parent,
-            {**_clean_environ(environ), **_INSTALLER_SETTINGS},
-            f"{package} can't be installed",
-            f"Try it: pip download {package}",
-        )
+        _install_into(directory, package, environ, OWN_PYTHON)
 
     return cached(f"tool\0{package}", make, environ, expected_path=expected_path)
 
 
-def _cache_key(content: str) -> str:
-    return "\0".join([content, sys.version, interpreter(), _FIND_RUNTIME])
+def tools_environment(
+    venv: Path, interpreter: str, environ: Mapping[str, str], python: Python
+) -> Path:
+    """Create an environment that extends that of `interpreter`, without changing it.
+
+    Returns its directory of packages. Raises `RequirementsFailed`.
+    """
+    _make_environment(venv, ["--without-pip"], environ, python)
+    extended = str(_site_packages(Path(interpreter).parents[1]))
+    (_site_packages(venv) / "function.pth").write_text(
+        f"import site; site.addsitedir({extended!a})\n"
+    )
+    return _site_packages(venv)
+
+
+def pip_directory(environ: Mapping[str, str], python: Python) -> Path:
+    """Return a directory with a `pip` for this Python. Raises `RequirementsFailed`."""
+    return _pip(environ, python) / "bin"
+
+
+def _install_into(
+    directory: Path, package: str, environ: Mapping[str, str], python: Python
+) -> None:
+    run(
+        [
+            str(_pip(environ, python) / _PYTHON),
+            "-m",
+            "pip",
+            "install",
+            "--target",
+            str(directory),
+            package,
+        ],
+        directory.parent,
+        {**_clean_environ(environ), **_INSTALLER_SETTINGS},
+        f"{package} can't be installed",
+        f"Try it: pip download {package}",
+    )
+
+
+def _add_zmq(venv: Path, environ: Mapping[str, str], python: Python) -> None:
+    """Put a pyzmq before the one in the runtime's directory, which is built for Funker's Python."""
+    directory = venv / "replica-packages"
+    _install_into(directory, f"pyzmq=={PYZMQ}", environ, python)
+    (_site_packages(venv) / "zmq.pth").write_text(
+        f"import sys; sys.path.insert(0, {str(directory)!a})\n"
+    )
+
+
+def _site_packages(venv: Path) -> Path:
+    (packages,) = venv.glob("lib/python*/site-packages")
+    return packages
+
+
+def _cache_key(content: str, python: Python) -> str:
+    version = sys.version if python == OWN_PYTHON else f"{python.version} {PYZMQ}"
+    return "\0".join([content, version, python.path, _FIND_RUNTIME])
 
 
 def _clean_environ(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environ.items() if name not in _EXCLUDED_VARIABLES}
 
 
-def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str]) -> None:
-    tools = [_pip(environ)]
+def _install(
+    venv: Path, source: Source, step: Step, environ: Mapping[str, str], python: Python
+) -> None:
+    tools = [_pip(environ, python)]
     if "uv" in step.programs:
-        from funker.images.languages.language_versions import UV
-
         tools.append(tool(UV, environ, expected_path="bin/uv"))
     report_progress("installing the requirements")
     venv_python = str(venv / _PYTHON)
@@ -127,25 +182,26 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
         run_step(step, directory, {**_clean_environ(environ), **variables})
 
 
-def _pip(environ: Mapping[str, str]) -> Path:
+def _pip(environ: Mapping[str, str], python: Python = OWN_PYTHON) -> Path:
     """Return a shared environment with pip, because installing pip is slow."""
 
     def make(venv: Path) -> None:
-        _make_environment(venv, [], environ)
+        _make_environment(venv, [], environ, python)
 
-    return cached(_cache_key("pip"), make, environ, expected_path=_PYTHON)
+    return cached(_cache_key("pip", python), make, environ, expected_path=_PYTHON)
 
 
-def _make_environment(venv: Path, options: list[str], environ: Mapping[str, str]) -> None:
+def _make_environment(
+    venv: Path, options: list[str], environ: Mapping[str, str], python: Python
+) -> None:
     run(
-        [interpreter(), "-m", "venv", *options, str(venv)],
+        [python.path, "-m", "venv", *options, str(venv)],
         venv.parent,
         _clean_environ(environ),
         "can't create a virtual environment",
         "The Python that runs Funker needs the venv module (on Debian: python3-venv).",
     )
-    (packages,) = venv.glob("lib/python*/site-packages")
-    (packages / "funker.pth").write_text(_FIND_RUNTIME)
+    (_site_packages(venv) / "funker.pth").write_text(_FIND_RUNTIME)
 
 
 def _remove_editable_flags(tree: Path, directory: str) -> None:

@@ -27,6 +27,7 @@ from funker.backends.errors import ImageMissing
 from funker.backends.local.builder import dockerfile_reader
 from funker.backends.local.builder.build_command import run_build_command
 from funker.backends.local.builder.dependencies import build_cached, copy, run, run_step
+from funker.backends.local.builder.interpreters import Python, find_python
 from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.builder.runtime_files import installed_runtime, new_directory
 from funker.backends.local.process import remove_tree
@@ -129,6 +130,7 @@ def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[s
                     source,
                     installed.environ,
                     interpreter=installed.manifest["interpreter"],
+                    python=installed.python,
                     runtime=str(installed_runtime(state) or ""),
                 )
                 _check(directory / source.function_dir, source, installed.environ)
@@ -176,13 +178,15 @@ class _Installed(NamedTuple):
     environ: Mapping[str, str]
     #: Directories like `node_modules`, by the path at which the snapshot links to them.
     directories: Mapping[str, Path]
+    python: Python
 
 
 def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
     node = ""
     directories = dict[str, Path]()
     programs = dict[str, str]()
-    versions: dict[str, Sequence[int]] = {PYTHON: sys.version_info[:2]}
+    python = find_python(source.requested_versions, environ)
+    versions: dict[str, Sequence[int]] = {PYTHON: python.version}
     if source.runtime == "node" and source.has_custom_dockerfile:
         raise dockerfile_reader.DockerfileTooMuch(
             f"{source.dockerfile_path}: no engine is here to build it",
@@ -205,14 +209,14 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
         "handler": source.handler,
         "inside": source.function_dir,
         "linked": sorted(directories),
-        "interpreter": python_with(source, environ=environ, programs=programs),
+        "interpreter": python_with(source, environ=environ, programs=programs, python=python),
         "arguments": _arguments(source),
         "node": node,
         "packages": list(source.packages),
     }
     if variables := source.default_variables():
         manifest["variables"] = variables
-    return _Installed(manifest, environ, directories)
+    return _Installed(manifest, environ, directories, python)
 
 
 def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
