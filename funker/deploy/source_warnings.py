@@ -67,6 +67,15 @@ def warnings_of(
             f"{name} runs its command once for each call, and never without one. If the command "
             "should keep running, add `--worker`"
         )
+    go_files = (
+        file for file in source.files if file.path.endswith("main.go") and file.kind == "file"
+    )
+    is_go_function = is_per_call and source.build and "go" in source.build.programs
+    if is_go_function and any(b"ListenAndServe(" in file.read() for file in go_files):
+        warnings.append(
+            f"{name} seems to be a web server, but is started for each call, so calls would time "
+            "out. Add `--port` with the port on which it listens"
+        )
     if SIGNATURE not in built.labels and has_hidden_definition(source):
         warnings.append(
             f"{name} is missing from /openapi.json and the MCP tools: {source.handler} isn't a "

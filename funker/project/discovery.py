@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from funker.images.errors import SourceError
-from funker.images.languages.programs import LANGUAGES
+from funker.images.languages.programs import LANGUAGES, PROGRAM
 from funker.images.source.entrypoint import DEFAULT_HANDLER, Entry, find_entry
 from funker.project.detection.app import App
-from funker.project.detection.apps import detect_app
+from funker.project.detection.apps import compiled_app, detect_app
 from funker.project.detection.directory import detect_in
 from funker.project.reader import function_settings_file
 from funker.protocol.errors import FunkerError
+from funker.spec.reserved_variables import PORT_VARIABLE
 
 #: Directories of dependencies and build results. Hidden directories are skipped, too.
 _SKIPPED_DIRECTORIES = frozenset({"node_modules", "__pycache__", "venv", "site-packages"})
@@ -50,10 +51,17 @@ def app_of(directory: Path, settings: Mapping[str, Any]) -> App | None:
         return None
     entry = _entry_of(directory)
     if entry is not None:
-        has_only_dockerfile = entry.file is None and not entry.command
-        if not has_only_dockerfile or settings.get("port"):
+        if entry.file or settings.get("port") or PORT_VARIABLE in (settings.get("env") or ()):
             return None
+        if entry.command:
+            return None if _has_handler(directory) else detect_in(directory, compiled_app)
     return detect_in(directory, detect_app, target=settings.get("target") or "")
+
+
+def _has_handler(directory: Path) -> bool:
+    """Whether a program is named as a function's, like handler.rb, and not just by a manifest."""
+    names = (PROGRAM, *(language.file for language in LANGUAGES))
+    return any(name.lower().startswith(PROGRAM) and (directory / name).is_file() for name in names)
 
 
 def find_functions(root: Path, warn: Callable[[str], object]) -> list[Path]:

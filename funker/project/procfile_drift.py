@@ -34,7 +34,7 @@ def procfile_warnings(project: Project, selected: Sequence[DesiredFunction]) -> 
 def _differences(app: App, functions: Sequence[DesiredFunction]) -> Iterator[str]:
     commands = {function.config.command for function in functions}
     for process, settings in {"web": app.settings, **app.workers}.items():
-        if process in app.processes and settings["command"] not in commands:
+        if process in app.processes.keys() - app.tasks and settings["command"] not in commands:
             yield f"no function has the `command` of `{process}`"
     release_commands = {function.config.release_command for function in functions} - {"", None}
     if "release" in app.processes and app.processes["release"] not in release_commands:

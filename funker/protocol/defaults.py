@@ -45,6 +45,8 @@ PROXY_PORT = 8082
 SECRET_VARIABLE_PREFIX = "FUNKER_SECRET_ENV_"  # noqa: S105 - not a secret
 #: A pattern for the variables that a replica reads or sets itself, and no secret may therefore set.
 RUNTIME_VARIABLES = r"(FUNKER|Http)_.*|HOME|PORT|PWD|PYTHONPATH|TMPDIR|TRACEPARENT"
+#: If this variable is set, a worker whose program exits with status 0 isn't started again.
+RUN_ONCE_VARIABLE = "FUNKER_RUN_ONCE"
 
 
 def web_drain_timeout(longest_wait_s: float) -> float:

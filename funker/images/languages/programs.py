@@ -54,6 +54,7 @@ JAVASCRIPT = ("node", "npm", "npx", "pnpm", "yarn")
 #: Perl is detected by `corelist`, because `perl` may be installed without most of its core modules.
 INTERPRETERS: Mapping[str, Mapping[str, str]] = {
     "bash": {"bash": "bash"},
+    "bundle": {"bundle": "ruby-bundler"},
     "java": {"java": "default-jre-headless"},
     "perl": {"corelist": "perl"},
     "php": {"php": "php-cli"},
@@ -81,11 +82,9 @@ _CARGO = (
     'export CARGO_TARGET_DIR="${{XDG_CACHE_HOME:-$HOME/.cache}}/funker/cargo" && '
     'cargo build --quiet --release{} --bin {} && cp "$CARGO_TARGET_DIR/release/{}" {}'
 )
+_MAVEN_PACKAGE = "mvn --quiet --batch-mode -Dmaven.test.skip=true package"
 #: Picks the largest jar, which is the one that includes the dependencies.
-_MAVEN = (
-    "mvn --quiet --batch-mode -Dmaven.test.skip=true package && "
-    'cp "$(ls -S target/*.jar | head -1)" {}'
-)
+_MAVEN = _MAVEN_PACKAGE + ' && cp "$(ls -S target/*.jar | head -1)" {}'
 #: A shell template that builds a jar with plain `javac`. Takes the main class and the jar's path.
 _JAVAC = (
     "javac -cp 'lib/*' -d classes $(find . -name '*.java') && "
@@ -107,6 +106,8 @@ class Program(NamedTuple):
     #: A shell command that checks the script's syntax. Empty if there is none.
     check: str = ""
     warnings: tuple[str, ...] = ()
+    #: Environment variables that the command needs.
+    variables: Mapping[str, str] = {}
 
 
 def is_shell_line(command: Sequence[str]) -> bool:
@@ -145,7 +146,9 @@ def detect_other_language(files: Iterable[str]) -> tuple[Language, str] | None:
     return None
 
 
-def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program:
+def program(
+    tree: Tree, command: Sequence[str], local: Sequence[str], *, has_build_command: bool = False
+) -> Program:
     """Return how to build and run `command`. `local` are the paths of local packages.
 
     Raises `SourceError` for an invalid manifest.
@@ -160,7 +163,8 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
     if interpreter_of(command) == "php" and _needs_composer(tree):
         step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, manual_command=_COMPOSER)
         return Program((*command,), step, check)
-    if first == "ruby" and _needs_bundler(tree) and _BUNDLER_SETUP not in command:
+    runs_bundler = interpreter_of(command) == "bundle" and not has_build_command
+    if (first == "ruby" or runs_bundler) and _needs_bundler(tree) and _BUNDLER_SETUP not in command:
         frozen = str(tree.function_path("Gemfile.lock") in tree).lower()
         local_flag = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
         needs = {"bundle": "ruby-bundler ruby-dev build-essential"}
@@ -174,8 +178,14 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
             inputs=reads,
             output_dir=_BUNDLE_DIR,
         )
+        if runs_bundler:
+            variables = {"BUNDLE_PATH": _BUNDLE_DIR, "BUNDLE_WITHOUT": "development:test"}
+            return Program((*command,), step, variables=variables)
         return Program((first, "-r", _BUNDLER_SETUP, *rest), step, check)
-    for word in command:
+    words = command
+    if is_shell_line(command) and not has_build_command:
+        words = re.findall(r"(?<!\S)(?:\./bin|(?:\./)?target)/[\w./*-]+", " ".join(rest))
+    for word in words:
         path = PurePosixPath(tree.function_path(word))
         if (word.startswith("./") or word.endswith(".jar")) and ".." not in path.parts:
             build = _build(tree, word)
@@ -207,7 +217,9 @@ def _build(tree: Tree, target: str) -> Step | None:
         needs = "default-jdk-headless"
         if tree.function_path("pom.xml") in tree:
             maven = {"mvn": f"maven {needs}"}
-            return _step(tree, _MAVEN.format(output), maven, manual_command="mvn package")
+            is_in_place = PurePosixPath(target).parts[0] == "target"
+            command = _MAVEN_PACKAGE if is_in_place else _MAVEN.format(output)
+            return _step(tree, command, maven, manual_command="mvn package")
         if tree.function_path("Handler.java") in tree:
             text = tree.text(tree.function_path("Handler.java"))
             package = re.search(r"(?m)^\s*package\s+([\w.]+)\s*;", text)
@@ -218,14 +230,19 @@ def _build(tree: Tree, target: str) -> Step | None:
             )
         return None
     if tree.function_path("Cargo.toml") in tree:
-        name = shlex.quote(_cargo_binary(tree))
+        is_named = target.startswith("./target/release/")
+        name = shlex.quote(PurePosixPath(target).name if is_named else _cargo_binary(tree))
         lock = any(join(top, "Cargo.lock") in tree for top in tree.ancestors())
         command = _CARGO.format(" --locked" if lock else "", name, name, output)
+        if (parent := PurePosixPath(target).parent).name:
+            command = f"mkdir -p {shlex.quote(str(parent))} && {command}"
         return _step(tree, command, {"cargo": "cargo"}, manual_command="cargo build")
     if (single := next(iter(tree.files), "")).endswith(".rs") and len(tree.files) == 1:
         command = f"rustc -O -o {output} {shlex.quote(single)}"
         return _step(tree, command, {"rustc": "rustc"}, manual_command="rustc")
-    if go_package := _go_main_package(tree):
+    named = f"cmd/{PurePosixPath(target).name}"
+    is_named = target.startswith("./bin/") and tree.function_path(f"{named}/main.go") in tree
+    if go_package := shlex.quote(f"./{named}") if is_named else _go_main_package(tree):
         command = _GO.format(output, go_package)
         by_hand = f"go build -o /dev/null {go_package}"
         return _step(tree, command, {"go": "golang-go ca-certificates"}, manual_command=by_hand)

@@ -57,7 +57,7 @@ def plan(
                 python=python_project.with_project(step, tree),
             )
         if command and not _starts_node(recipe):
-            recipe = _with_program(recipe, tree, local)
+            recipe = _with_program(recipe, tree, local, options)
         recipe = _with_javascript(recipe, tree, local, runtime=runtime, options=options)
     if is_static:
         server = python_packages.with_requirements(recipe.python, *static_site.REQUIREMENTS)
@@ -65,8 +65,10 @@ def plan(
     return recipe
 
 
-def _with_program(recipe: Recipe, tree: Tree, local: Sequence[str]) -> Recipe:
-    program = programs.program(tree, recipe.command, local)
+def _with_program(
+    recipe: Recipe, tree: Tree, local: Sequence[str], options: BuildOptions
+) -> Recipe:
+    program = programs.program(tree, recipe.command, local, has_build_command=bool(options.command))
     unsupported = programs.unsupported_manifests(tree, recipe.command)
     output_dir = program.build.output_dir if program.build else ""
     return replace(
@@ -75,6 +77,7 @@ def _with_program(recipe: Recipe, tree: Tree, local: Sequence[str]) -> Recipe:
         replaced=(*tree.directories_named(output_dir),) if output_dir else (),
         build=program.build,
         check=program.check,
+        variables=program.variables,
         warnings=(*recipe.warnings, *unsupported, *program.warnings),
     )
 

@@ -6,6 +6,7 @@ app        the result, and how a shell line becomes a `command`
 procfile   parses a Procfile
 node       apps and static sites with a package.json
 python     Django, FastAPI, Flask and Streamlit
+compiled   servers in Go, and the programs that a Procfile expects to be built
 functions  the functions of an app: their names, and how they are reported
 container  web servers with a Dockerfile
 """

@@ -31,6 +31,8 @@ class App(NamedTuple):
     is_optional: bool = False
     #: The lines of the Procfile that the settings come from, by process type.
     processes: Mapping[str, str] = {}
+    #: Those of `workers` that may be one-off tasks, which Heroku runs only on request.
+    tasks: tuple[str, ...] = ()
 
 
 def as_command(line: str) -> str:

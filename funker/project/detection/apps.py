@@ -23,16 +23,20 @@ from funker.images.languages.requested_versions import (
     PYTHON,
     requested_versions,
 )
-from funker.project.detection import node, python
+from funker.project.detection import compiled, node, python
 from funker.project.detection.app import App, Files, as_command, json_text, server
 from funker.project.detection.container import container_app, read_container
-from funker.project.detection.procfile import ProcfileError, parse_procfile
+from funker.project.detection.procfile import ProcfileError, keeps_running, parse_procfile
 from funker.spec.parse.text_files import TextError
 
 #: Process types that aren't workers. Consoles are started by hand.
 _NOT_WORKERS = ("web", "release", "console", "rake")
 #: The endings of files that show that an index.html belongs to a server, whose code is private.
 _SERVER_FILES = (".py", ".php", ".rb", ".go", ".java", ".csproj", "Gemfile", "requirements.txt")
+_PHP_WARNING = (
+    "the server in its Procfile exists only on Heroku. Add a Dockerfile with Apache or nginx, or "
+    "for a trial, set the command `php -S 127.0.0.1:$PORT -t DIRECTORY`"
+)
 #: The settings that take the place of an image.
 _IMAGE_FIELDS = ("command", "build_command", "static", "static_fallback")
 
@@ -43,6 +47,13 @@ def detect_app(files: Files, *, target: str = "") -> App | None:
         app = container_app(files, target=target)
         return app and app._replace(warnings=(*app.warnings, *_unused_processes(files)))
     return _source_app(files)
+
+
+def compiled_app(files: Files, *, target: str = "") -> App | None:
+    """Return the app of a Go, Rust or Java project that is a server. Raises `ProcfileError`."""
+    if "web" in parse_procfile(files.get("Procfile", "")):
+        return detect_app(files, target=target)
+    return compiled.go_server(files)
 
 
 def _unused_processes(files: Files) -> tuple[str, ...]:
@@ -93,6 +104,9 @@ def _source_app(files: Files) -> App | None:
 
 def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files) -> App | None:
     """Return the app of a Procfile. `usual` is the app that the other files describe."""
+    processes = {
+        process: compiled.with_program_path(line, files) for process, line in processes.items()
+    }
     workers: dict[str, dict[str, Any]] = {
         process: {"command": as_command(line), "worker": True}
         for process, line in processes.items()
@@ -105,6 +119,8 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
         may_migrate = "release" in processes or "migrate" in processes["web"]
         if python.is_django(files) and not may_migrate:
             warnings = (f"no migrations run. For those, set `release_command: {python.MIGRATE}`",)
+        if "heroku-php-" in processes["web"]:
+            warnings = (_PHP_WARNING,)
     # A bot's package.json has a `start` script, too, which must not run a second time.
     elif usual and (not workers or python.python_app(files)):
         settings, warnings = dict(usual.settings), usual.warnings
@@ -112,7 +128,11 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
         return None
     if "release" in processes:  # it runs once, with the first function
         (settings or next(iter(workers.values())))["release_command"] = processes["release"]
-    return App("an app with a Procfile", settings, workers, warnings, processes=processes)
+    app_json = files.get("app.json", "")
+    tasks = tuple(name for name in workers if not keeps_running(name, processes[name], app_json))
+    return App(
+        "an app with a Procfile", settings, workers, warnings, processes=processes, tasks=tasks
+    )
 
 
 def _railway_app(files: Files) -> App | None:

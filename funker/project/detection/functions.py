@@ -39,9 +39,23 @@ def functions_of(name: str, app: App) -> dict[str, Mapping[str, Any]]:
     processes = {"web": app.settings, **app.workers} if app.settings else app.workers
     functions: dict[str, Mapping[str, Any]] = {}
     for process, settings in processes.items():
-        worker_name = similar_name(f"{name[: MAX_NAME_CHARS - len(process) - 1]}-{process}")
-        functions[worker_name if functions else name] = settings
+        functions[worker_name(name, process) if functions else name] = settings
     return functions
+
+
+def worker_name(name: str, process: str) -> str:
+    return similar_name(f"{name[: MAX_NAME_CHARS - len(process) - 1]}-{process}")
+
+
+def without_tasks(app: App) -> App:
+    """Return the app with only those workers that clearly keep running."""
+    workers = {
+        process: settings for process, settings in app.workers.items() if process not in app.tasks
+    }
+    if workers and not app.settings and "release" in app.processes:
+        first = next(iter(workers))
+        workers[first] = {**workers[first], "release_command": app.processes["release"]}
+    return app._replace(workers=workers, tasks=())
 
 
 def describe(name: str, app: App) -> Iterator[str]:

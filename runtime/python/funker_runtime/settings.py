@@ -15,6 +15,7 @@ FUNKER_MASK_OUTPUT  with FUNKER_EXEC: any value masks the secrets in the command
 FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
 FUNKER_WORKER     `True`, with `none`: the program is a background worker, which gets no calls
+FUNKER_RUN_ONCE   any value: a worker's program isn't started again after it exits with status 0
 FUNKER_HEALTH_PATH  the path that must return a status below 400 before the server gets requests,
                   as `/PATH` or `HOST/PATH` (`/_/health`, with any status below 500)
 FUNKER_HEALTH_INTERVAL  with `none`: how often the server's health path is checked once it is ready

@@ -11,6 +11,7 @@ import sys
 import pytest
 
 from tests.integration.local.test_packages import PACKAGES, write
+from tests.waiting import until
 
 NODE_SERVER = """
 import http from "node:http"
@@ -76,3 +77,12 @@ def test_a_project_runs_on_the_python_of_the_machine_that_it_asks_for(shared_mac
     path = f"{os.environ['PATH']}:{tmp_path}/conda/bin"
     assert "warning" not in shared_machine.funker.ok("deploy", source, env={"PATH": path}).stderr
     assert shared_machine.call().startswith(version)
+
+
+@pytest.mark.parametrize("seconds", [0, 4])
+def test_a_task_of_a_procfile_does_not_run_again_after_it_succeeds(shared_machine, seconds):
+    funker = shared_machine.funker
+    write(shared_machine.sources, {"shop/Procfile": f"digest: echo mailed && sleep {seconds}"})
+    assert "one-off task" in funker.ok("deploy", shared_machine.sources / "shop").stderr
+    until(lambda: "has finished" in funker.ok("logs", "shop").stdout, "the end of the task")
+    assert funker.ok("logs", "shop").stdout.count("mailed") == 1

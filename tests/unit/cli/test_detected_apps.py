@@ -8,17 +8,20 @@ from pathlib import Path
 import pytest
 
 from funker.backends.errors import ReleaseCommandFailed
+from funker.images.source.reader import read_source
 from funker.project.deploy_order import prerequisites
 from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig
 
 PROCFILE = "web: gunicorn shop.wsgi -b :$PORT\nrelease: ./migrate $DB\nmail: python3 mail.py\n"
+FORMATION = '{"formation": {"mail": {"quantity": 1}, "idle_worker": {"quantity": 0}}}'
 
 
 @pytest.fixture(autouse=True)
 def shop(fake_backend, tmp_path, monkeypatch):
     (tmp_path / "shop").mkdir()
     monkeypatch.chdir(tmp_path / "shop")
+    Path("app.json").write_text(FORMATION)
     return fake_backend
 
 
@@ -39,6 +42,7 @@ def functions(run_cli, *arguments):
 @pytest.mark.parametrize("directory", [".", "api"])
 def test_init_writes_the_settings_that_a_deploy_would_detect(run_cli, directory, own):
     write({f"{directory}/Procfile": PROCFILE, f"{directory}/manage.py": ""})
+    write({f"{directory}/app.json": FORMATION})
     write({f"{directory}/funker.yaml": own} if own else {})
     detected = functions(run_cli, directory)
     code, _, err = run_cli("init")
@@ -273,3 +277,50 @@ def test_rm_without_a_name_shows_how_to_remove_the_project(run_cli):
     write({"Procfile": PROCFILE})
     run_cli("init")
     assert "`funker rm shop shop-mail`" in run_cli("rm", "-y")[2]
+
+
+@pytest.mark.parametrize(
+    ("line", "is_enabled"),
+    [
+        ("worker: ./a", True),
+        ("clock: ./a", True),
+        ("jobs: celery -A shop worker", True),
+        ("mail: ./a", True),
+        ("idle_worker: ./a", False),
+        ("digest: ./a", False),
+        ("purge: celery -A shop purge", False),
+        ("restart_workers: ./a", False),
+    ],
+)
+def test_init_enables_only_what_is_clearly_a_worker(run_cli, line, is_enabled):
+    write({"Procfile": f"web: ./serve\n{line}\n"})
+    assert ("one-off task" in run_cli("config", ".")[2]) != is_enabled
+    assert run_cli("init")[0] == 0
+    assert len(functions(run_cli)) == 1 + is_enabled
+    assert "warning" not in run_cli("config")[2]
+    file = Path("funker.yaml")
+    file.write_text(file.read_text().replace("  # shop", "  shop").replace("  #   ", "    "))
+    assert len(functions(run_cli)) == 2
+
+
+GO = {"go.mod": "module example.com/me/shop/v2\n", "main.go": "package main"}
+
+
+@pytest.mark.parametrize(
+    ("files", "line", "build"),
+    [
+        (GO, "shop", "-o ./bin/shop ."),
+        (GO, "MODE=a bin/shop -v $B", "-o ./bin/shop ."),
+        (GO | {"cmd/api/main.go": "package main"}, "api", "-o ./bin/api ./cmd/api"),
+        ({"Cargo.toml": ""}, "target/release/api", "--bin api"),
+        ({"pom.xml": ""}, "java $JAVA_OPTS -jar target/*.jar", "mvn "),
+        ({"Gemfile": "gem 'puma'"}, "bundle exec puma", "bundle install"),
+    ],
+)
+def test_a_web_line_makes_a_server_unless_there_is_a_handler(run_cli, files, line, build):
+    write(files | {"Procfile": f"web: {line}"})
+    settings = functions(run_cli, ".")["shop"]
+    assert settings["port"] == 8000
+    assert build in read_source(".", command=settings["command"]).build.command
+    write({"handler.sh": ""})
+    assert "port" not in functions(run_cli, ".")["shop"]
