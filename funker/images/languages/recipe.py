@@ -61,7 +61,7 @@ def plan(
         recipe = _with_javascript(recipe, tree, local, runtime=runtime, options=options)
     if is_static:
         server = python_packages.with_requirements(recipe.python, *static_site.REQUIREMENTS)
-        recipe = replace(recipe, python=server)
+        recipe = replace(recipe, python=server, variables=static_site.variables(tree))
     return recipe
 
 

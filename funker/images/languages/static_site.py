@@ -10,13 +10,24 @@ from pathlib import Path
 from funker.images.errors import SourceError
 from funker.images.files.git_ignored import git_ignored, is_below
 from funker.images.files.selection import SourceFile
-from funker.images.languages.build_step import is_within
+from funker.images.languages.build_step import Tree, is_within
 from funker.spec.parse.build_options import BuildOptions
 
 #: -P: the server must not import the site's files.
 _SERVER = ("python3", "-P", "-m", "funker_runtime.handlers.web.static_site")
 #: Older versions of Starlette need quadratic time for some `Range` headers.
 REQUIREMENTS = ("starlette>=0.49.1,<2", "uvicorn>=0.30,<1")
+#: Where each build tool writes files with a hash in their name. Tools that use Vite precede it.
+_ASSET_DIRECTORIES = {
+    "@docusaurus/core": "assets",
+    "@sveltejs/kit": "_app/immutable",
+    "@vue/cli-service": "css,fonts,img,js",
+    "astro": "_astro",
+    "next": "_next/static",
+    "nuxt": "_nuxt",
+    "react-scripts": "static",
+    "vite": "assets",
+}
 #: How many files a warning names.
 _MAX_NAMED = 10
 #: Matches paths that the server hides.
@@ -31,6 +42,15 @@ _is_private_name = re.compile(
 
 def command(directory: str, fallback: str) -> tuple[str, ...]:
     return (*_SERVER, directory, fallback) if fallback else (*_SERVER, directory)
+
+
+def variables(tree: Tree) -> dict[str, str]:
+    """Return the variable that tells the server where the site's build tool has hashed files."""
+    manifest = tree.text(tree.function_path("package.json"))
+    directories = [paths for tool, paths in _ASSET_DIRECTORIES.items() if f'"{tool}":' in manifest]
+    if tree.function_path("mkdocs.yml") in tree:
+        directories.append("assets/javascripts,assets/stylesheets")
+    return {"FUNKER_STATIC_ASSETS": directories[0]} if directories else {}
 
 
 def is_server(words: Sequence[str]) -> bool:

@@ -1,5 +1,7 @@
 """The server of `--static`: `python3 -m ... DIRECTORY [FALLBACK]`. Listens on `PORT`.
 
+`FUNKER_STATIC_ASSETS` names the directories with a build tool's hashed files, separated by commas.
+
 Only static sites have Starlette and uvicorn installed, so the replica never imports this module.
 Starlette refuses paths and links that lead out of the directory.
 """
@@ -8,12 +10,15 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
+import stat
 import sys
 from functools import lru_cache
 from http import HTTPStatus
 from pathlib import Path, PurePosixPath
 from urllib.parse import quote
 
+from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 from starlette.responses import FileResponse, PlainTextResponse, RedirectResponse, Response
@@ -24,6 +29,12 @@ from starlette.types import Scope
 _WELL_KNOWN = ".well-known"
 _SETTINGS_FILES = ("funker.yaml", "funker.yml")
 _MAX_CACHED_ETAGS = 10_000
+#: `private`, because a shared cache must not keep the files of a site that needs a sign-in.
+_CACHE_FOR_A_YEAR = "private, max-age=31536000, immutable"
+#: Matches a name with a hash in hex, or in base64 of eight characters that aren't a word.
+_has_hash = re.compile(r"(^|[.-])([0-9a-f]{8,}|(?![A-Z]?[a-z_-]+\.)[\w-]{8})\.").search
+#: The directories of a source whose files the build tools copy under the same name.
+_COPIED_DIRECTORIES = ("public", "static", "docs")
 
 
 class StaticSite(StaticFiles):
@@ -32,6 +43,7 @@ class StaticSite(StaticFiles):
     def __init__(self, directory: str, fallback: str = "") -> None:
         self._root = Path(directory).resolve()
         self._fallback = fallback
+        self._asset_directories = [*filter(None, os.getenv("FUNKER_STATIC_ASSETS", "").split(","))]
         if not self._root.is_dir():
             raise ValueError(f"--static: there is no directory {directory} after the build")
         if not self._root.is_relative_to(Path.cwd()):
@@ -56,12 +68,16 @@ class StaticSite(StaticFiles):
             response = await super().get_response(path, scope)
         except HTTPException as error:
             response = PlainTextResponse(error.detail, error.status_code, error.headers)
+        name = quote(scope["path"].rstrip("/").rpartition("/")[2])
         if isinstance(response, RedirectResponse):
-            # Relative, because the gateway may have stripped a prefix from the path.
-            query = scope["query_string"].decode("latin-1")
-            name = quote(scope["path"].rpartition("/")[2])
-            return RedirectResponse(f"./{name}/?{query}" if query else f"./{name}/")
+            return _redirect(f"./{name}/", scope)
         is_missing = response.status_code == HTTPStatus.NOT_FOUND
+        if is_missing:
+            page, status = await run_in_threadpool(self.lookup_path, f"{path}.html")
+            if status and stat.S_ISREG(status.st_mode):
+                if scope["path"].endswith("/"):  # the page's relative links would break
+                    return _redirect(f"../{name}", scope)
+                return self.file_response(page, status, scope)
         if is_missing and self._fallback and _is_page(path, Headers(scope=scope)):
             return await super().get_response(self._fallback, scope)
         return response
@@ -75,12 +91,27 @@ class StaticSite(StaticFiles):
     ) -> Response:
         # All versions of a file have the same time in images, so only the content tells them apart.
         etag = _etag(str(full_path), stat_result.st_mtime_ns, stat_result.st_size)
-        headers = {"etag": etag, "cache-control": "no-cache"}
+        is_immutable = self._is_hashed_asset(Path(os.path.relpath(full_path, self._root)))
+        headers = {"etag": etag, "cache-control": _CACHE_FOR_A_YEAR if is_immutable else "no-cache"}
         response = FileResponse(full_path, status_code, headers, stat_result=stat_result)
         del response.headers["last-modified"]
         if self.is_not_modified(response.headers, Headers(scope=scope)):
             return NotModifiedResponse(response.headers)
         return response
+
+    def _is_hashed_asset(self, path: Path) -> bool:
+        return (
+            any(map(path.is_relative_to, self._asset_directories))
+            and path.suffix != ".html"
+            and _has_hash(path.name) is not None
+            and not any((directory / path).exists() for directory in _COPIED_DIRECTORIES)
+        )
+
+
+def _redirect(location: str, scope: Scope) -> Response:
+    """`location` is relative, because the gateway may have stripped a prefix from the path."""
+    query = scope["query_string"].decode("latin-1")
+    return RedirectResponse(f"{location}?{query}" if query else location)
 
 
 def _is_hidden(path: str) -> bool:

@@ -9,6 +9,8 @@ from urllib.parse import unquote
 
 import pytest
 
+from funker.images.source.reader import read_source
+from funker.spec.parse.build_options import BuildOptions
 from funker_runtime.handlers.web.static_site import StaticSite
 
 PUBLIC = ("index.html", "app.js", "docs/index.html", ".well-known/security.txt")
@@ -116,3 +118,39 @@ def test_a_cached_copy_is_outdated_by_a_version_with_the_same_size_and_time(tmp_
 def test_the_server_does_not_start_without_its_files(arguments, message):
     with pytest.raises(ValueError, match=message):
         StaticSite(*arguments)
+
+
+def write(*names):
+    for name in names:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(name)
+
+
+@pytest.mark.parametrize("fallback", ["", "index.html"])
+def test_a_page_is_found_without_its_extension(fallback):
+    pages = ("about", "blog", "blog/v1.2")
+    write(*(f"dist/{page}.html" for page in (*pages, ".draft", "404", "../outside")))
+    for page in pages:
+        assert get(f"/{page}", fallback=fallback)[:2] == (200, f"dist/{page}.html")
+    assert get("/about/?a=1", fallback=fallback)[2]["location"] == "../about?a=1"
+    assert get("/.draft")[0] == get("/../outside")[0] == 404
+
+
+@pytest.mark.parametrize(
+    ("tool", "path", "is_cached"),
+    [
+        ("vite", "assets/index-B-x3kQ_a.js", True),
+        ("react-scripts", "static/js/main.0a1b2c3d.chunk.js", True),
+        ("vite", "assets/team-portrait.png", False),
+        ("vite", "assets/copied-20260101.pdf", False),
+        ("vite", "index-B-x3kQ_a.js", False),
+        ("other", "assets/index-B-x3kQ_a.js", False),
+    ],
+)
+def test_only_a_build_tool_s_hashed_files_are_cached_for_long(monkeypatch, tool, path, is_cached):
+    write(f"dist/{path}", "public/assets/copied-20260101.pdf", "source/index.html")
+    Path("source/package.json").write_text(f'{{"devDependencies": {{"{tool}": "1"}}}}')
+    source = read_source("source", options=BuildOptions(static="."))
+    for name, value in source.default_variables().items():
+        monkeypatch.setenv(name, value)
+    assert ("immutable" in get(f"/{path}")[2]["cache-control"]) == is_cached
