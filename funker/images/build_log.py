@@ -12,6 +12,8 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from funker.images.languages.failure_hints import hint_for
+
 #: Number of output lines shown for a failed step. Package managers print the cause last.
 TAIL_LINES = 40
 
@@ -74,7 +76,7 @@ class BuildLog:
 
     def hint(self) -> str:
         """Return a hint for the error, or "" if there is none."""
-        return NO_BUILDKIT_HINT if "BuildKit" in self.error else ""
+        return NO_BUILDKIT_HINT if "BuildKit" in self.error else hint_for(self.tail())
 
     def _record_line(self, line: str) -> None:
         line = visible_text(line)

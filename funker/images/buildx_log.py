@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from funker.images.build_log import TAIL_LINES, describe_failure, describe_step, visible_text
+from funker.images.languages.failure_hints import hint_for
 from funker.spec.parse.text_files import decoded_leniently
 
 #: Shown instead of a build secret.
@@ -111,7 +112,7 @@ class BuildxLog:
         if self._failed and self._failed.command.startswith(("resolve image", "docker-image:")):
             return _FRONTEND_HINT
         if _EXIT_CODE.search(self._error):
-            return ""
+            return hint_for(self.failure())
         for pattern, hint in _HINTS.items():
             if match := re.search(pattern, self._error):
                 return hint.format(*match.groups())

@@ -13,6 +13,7 @@ from funker.images.source.entrypoint import DEFAULT_HANDLER, Entry, find_entry
 from funker.project.detection.app import App
 from funker.project.detection.apps import compiled_app, detect_app
 from funker.project.detection.directory import detect_in
+from funker.project.detection.python import MKDOCS
 from funker.project.reader import function_settings_file
 from funker.protocol.errors import FunkerError
 from funker.spec.reserved_variables import PORT_VARIABLE
@@ -91,7 +92,8 @@ def _search(root: Path, warn: Callable[[str], object]) -> Iterator[Path]:
                 enclosing = _Enclosing(directory, entry)
             elif enclosing is None and _is_app(directory, warn, is_root=directory == root):
                 yield directory
-                enclosing = _Enclosing(directory, _APP_ENTRY)
+                if not _is_documentation(directory):  # of the apps below it
+                    enclosing = _Enclosing(directory, _APP_ENTRY)
         except OSError as error:
             warn(f"{directory} is left out: {error.strerror}")
             continue
@@ -113,6 +115,11 @@ def _is_app(directory: Path, warn: Callable[[str], object], *, is_root: bool) ->
         warn(f"{directory} is left out: {error.message}")
         return False
     return app is not None and (is_root or app.settings.keys() != {"static"})
+
+
+def _is_documentation(directory: Path) -> bool:
+    app = app_of(directory, {})
+    return app is not None and app.description == MKDOCS
 
 
 def _is_plain_site(directory: Path) -> bool:

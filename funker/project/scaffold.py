@@ -21,6 +21,7 @@ from funker.project.detection.functions import (
     without_tasks,
     worker_name,
 )
+from funker.project.detection.platforms import ignored_settings
 from funker.project.discovery import app_of, find_functions
 from funker.project.reader import function_settings_file, own_fields
 from funker.project.variable_references import with_references
@@ -88,6 +89,9 @@ def scaffold_project(
     }
     included = _matching(include, running)
     sources = _sources(directory, warn)
+    for place in dict.fromkeys([directory, *sources.values()]):
+        for warning in ignored_settings(place):
+            warn(warning)
     detected: dict[str, Mapping[str, Any]] = {}
     for name, source in [*sources.items()]:
         enabled, tasks = _detect(name, source, running.get(name), warn, note)

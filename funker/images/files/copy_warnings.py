@@ -9,6 +9,7 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
+from funker.images.files.git_ignored import git_ignored, is_below
 from funker.images.files.secret_files import REGISTRY_CONFIGS, may_hold_secrets
 from funker.images.files.selection import SourceFile
 from funker.spec.parse.text_files import decoded_leniently
@@ -49,6 +50,40 @@ def copy_warnings(files: Sequence[SourceFile]) -> Iterator[str]:
             "Replace them with a variable like ${NPM_TOKEN}, and set that when you deploy"
         )
     yield from _warnings("virtual environments", environments)
+
+
+def ignored_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:
+    """Yield a warning for the files that `git push` wouldn't deploy, unless another names them."""
+    own = {
+        file.origin.path: file
+        for file in files
+        if file.origin and file.location == root / file.origin.path
+    }
+    exempt = {path for path, file in own.items() if file.origin and file.origin.is_confirmed}
+    exempt |= {path for path in own if PurePosixPath(path).name == "node_modules"}
+    exempt |= {
+        path.removesuffix(marker)
+        for path in own
+        for marker in _ENVIRONMENT_MARKERS
+        if path.endswith(marker)
+    }
+    ignored = git_ignored(root, own)
+    shipped = [
+        path for path in ignored if own[path].kind != "directory" and not is_below(path, exempt)
+    ]
+    outermost = {
+        next(
+            (
+                str(parent)
+                for parent in reversed(PurePosixPath(path).parents)
+                if str(parent) in ignored
+            ),
+            path,
+        )
+        for path in shipped
+        if not looks_secret(own[path])
+    }
+    yield from _warnings("files that git ignores", (own[path] for path in sorted(outermost)))
 
 
 def context_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:

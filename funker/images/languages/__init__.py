@@ -3,6 +3,7 @@
 recipe               decides which of the others apply to a source
 build_step           an install or build command, and the files that it reads
 build_command        the user's `--build-command`
+failure_hints        the causes and remedies of common build failures
 python_project       the scripts and modules of a command's own pyproject.toml
 python_packages      requirements.txt, pyproject.toml, the lock files of uv, Poetry and others
 javascript_packages  package.json, and the lock files of npm, yarn and pnpm

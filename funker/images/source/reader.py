@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
-from funker.images.files.copy_warnings import context_warnings, copy_warnings
+from funker.images.files.copy_warnings import context_warnings, copy_warnings, ignored_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
 from funker.images.files.selection import (
     SourceFile,
@@ -218,6 +218,10 @@ def read_source(
         dockerfile = _named_dockerfile(options.dockerfile, location, within)
         ignore_file = ignore_file_of(location, dockerfile)
     source = read_directory(dockerfile, ignore_file, may_detect=not options.static)
+    if not options.static:  # a site leaves such files out
+        with _read_errors():
+            notices = (*source.warnings, *ignored_warnings(location, source.files))
+        source = replace(source, warnings=notices)
     if source.has_custom_dockerfile and source.command:
         read_again = partial(read_directory, None, ignore_file, may_detect=False)
         source = replace(source, without_dockerfile=read_again)

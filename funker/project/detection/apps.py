@@ -6,7 +6,9 @@ The first of these that applies gives the command:
     railway.json    its start command
     Python          Django, FastAPI, Flask or Streamlit
     package.json    its `start` script, or the output of a known build tool
+    Python package  a Flask factory, or an app in a package
     index.html      a static site, unless there is a server's code beside it
+    mkdocs.yml      the site that MkDocs builds
 
 No result makes an app public.
 """
@@ -99,7 +101,10 @@ def _source_app(files: Files) -> App | None:
     usual = _railway_app(files) or python.python_app(files) or node.node_app(files)
     processes = parse_procfile(files.get("Procfile", ""))
     app = _procfile_app(processes, usual, files) if processes else usual
-    return _with_build(app, files) if app else _plain_site(files)
+    if app := app or python.packaged_app(files):
+        warnings = python.static_files_warnings(files, app.settings.get("command", ""))
+        return _with_build(app._replace(warnings=(*app.warnings, *warnings)), files)
+    return _plain_site(files) or python.mkdocs_site(files)
 
 
 def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files) -> App | None:
@@ -166,7 +171,9 @@ def _base_image(files: Files) -> str:
 
 
 def _plain_site(files: Files) -> App | None:
-    if node.build_command(files) or any(path.endswith(_SERVER_FILES) for path in files):
+    if node.build_command(files) or any(
+        path.endswith(_SERVER_FILES) and "/" not in path for path in files
+    ):
         return None
     if "index.html" in files and "server.js" not in files:
         return App("a static site", {"static": "."})

@@ -11,6 +11,9 @@ from funker.project.detection.app import App
 from funker.project.detection.procfile import ProcfileError
 from funker.spec.parse.text_files import decoded, decoded_leniently, read_bytes
 
+#: The top level, and the modules of Python packages that may define an app.
+_LISTED = ("*", "*/__init__.py", "src/*/*.py")
+
 
 def detect_in(
     directory: Path,
@@ -46,7 +49,9 @@ class _Files(Mapping[str, str]):
         return os.path.isfile(self._locate(str(path)))  # noqa: PTH113  # never raises
 
     def __iter__(self) -> Iterator[str]:
-        return (file.name for file in self._directory.glob("*") if file.name in self)
+        entries = (entry for pattern in _LISTED for entry in self._directory.glob(pattern))
+        names = (str(entry.relative_to(self._directory)) for entry in entries)
+        return (name for name in names if name in self)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

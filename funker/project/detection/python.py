@@ -1,4 +1,4 @@
-"""Recognizes Django, FastAPI, Flask and Streamlit apps. Pure.
+"""Recognizes Django, FastAPI, Flask and Streamlit apps, and MkDocs sites. Pure.
 
 Their servers listen on 127.0.0.1, so that only Funker can reach a private app.
 """
@@ -6,7 +6,8 @@ Their servers listen on 127.0.0.1, so that only Funker can reach a private app.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+import shlex
+from collections.abc import Callable, Iterable, Mapping
 
 from funker.project.detection.app import App, Files, server
 
@@ -31,12 +32,58 @@ _has_external_database = re.compile(
     r"dj_database_url|DATABASE_URL|\benv\.db|db\.backends\.(?!sqlite3)"
     r"""|["']NAME["']\s*:.*(?:environ|getenv|env\(|config\(|(?<![\w"'] )["']/)"""
 ).search
+#: Matches settings and code with which Django or another host serves static files in production.
+_serves_static_files = re.compile(
+    r"(?i)whitenoise|servestatic|django_(on_)?heroku|dj_static|storages\.backends|views\.static"
+    r"|STATIC_URL\s*=.*//|runserver"
+).search
+#: Matches the modules of a package that usually define an app.
+_is_package_module = re.compile(r"\w+/__init__\.py|src/\w+/(__init__|main|app|api)\.py").fullmatch
+#: The option with which a server finds a package in `src`.
+_PATH_OPTIONS = {"gunicorn": "--pythonpath", "uvicorn": "--app-dir"}
+MKDOCS = "a static MkDocs site"
 _NO_SERVER = "it lists no production server, so it runs on {}'s development server. Add gunicorn"
 
 
 def python_app(files: Files) -> App | None:
     """Return the Python app, without its build command."""
-    return _django_app(files) or _framework_app(files) or _streamlit_app(files)
+    return _django_app(files) or _framework_app(files, _MODULES, _instance) or _streamlit_app(files)
+
+
+def packaged_app(files: Files) -> App | None:
+    """Return a Flask or FastAPI app that is in a package, or that a factory creates."""
+    in_packages = sorted(path.removesuffix(".py") for path in files if _is_package_module(path))
+    return _framework_app(files, in_packages, _instance) or _framework_app(
+        files, [*_MODULES, *in_packages], _factory
+    )
+
+
+def mkdocs_site(files: Files) -> App | None:
+    if not (config := files.get("mkdocs.yml", "") or files.get("mkdocs.yaml", "")):
+        return None
+    paths = ("requirements.txt", "docs/requirements.txt", "requirements-docs.txt")
+    listed = next((path for path in paths if "mkdocs" in files.get(path, "").lower()), "")
+    command = "mkdocs build --site-dir site"
+    if listed != "requirements.txt":
+        package = "mkdocs-material" if re.search(r":\s*['\"]?material\b", config) else "mkdocs"
+        command = f"pip install {f'-r {listed}' if listed else package} && {command}"
+    return App(MKDOCS, {"build_command": command, "static": "site"})
+
+
+def static_files_warnings(files: Files, command: str) -> tuple[str, ...]:
+    """Return a warning if a Django app has static files that its server's command won't serve."""
+    settings = _django_settings(files)
+    if not command or "django.contrib.staticfiles" not in settings:
+        return ()
+    package = _settings_module(files).partition(".")[0]
+    modules = ("wsgi", "asgi", "urls", "settings/production", "settings/prod")
+    code = "\n".join(files.get(f"{package}/{module}.py", "") for module in modules)
+    if _serves_static_files(f"{settings}\n{_without_comments(code)}\n{command}"):
+        return ()
+    return (
+        "nothing serves its static files, such as the admin's CSS. Add the package whitenoise, "
+        "put `whitenoise.middleware.WhiteNoiseMiddleware` into MIDDLEWARE, and set STATIC_ROOT",
+    )
 
 
 def build_command(files: Files) -> str:
@@ -101,20 +148,44 @@ def _django_settings(files: Files) -> str:
     return _without_comments("\n".join(files.get(path, "") for path in paths))
 
 
-def _framework_app(files: Files) -> App | None:
-    for path in _MODULES:
-        text = files.get(f"{path}.py", "")
-        match = re.search(r"(?m)^(\w+)(?:: *[\w.]+)? *= *(?:\w+\.)?(FastAPI|Flask)\(", text)
-        if match is None:
+def _instance(code: str) -> tuple[str, str] | None:
+    """Return the framework of a module's app, and the name of its variable."""
+    match = re.search(r"(?m)^(\w+)(?:: *[\w.]+)? *= *(?:\w+\.)?(FastAPI|Flask)\(", code)
+    return (match[2], match[1]) if match else None
+
+
+def _factory(code: str) -> tuple[str, str] | None:
+    """Like `_instance`, for a factory without required arguments, or a variable with its result."""
+    framework = re.search(r"\b(FastAPI|Flask)\(", code)
+    if framework and (result := re.search(r"(?m)^(\w+) *= *(create|make)_app\(", code)):
+        return framework[1], result[1]
+    factory = re.search(r"(?m)^def ((?:create|make)_app)\(\s*(?:[)*]|[^,)]*=)", code)
+    return ("Flask", f"{factory[1]}()") if factory and "Flask(" in code else None
+
+
+def _framework_app(
+    files: Files, modules: Iterable[str], find: Callable[[str], tuple[str, str] | None]
+) -> App | None:
+    for path in modules:
+        code = files.get(f"{path}.py", "")
+        if (definition := find(code)) is None:
             continue
-        target = f"{path.removesuffix('/__init__').replace('/', '.')}:{match[1]}"
-        framework = match[2]
-        servers = _WSGI_SERVERS if framework == "Flask" else _ASGI_SERVERS
-        if line := _server_line(files, servers, target):
-            return App(f"a {framework} app", server(line))
-        if framework == "Flask" and _lists(files, "flask"):
+        framework, expression = definition
+        is_in_src = path.count("/") == 2 and not re.search(r"(?m)^(from|import) src\b", code)
+        module = path.removeprefix("src/" if is_in_src else "").removesuffix("/__init__")
+        target = shlex.quote(f"{module.replace('/', '.')}:{expression}")
+        line = _server_line(files, _WSGI_SERVERS if framework == "Flask" else _ASGI_SERVERS, target)
+        if line.startswith("waitress") and expression.endswith("()"):
+            line = line.replace(target, f"--call {target.replace('()', '')}")
+        warnings: tuple[str, ...] = ()
+        if not line and framework == "Flask" and _lists(files, "flask"):
             line = f"flask --app {target} run --no-debugger --port $PORT"
-            return App("a Flask app", server(line), warnings=(_NO_SERVER.format("Flask"),))
+            warnings = (_NO_SERVER.format("Flask"),)
+        if line and is_in_src:
+            option = _PATH_OPTIONS.get(line.partition(" ")[0])
+            line = f"{line} {option} src" if option else f"PYTHONPATH=src {line}"
+        if line:
+            return App(f"a {framework} app", server(line), warnings=warnings)
     return None
 
 

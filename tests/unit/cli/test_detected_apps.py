@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from funker.backends.errors import ReleaseCommandFailed
+from funker.images.build_log import BuildLog
 from funker.images.source.reader import read_source
 from funker.project.deploy_order import prerequisites
 from funker.project.reader import DesiredFunction
@@ -324,3 +325,64 @@ def test_a_web_line_makes_a_server_unless_there_is_a_handler(run_cli, files, lin
     assert build in read_source(".", command=settings["command"]).build.command
     write({"handler.sh": ""})
     assert "port" not in functions(run_cli, ".")["shop"]
+
+
+FACTORY = "def create_app(config=None):\n    return Flask(__name__)"
+
+
+@pytest.mark.parametrize(
+    ("files", "requirement", "expected"),
+    [
+        ({"blog/__init__.py": FACTORY}, "gunicorn", "blog:create_app()"),
+        ({"app.py": FACTORY}, "waitress", "--call"),
+        ({"src/api/main.py": "app = FastAPI()"}, "uvicorn", "api.main:app --port $PORT --app-dir"),
+        ({"mkdocs.yml": "theme: material"}, "", "pip install mkdocs-material && mkdocs build"),
+        ({"mkdocs.yml": "a: b", "docs/requirements.txt": "mkdocs"}, "", "-r docs/requirements.txt"),
+        (GO | {"app.go": 'http.ListenAndServe(os.Getenv("PORT"), nil)'}, "", "a Go server"),
+    ],
+)
+def test_factories_packages_and_documentation_are_detected(run_cli, files, requirement, expected):
+    write(files | {"requirements.txt": requirement})
+    assert expected in run_cli("init")[2]
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("fly.toml", 'odd = 1\n[deploy]\nrelease_command = "zq7"\n[[mounts]]\nsource = "zq7"'),
+        ("render.yaml", "services:\n- {preDeployCommand: zq7, disk: {name: zq7}, odd: 1}"),
+    ],
+)
+def test_init_names_what_it_ignores_of_another_platform(run_cli, file, text):
+    write({"Procfile": PROCFILE, file: text})
+    err = run_cli("init")[2]
+    assert all(part in err for part in ("use `release_command`", "use `mounts`", "for: odd"))
+    assert "zq7" not in err
+
+
+def test_a_deploy_names_the_ignored_files_that_it_ships(run_cli):
+    ignored = dict.fromkeys(("local.py", "media/a", "media/b", "kept", "excluded"), "")
+    write(ignored | {"handler.py": "", ".dockerignore": "!kept\nexcluded"})
+    write({".gitignore": "local.py\nmedia/\nkept\nexcluded"})
+    assert "ignores are copied into the function: local.py, media." in run_cli("deploy", ".")[2]
+
+
+@pytest.mark.parametrize("middleware", ["", "whitenoise.middleware.WhiteNoiseMiddleware"])
+def test_django_without_a_server_for_static_files_gets_a_hint(run_cli, middleware):
+    write({"Procfile": PROCFILE, "manage.py": "('DJANGO_SETTINGS_MODULE', 'shop.settings')"})
+    write({"shop/settings.py": f"'django.contrib.staticfiles', '{middleware}'"})
+    assert ("nothing serves its static files" in run_cli("init")[2]) == (not middleware)
+
+
+@pytest.mark.parametrize(
+    ("output", "remedy"),
+    [
+        ("/bin/sh: apt-get: not found", "Debian"),
+        ("Error: pg_config executable not found.", "psycopg2-binary"),
+        ("error: command 'gcc' failed: No such file or directory", "build-essential"),
+    ],
+)
+def test_a_known_failure_of_a_build_gets_its_remedy(output, remedy):
+    log = BuildLog()
+    list(log.feed({"stream": output}))
+    assert remedy in log.hint()

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from funker.backends.errors import BackendError, SourceChanged
 from funker.backends.local.paths import xdg_home
+from funker.images.languages.failure_hints import hint_for
 from funker.progress_log import report_progress
 from funker.util.elision import elide_middle
 
@@ -152,7 +153,9 @@ def run(
         if len(lines) > 2 * _ERROR_EXCERPT_LINES:  # some tools print the cause first, others last
             lines = [*lines[:_ERROR_EXCERPT_LINES], "...", *lines[-_ERROR_EXCERPT_LINES:]]
         output = "\n".join(map(elide_middle, lines))
-        raise RequirementsFailed(f"{failure}:\n{output}", hint=hint, output=output)
+        raise RequirementsFailed(
+            f"{failure}:\n{output}", hint=hint_for(result.stdout) or hint, output=output
+        )
 
 
 def step_cache_key(source: Source, step: Step) -> str:
