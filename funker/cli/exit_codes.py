@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
@@ -111,6 +112,9 @@ def _fix_hints(error: FunkerError) -> Iterator[str]:
     """Yield hints on the options and files that would fix a handler's error."""
     error_text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     if error_text:  # only handler errors have a traceback or output
+        from funker.cli.help.own_files import variable_hint
+
+        yield from filter(None, [variable_hint(f"{error.message}{error_text}", _source_of(error))])
         error_text = f"{error.message}{error_text}".lower()
         yield from (hint for fragment, hint in _OPTION_HINTS.items() if fragment in error_text)
         if _is_out_of_processes(error_text) and not re.search(r"\bf?lock", error_text):
@@ -121,6 +125,11 @@ def _fix_hints(error: FunkerError) -> Iterator[str]:
                 for fragment, file in _DEPENDENCY_FILES.items()
                 if fragment in error_text
             )
+
+
+def _source_of(error: FunkerError) -> Path:
+    """Return the usual directory of the function that has failed, which has its name."""
+    return Path(getattr(error, "function", "") or error.message.partition(":")[0][:64])
 
 
 def _detail_lines(title: str, text: str) -> Iterator[tuple[str, str]]:

@@ -16,6 +16,7 @@ from typing import Any
 from funker.spec.attachments import Mount, volume_variables
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import URL_LABEL
+from funker.spec.parse import dotenv
 from funker.spec.parse.masking import hidden
 from funker.spec.parse.templates import as_text, without_swarm
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
@@ -123,7 +124,8 @@ def parse_env_file(
 
     Quotes are part of the value, as in `docker run --env-file`. A leading `export` is ignored, so
     that shells can source the file too. `warn` is called for unset variables, and for values that
-    Compose would parse differently.
+    Compose would parse differently. An entry that only Compose can read, such as `NAME = VALUE`,
+    has its meaning there.
     """
     try:
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
@@ -139,22 +141,33 @@ def parse_env_file(
 
     variables: dict[str, str] = {}
     continuations = continuation_lines(text, environ)
+    of_compose = _entries_of_compose(text, environ, path, warn)
     for number, line in enumerate(text.split("\n"), start=1):  # `splitlines` would split values
         entry = line.lstrip()
-        if number in continuations:
+        if number in of_compose:
+            variables[of_compose[number].name] = of_compose[number].value
+        elif number in continuations:
             if number - 1 not in continuations:
                 warn(
                     f"{path}:{number}: the line seems to continue a value, so it is left out. "
                     "An env file's values have one line: use a secret for a longer one"
                 )
         elif entry and not entry.startswith("#"):
+            entry = entry if "=" in entry else entry.rstrip()
             entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
             try:
                 variables |= parse_env([entry], environ, warn=partial(warn_unset, number, entry))
             except SpecError as error:
                 problem = error.problem if "\0" in entry else "the line isn't a variable"
-                raise SpecError(f"env-file: {path}:{number}", problem, hint=error.hint) from None
-    if names := [name for name, value in variables.items() if differs_in_compose(value)]:
+                raise SpecError(
+                    "env-file", f"{path}:{number}: {problem}", hint=error.hint
+                ) from None
+    parsed = {(each.name, each.value) for each in of_compose.values()}
+    if names := [
+        name
+        for name, value in variables.items()
+        if differs_in_compose(value) and (name, value) not in parsed
+    ]:
         warn(
             f"{path}: {', '.join(names)}: quotes, $, # and spaces stay in the value, as in "
             "`docker run`. Compose reads the file differently"
@@ -165,6 +178,31 @@ def parse_env_file(
         name: hidden(as_text(value) if is_dotenv or value == environ.get(name) else value)
         for name, value in variables.items()
     }
+
+
+def _entries_of_compose(
+    text: str, environ: Mapping[str, str], path: Path, warn: Callable[[str], object]
+) -> dict[int, dotenv.Entry]:
+    """Return the entries with a line that `docker run` refuses, by each of their lines."""
+    refused = {
+        number
+        for number, line in enumerate(text.split("\n"), start=1)
+        if not re.match(r"\s*(#|$|(export\s+)?[^\s=]+(=|$))", line)
+    } - continuation_lines(text, environ)
+    by_line: dict[int, dotenv.Entry] = {}
+    warnings: list[str] = []
+    entries = dotenv.entries(text, environ, where=path, warn=warnings.append)
+    try:
+        while refused and (entry := next(entries, None)):
+            if not refused.isdisjoint(entry.lines):
+                refused.difference_update(entry.lines)
+                by_line |= dict.fromkeys(entry.lines, entry)
+                for warning in warnings:
+                    warn(warning)
+            warnings.clear()
+    except SpecError as error:
+        raise SpecError("env-file", error.message, hint=error.hint) from None
+    return by_line
 
 
 def differs_in_compose(value: str) -> bool:

@@ -6,6 +6,9 @@ NAME='text'                may span lines, and is literal except for \\'
 NAME: text                 the same as with `=`
 export NAME=text           the same as without `export`
 
+`docker run --env-file` takes any text after `NAME=`. So that such a file works here too, a value
+with invalid quotes or `${` is taken literally, with a warning, and marked as `Truncated`.
+
 python-dotenv isn't used because its rules differ: it interpolates inside single quotes, and doesn't
 expand `$NAME` or `$$`.
 """
@@ -14,15 +17,23 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
 
-from funker.spec.parse.interpolation import check_expansion, interpolate_variables, variable_names
+from funker.spec.parse.interpolation import (
+    ExpansionTooLarge,
+    check_expansion,
+    interpolate_variables,
+    variable_names,
+)
 from funker.spec.parse.values import SpecError
 from funker.spec.parse.wrapped_values import continuation_lines, ends_with_pem_header
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
 #: Matches `[export] NAME` and the `=` or `:` after it, if any. Captures the name and separator.
-_NAME = re.compile(r"(?:export[^\S\n]+)?([\w.\[\]-]+)[^\S\n]*(?:([=:])[^\S\n]*|(?=\n)|$)")
+_NAME = re.compile(
+    r"(?:export[^\S\n]+)?([\w.\[\]-]+|[^\s=\0]+(?==))[^\S\n]*(?:([=:])[^\S\n]*|(?=\n)|$)"
+)
 _QUOTED = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'""", re.DOTALL)
 _LINE = re.compile(r"[^\n]*")
 _ESCAPE = re.compile(r"""\\(?:([abfnrtv$"\\])|0([0-3][0-7]{2}))""")
@@ -34,7 +45,7 @@ _QUOTES_HINT = "Put a value of several lines in quotes."
 
 
 class Truncated(str):
-    """A value that has lost a part: its further lines, or an unset `$NAME` without braces.
+    """A value that may have lost a part: its further lines, or an unset `$NAME` without braces.
 
     The latter is usually a `$` in a password, so the name is a part of it, and is never quoted.
     """
@@ -51,6 +62,13 @@ def _truncated(value: str, problem: str, hint: str) -> Truncated:
     return marked
 
 
+class Entry(NamedTuple):
+    name: str
+    value: str
+    #: The numbers of its lines.
+    lines: range
+
+
 def parse_dotenv(
     text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
 ) -> dict[str, str]:
@@ -59,7 +77,15 @@ def parse_dotenv(
     `warn` is called for unset variables and cut values. Raises `SpecError` with `where` and the
     line number. Neither quotes a value.
     """
+    return {entry.name: entry.value for entry in entries(text, environ, where=where, warn=warn)}
+
+
+def entries(
+    text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
+) -> Iterator[Entry]:
+    """Like `parse_dotenv`, but yield each assignment."""
     variables: dict[str, str] = {}
+    invalid: SpecError | None = None
     scope = ChainMap(dict(environ), variables)
     continuations = continuation_lines(text, environ)
     expanded_chars = 0
@@ -72,7 +98,8 @@ def parse_dotenv(
         name = _NAME.match(text, position)
         if name is None:
             hint = "Write NAME=VALUE, and put a value of several lines in quotes."
-            raise SpecError(f"{where}:{line}", "expected a variable", hint=hint)
+            # After an invalid value, this line is probably a part of it.
+            raise invalid or SpecError(f"{where}:{line}", "expected a variable", hint=hint)
         key, place, position = name[1], f"{where}:{line}: {name[1]}", name.end()
         if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
             try:
@@ -89,7 +116,17 @@ def parse_dotenv(
             except SpecError as error:
                 # The field is the name in `${NAME:?message}`, or else a part of the value.
                 problem = error.message if error.field.isidentifier() else error.problem
-                raise SpecError(place, problem, hint=error.hint) from None
+                invalid = SpecError(place, problem, hint=error.hint)
+                if error.field.isidentifier() or isinstance(error, ExpansionTooLarge):
+                    raise invalid from None
+                warn(f"{invalid.message}, so the line is taken as it is. {error.hint}".rstrip(". "))
+                position = _match_end(_LINE, text, name.end())
+                variables[key] = _truncated(
+                    text[name.end() : position], invalid.message, error.hint
+                )
+            yield Entry(
+                key, variables[key], range(line, line + text.count("\n", start, position) + 1)
+            )
         position = _match_end(_BLANKS_AND_COMMENTS, text, position)
     return variables
 

@@ -97,10 +97,14 @@ def escape_variable(text: str, name: str) -> str:
     return _REFERENCE.sub(lambda match: f"${match[0]}" if match[1] == name else match[0], text)
 
 
+class ExpansionTooLarge(SpecError):
+    """Raised if variables expand to more text than any file of settings needs."""
+
+
 def check_expansion(chars: int, *, field: str) -> None:
     """Raise `SpecError` if so many characters exceed `MAX_EXPANDED_CHARS`."""
     if chars > MAX_EXPANDED_CHARS:
         problem = f"the file expands to more than {MAX_EXPANDED_CHARS:,} characters"
-        raise SpecError(
+        raise ExpansionTooLarge(
             field, problem, hint="Look for variables or aliases that repeat each other."
         )

@@ -6,6 +6,7 @@ import pytest
 
 from funker.spec import SpecError, parse_env_file
 from funker.spec.parse.dotenv import Truncated, parse_dotenv
+from funker.spec.replica_env import parse_env_file
 
 
 @pytest.mark.parametrize(
@@ -139,3 +140,35 @@ def test_ordinary_lines_do_not_continue_a_value(text) -> None:
     warnings: list[str] = []
     parse_dotenv(text, {"nameFromTheShell": "1"}, where=".env", warn=warnings.append)
     assert not warnings
+
+
+@pytest.mark.parametrize(
+    ("entry", "value"),
+    [
+        ("KEY = abc", "abc"),
+        ("export KEY = 'a b' # c", "a b"),
+        ("KEY: abc", "abc"),
+        ('KEY="a\nb c"', "a\nb c"),
+        ('KEY="abc', '"abc'),
+        ('KEY="a"b', '"a"b'),
+        ("KEY=a${", "a${"),
+        ("a/b=1\nKEY=1", "1"),
+    ],
+)
+def test_a_file_that_one_setting_accepts_the_other_accepts(tmp_path, entry, value):
+    file = tmp_path / ".env"
+    file.write_text(f"QUOTED='a'\n{entry}\n")
+    as_env_file = parse_env_file(file, {})
+    assert parse_dotenv(file.read_text(), {}, where=file)["KEY"] == as_env_file["KEY"] == value
+    assert as_env_file["QUOTED"] == "'a'"
+
+
+@pytest.mark.parametrize("text", ["A=1\nnot a variable", 'A=1\nKEY="a\nb c'])
+def test_both_settings_report_the_same_error(tmp_path, text):
+    file = tmp_path / ".env"
+    file.write_text(text)
+    with pytest.raises(SpecError, match=r"\.env:2") as of_dotenv:
+        parse_dotenv(text, {}, where=file)
+    with pytest.raises(SpecError) as of_env_file:
+        parse_env_file(file, {})
+    assert of_env_file.value.problem == of_dotenv.value.message
