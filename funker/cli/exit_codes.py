@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from funker.cli.help.own_files import module_hint, variable_hint
 from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
 from funker.util.data_loss import VOLUME_HINT
@@ -57,6 +58,7 @@ _OPTION_HINTS = {
     ),
     "unable to open database file": _DATABASE_HINT,
     "attempt to write a readonly database": _DATABASE_HINT,
+    "bdbquit": "`breakpoint()` works only under `funker run` on this machine.",
     "can't start new thread": "Raise the limit with `funker deploy --limit-pids`.",
     "address already in use": "A web server has to listen on the port in the variable PORT.",
 }
@@ -73,7 +75,8 @@ _DEPENDENCY_FILES = {
     "cannot load such file -- ": "the Gemfile",
 }
 #: Worded exactly like the Python runtime's hint, so that a duplicate can be detected.
-_MISSING_PACKAGE_HINT = "List its package in {}, and deploy the function again."
+_OWN_CODE_HINT = "If it is your own code, put it or a link to it into the function's directory."
+_PACKAGE_HINT = "If it is a third-party package, list it in"
 
 
 class UsageError(FunkerError):
@@ -97,34 +100,43 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     output = getattr(error, "output_tail", "")
     first = first if traceback else elide_middle(first)  # a handler's message is shown in full
     yield "error", f"{error.code}: {first}" if isinstance(error, CallError) else first
+    is_own_module = bool(_own_module_hint(error))
     for line in details:
-        yield "detail", line
+        if not (is_own_module and line.startswith((_OWN_CODE_HINT, _PACKAGE_HINT))):
+            yield "detail", line
     if isinstance(error, CallError) and error.replica:
         yield "detail", f"replica: {error.replica}"
     yield from _detail_lines("", traceback)
     # A handler that failed to load has also printed the traceback. Don't show it twice.
     yield from _detail_lines("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
-    if hint := " ".join([*_fix_hints(error), *error.hint.split()]):
+    hints = [*fix_hints(error), *error.hint.split()]
+    if traceback or output:
+        hints += variable_hint(traceback + output, _source_of(error)).split()
+    if hint := " ".join(hints):
         yield "hint", elide_middle(hint)
 
 
-def _fix_hints(error: FunkerError) -> Iterator[str]:
+def fix_hints(error: FunkerError) -> Iterator[str]:
     """Yield hints on the options and files that would fix a handler's error."""
     error_text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     if error_text:  # only handler errors have a traceback or output
-        from funker.cli.help.own_files import variable_hint
-
-        yield from filter(None, [variable_hint(f"{error.message}{error_text}", _source_of(error))])
         error_text = f"{error.message}{error_text}".lower()
         yield from (hint for fragment, hint in _OPTION_HINTS.items() if fragment in error_text)
         if _is_out_of_processes(error_text) and not re.search(r"\bf?lock", error_text):
             yield "`funker deploy --limit-pids` allows more processes."
-        if _MISSING_PACKAGE_HINT.partition("{")[0].lower() not in error_text:
+        if own_module := _own_module_hint(error):
+            yield own_module
+        elif _PACKAGE_HINT.lower() not in error_text:
             yield from (
-                _MISSING_PACKAGE_HINT.format(file)
+                f"{_OWN_CODE_HINT} {_PACKAGE_HINT} {file} there, and deploy again."
                 for fragment, file in _DEPENDENCY_FILES.items()
-                if fragment in error_text
+                if re.search(f"{fragment}(?![./])", error_text)  # a path is no package
             )
+
+
+def _own_module_hint(error: FunkerError) -> str:
+    text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
+    return module_hint(error.message + text, _source_of(error))
 
 
 def _source_of(error: FunkerError) -> Path:

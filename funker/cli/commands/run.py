@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 import threading
+from collections import deque
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -12,7 +15,7 @@ from funker.cli import call_body, exit_codes, options, output
 from funker.cli.commands import build
 from funker.cli.commands.logs import print_line
 from funker.cli.exit_codes import UsageError
-from funker.cli.foreground import group
+from funker.cli.foreground import debugging, group
 from funker.cli.foreground.function import Foreground, show_call
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format
@@ -20,6 +23,7 @@ from funker.cli.projects import reject_environment_as_variable
 from funker.cli.selection import Request, select_functions
 from funker.cli.session import NO_GATEWAY, HttpAddress
 from funker.cli.views.results import check_status, print_result
+from funker.protocol.errors import CallError
 
 if TYPE_CHECKING:
     from funker.backends.models import LogLine
@@ -27,6 +31,8 @@ if TYPE_CHECKING:
 
 #: Number of random bytes in a generated function name.
 _RANDOM_SUFFIX_BYTES = 3
+#: More than the longest traceback has.
+_REMEMBERED_LOG_LINES = 2000
 
 Name = Annotated[
     str | None, typer.Option("-n", "--name", metavar="NAME", help="The function's name.")
@@ -126,6 +132,9 @@ def run(
     if request_body is not None or not is_for_http:
         address = NO_GATEWAY
     with (
+        _log_on_stderr() as print_note,
+        debugging.own_paths_in_errors(source),
+        contextlib.ExitStack() as debugger,
         group.temporary_functions(ctx.obj, join=False, http=address) as functions,
         usage_of(functions) as usage,
     ):
@@ -143,11 +152,13 @@ def run(
         if (permitted := consent.permitted(desired, source)) is None:
             raise UsageError(f"{desired.key} wasn't started", hint="Confirm with --yes.")
         desired = desired._replace(config=permitted)
+        if source and functions.target.private and debugging.has_breakpoint(source):
+            desired = debugger.enter_context(debugging.debugged(desired, source, request.flags))
         function = functions.add(desired.name)
         if not restart and request_body is None:
             function.require_controller()
         with output.progress(), with_error_location(desired):
-            function.deploy(desired, source, show=_print_note if data is not None else _print_text)
+            function.deploy(desired, source, show=print_note if data is not None else _print_text)
         if request_body is not None:
             _call(function, request_body)
             return
@@ -170,9 +181,26 @@ def http_address(ctx: typer.Context, http: str | None) -> HttpAddress:
     return HttpAddress(http or "", is_required=origin is not None and origin.name == "COMMANDLINE")
 
 
-def _print_note(line: LogLine) -> None:
-    """Print a log line on stderr, because stdout is reserved for the result."""
-    output.note(line.text)
+@contextlib.contextmanager
+def _log_on_stderr() -> Iterator[Callable[[LogLine], None]]:
+    """Yield a function that prints a log line on stderr, because stdout is for the result.
+
+    An error doesn't repeat a traceback that the log has shown.
+    """
+    shown: deque[str] = deque(maxlen=_REMEMBERED_LOG_LINES)
+
+    def show(line: LogLine) -> None:
+        shown.append(line.text)
+        output.note(line.text)
+
+    try:
+        yield show
+    except CallError as error:
+        if error.traceback and {*error.traceback.splitlines()} <= {"", *shown}:
+            error.hint = " ".join([*exit_codes.fix_hints(error), error.hint])
+            error.traceback = ""
+            error.output_tail = ""
+        raise
 
 
 def _print_text(line: LogLine) -> None:

@@ -8,6 +8,7 @@ own_data         the volumes of `dev` and `run`
 consent          asks before a release command, worker or schedule gets a deploy's values
 function_values  collects the values that reach a function
 data_access      whether a value may lead to outside data (pure)
+debugging        the user's own paths in tracebacks, and `breakpoint()`
 usage            prints how to reach a function, with the credentials that this takes
 dev_server       the loop of `funker dev`: reads the functions again, and deploys what has changed
 watcher          detects changes of files

@@ -11,6 +11,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from funker.cli import call_history, output
+from funker.cli.foreground.debugging import own_paths_in_errors, with_own_paths
+from funker.cli.help.own_files import variable_hint
 from funker.cli.session import ForegroundBackend
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
@@ -49,6 +51,7 @@ class Foreground:
         self._target = target
         self._earlier_call_ids = self._recorded_call_ids()
         self._log_follower: _LogFollower | None = None
+        self._source: Source | None = None
         self._shown_warnings: set[str] = set()
         #: Whether a deploy, which may run in another thread than the removal, may write.
         self._is_deploying = False
@@ -70,7 +73,9 @@ class Foreground:
         `NameTaken`. The previous version keeps running.
         """
         old_replicas = next(self._idle_replicas(), set()) if self.is_serving else set()
-        deployment = self._roll_out(desired, source)
+        with own_paths_in_errors(source):
+            deployment = self._roll_out(desired, source)
+        self._source = source
         if deployment.restarted:
             self._wait_for_drain(old_replicas)
         self.is_serving = True
@@ -79,9 +84,15 @@ class Foreground:
         if self._log_follower is None or not self._log_follower.is_alive():
             lines = self.backend.logs(self.name, follow=True)
             self._log_follower = _LogFollower(
-                itertools.takewhile(lambda _: not self._is_replaced, lines), show
+                itertools.takewhile(lambda _: not self._is_replaced, lines),
+                lambda line: self._show(line, show),
             )
             self._log_follower.start()
+
+    def _show(self, line: LogLine, show: Callable[[LogLine], None]) -> None:
+        show(replace(line, text=with_own_paths(line.text, self._source)))
+        if self._source and (hint := variable_hint(line.text, self._source.location)):
+            self._warn_once(hint)
 
     def _roll_out(self, desired: DesiredFunction, source: Source | None) -> Deployment:
         from funker.backends.deployment import retry_hint

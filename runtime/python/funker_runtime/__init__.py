@@ -15,6 +15,7 @@ parent_pipe         the connection to the process that started the replica
 scratch_copy        a writable copy of the source, for replicas without a container
 storage             volumes without a container, and databases in an app's own directory
 health              the readiness signal for a container's health check
+debugger            `breakpoint()` under `funker run`
 hidden_values       masks secrets in errors and output
 masked_command      runs a release command with its output masked
 log, worker_output  the workers' output, logged line by line with the call's id

@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from tests.command_line import Funker
 from tests.integration.local.test_packages import PACKAGES, write
 from tests.waiting import until
 
@@ -86,3 +87,42 @@ def test_a_task_of_a_procfile_does_not_run_again_after_it_succeeds(shared_machin
     assert "one-off task" in funker.ok("deploy", shared_machine.sources / "shop").stderr
     until(lambda: "has finished" in funker.ok("logs", "shop").stdout, "the end of the task")
     assert funker.ok("logs", "shop").stdout.count("mailed") == 1
+
+
+@pytest.mark.parametrize(
+    ("file", "code"),
+    [
+        ("handler.py", "def handle(): 1 / 0"),
+        ("handler.py", "1 / 0"),
+        ("handler.mjs", "export function handle() { null.a }"),
+    ],
+)
+def test_a_traceback_names_the_user_s_file_once(command, file, code):
+    source = command.write(code, file=file)
+    stderr = command.run("run", source, "--call", "{}").stderr
+    assert stderr.count(file) == stderr.count(str(source / file)) == 1, stderr
+
+
+@pytest.mark.parametrize("isolation", ["container", "process", "none"])
+def test_a_breakpoint_uses_the_input_of_the_command(command, isolation):
+    source = command.write("def handle(x):\n    breakpoint()\n    return x")
+    words = ("run", source, "--isolation", isolation, "--call", '{"x": 21}')
+    done = Funker(command.environ).ok(*words, stdin=b"p x * 2\ncontinue\n")
+    assert done.stdout == "21\n"
+    assert "(Pdb) 42" in done.stderr
+    assert f"> {source}/handler.py" in done.stderr
+    assert command.is_clean()
+
+
+def test_hints_know_the_user_s_own_modules_and_variables(shared_machine):
+    funker, directory = shared_machine.funker, shared_machine.sources
+    write(directory, {"shop/common/money.py": "", "shop/.env": "TOKEN=1"})
+    shared_machine.deploy("import os\ndef handle(x): __import__(x), os.environ['TOKEN']")
+    own, other, variable = (
+        funker("call", "add", f"x={module}", cwd=directory / "shop").stderr
+        for module in ("common", "numpy", "os")
+    )
+    assert ("symbolic link" in own, "requirements.txt" in own) == (True, False)
+    assert "requirements.txt" in other
+    assert "#what-reaches-a-function" in variable
+    assert 'File "./handler.py"' in variable

@@ -96,7 +96,7 @@ def test_a_permission_error_gets_a_hint_with_the_flag_that_lifts_the_restriction
 def test_a_missing_package_gets_a_hint_with_the_dependency_file(message, file):
     exited = rpc_errors.InitFailed("the process exited with status 1", traceback=f"{message}\n")
     assert file in dict(exit_codes.describe(exited))["hint"]
-    message_with_advice = f"{message}\nList its package in Pipfile, and deploy the function again."
+    message_with_advice = f"{message}\nIf it is a third-party package, list it in Pipfile there."
     assert "hint" not in dict(
         exit_codes.describe(rpc_errors.InitFailed(message_with_advice, traceback=message))
     )

@@ -104,8 +104,8 @@ def missing_package(text: str, directory: str) -> str:
                 return ""
             file = next((file for file in files if file in present), files[0])
             return (
-                f"List its package in {file}, and deploy the function again.\n"
-                "If it is your own code, deploy a directory that contains both, with `--handler`."
+                "If it is your own code, put it or a link to it into the function's directory.\n"
+                f"If it is a third-party package, list it in {file} there, and deploy again."
             )
     return ""
 

@@ -64,6 +64,7 @@ def event_from(
     elif type(error := message.get("error")) is dict:
         text, exception_type, traceback = map(error.get, ("message", "exception_type", "traceback"))
         if type(text) is str and type(exception_type) is str and type(traceback) is str:
+            traceback = _with_relative_paths(traceback)
             log(traceback)
             code = error["code"] if error.get("code") in WORKER_ERROR_CODES else "function_error"
             flags = (error.get("permanent") is True, error.get("invalid_arguments") is True)
@@ -76,9 +77,20 @@ def event_from(
 def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> LoadFailed:
     """Convert a worker's load failure report into an event, and pass the reason to `log`."""
     message = str(description["message"])
-    traceback = str(description["traceback"])
+    traceback = _with_relative_paths(str(description["traceback"]))
     log(traceback or f"{message}\n")
     return LoadFailed(message, traceback)
+
+
+def _with_relative_paths(traceback: str) -> str:
+    """Write `./handler.py` for a file in the local backend's copy of the source."""
+    if "FUNKER_RUNTIME" not in os.environ:
+        return traceback
+    try:
+        directory = f"{os.getcwd()}/"  # noqa: PTH109 - pathlib costs 5 ms of the start
+    except OSError:  # the copy was deleted
+        return traceback
+    return traceback.replace(f"file://{directory}", "./").replace(directory, "./")
 
 
 def _warn_once(warning: str, log: Callable[[str], None]) -> None:
