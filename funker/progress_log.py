@@ -26,12 +26,22 @@ def report_progress(message: str) -> None:
     log.info("%s", message, extra={"function": name})
 
 
-def report_warning(message: str) -> None:
-    """Log a warning about the work in progress. Unlike a progress message, it stays on screen."""
+def report_warning(message: str, *, source: object = "") -> None:
+    """Log a warning about the work in progress. Unlike a progress message, it stays on screen.
+
+    A warning about a `source` counts as a repeat for the other functions of that source.
+    """
     name = _function.get()
     prefix = f"{name}: " if name else ""
     log.info(
-        "%swarning: %s", prefix, message, extra={"function": name, "warning": prefix + message}
+        "%swarning: %s",
+        prefix,
+        message,
+        extra={
+            "function": name,
+            "warning": prefix + message,
+            "key": f"{source or name}\0{message}",
+        },
     )
 
 
@@ -56,9 +66,11 @@ def progress_handler(
     *,
     warn: Callable[[str], object] | None = None,
     note: Callable[[str], None] | None = None,
+    is_repeat: Callable[[str], bool] = lambda _: False,
 ) -> Iterator[None]:
     """Pass the progress messages of all threads to `show`, unless `warn` or `note` takes them."""
     handler = _Handler(show, warn, note or show)
+    handler.addFilter(lambda record: not (hasattr(record, "key") and is_repeat(record.key)))
     log.addHandler(handler)
     log.setLevel(logging.INFO)
     try:

@@ -16,6 +16,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
+from http import HTTPStatus
 from typing import Literal, Protocol
 from urllib.parse import urlsplit
 
@@ -219,6 +220,8 @@ class UrlCheck:
                 hint=self._hint,
                 output_tail=last_output,
             )
+        if {*statuses} == {HTTPStatus.NOT_FOUND}:  # usual for an API, and no log explains it
+            last_output = ""
         lines = ["The app's last output:", *last_output.splitlines()] if last_output else []
         self.warnings.append((f"{problem}. {self._hint} " + "\n  ".join(lines)).rstrip())
 

@@ -41,10 +41,12 @@ def deploy_all(
     output_format: Format,
     *,
     left_out: Collection[str] = (),
+    on_change: Callable[[str], object] = str,
 ) -> int:
     """Validate all functions, deploy them, then remove the `orphans`. Return the exit code.
 
-    `left_out` names the project's functions that aren't part of this deploy.
+    `left_out` names the project's functions that aren't part of this deploy. `on_change` gets the
+    name of each function that has changed.
     """
     from funker.backends.propagation import wait_for_removal
 
@@ -57,6 +59,7 @@ def deploy_all(
         lambda function: deployer.apply(plans[function.name]),
         functions,
         output_format,
+        on_change=on_change,
         within=deployer.applying(plans.values(), left_out),
     )
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
@@ -85,6 +88,7 @@ def deploy_all_by_key(
     *,
     warn_of_losses: Callable[[DesiredFunction, Losses], object],
     left_out: Collection[str] = (),
+    on_change: Callable[[str], object] = str,
 ) -> int:
     """Like `deploy_all`, but through the admin API instead of the Docker engine."""
     plans, errors = _plan_each(deployer.plan, functions)
@@ -109,7 +113,7 @@ def deploy_all_by_key(
             updated.append(function.name)
         return deployment
 
-    code = _deploy_each(apply, functions, output_format)
+    code = _deploy_each(apply, functions, output_format, on_change=on_change)
     if problem and updated:
         names = ", ".join(sorted(updated))
         output.warn(f"can't tell whether {names} lost options of the last deploy: {problem}")
@@ -176,6 +180,7 @@ def _deploy_each(
     functions: Sequence[DesiredFunction],
     output_format: Format,
     *,
+    on_change: Callable[[str], object],
     within: contextlib.AbstractContextManager[None] | None = None,
 ) -> int:
     """Deploy functions in parallel and report each result. Return the exit code."""
@@ -198,10 +203,10 @@ def _deploy_each(
             else:
                 deployed.append((function, result))
     _report(deployed, output_format)
+    changed = [deployment.name for _, deployment in deployed if deployment.outcome != "unchanged"]
+    for name in changed:
+        on_change(name)
     if failed and len(functions) > 1:
-        changed = [
-            deployment.name for _, deployment in deployed if deployment.outcome != "unchanged"
-        ]
         output.warn(
             f"the deploy is incomplete. Changed: {', '.join(changed) or 'none'}. "
             f"Failed: {', '.join(failed)}"
@@ -310,7 +315,7 @@ def deployment_fields(deployment: Deployment) -> dict[str, Any]:
 
 
 def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_format: Format) -> None:
-    """Print the function names on stdout, and a human-readable summary on stderr."""
+    """Print a summary on stderr, and for scripts, the function names on stdout."""
     unchanged_count = 0
     for function, deployment in deployed:
         for warning in deployment.warnings:
@@ -319,8 +324,11 @@ def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_forma
             unchanged_count += 1
         else:
             output.note(describe_deployment(deployment, function.config))
-    if unchanged_count:
+    is_brief = output_format is Format.TABLE and output.is_terminal()
+    if unchanged_count and not (is_brief and unchanged_count < len(deployed)):
         output.note(f"{unchanged_count} function{'' if unchanged_count == 1 else 's'} unchanged")
+    if is_brief:
+        return
     items = [deployment_fields(deployment) for _, deployment in deployed]
     output.data(
         output.render(

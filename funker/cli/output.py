@@ -168,6 +168,8 @@ def age(seconds: float) -> str:
 _COLOURS = {"error": "31;1", "warning": "33", "hint": "36", "detail": "2"}
 #: What `hide` was given last. Errors are printed after their command has ended, so this is global.
 _hidden_values: list[str] = []
+#: The messages that were printed within `without_repeats`. Deploys print from several threads.
+_printed: list[set[str]] = []
 
 
 def hide(values: Iterable[str]) -> None:
@@ -240,7 +242,35 @@ def note(text: str, *, needs_reader: bool = False) -> None:
 
 
 def warn(text: str) -> None:
-    _print_labelled("warning", without_hidden(text))
+    if not _is_repeat(text):
+        _print_labelled("warning", without_hidden(text))
+
+
+def _note_once(text: str) -> None:
+    if not _is_repeat(text):
+        note(text)
+
+
+@contextlib.contextmanager
+def without_repeats() -> Iterator[None]:
+    """Print each warning, and each note of the work in progress, only once."""
+    _printed.append(set())
+    try:
+        yield
+    finally:
+        _printed.pop()
+
+
+def _is_repeat(text: str) -> bool:
+    is_repeat = any(text in printed for printed in _printed)
+    for printed in _printed:
+        printed.add(text)
+    return is_repeat
+
+
+def is_terminal() -> bool:
+    """Whether a person reads both streams, so that no script depends on them."""
+    return sys.stdout.isatty() and sys.stderr.isatty()
 
 
 def fail(error: FunkerError) -> None:
@@ -303,7 +333,12 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
     )
     with (
         display as show,
-        progress_handler(lambda text: show(without_hidden(text)), warn=warn, note=note),
+        progress_handler(
+            lambda text: show(without_hidden(text)),
+            warn=warn,
+            note=_note_once,
+            is_repeat=_is_repeat,
+        ),
     ):
         yield show
 

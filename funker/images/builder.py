@@ -101,7 +101,7 @@ def plan_build(
         if not source.has_custom_dockerfile:
             in_use = versions_in_image(environment)
             for warning in version_warnings(source.requested_versions, in_use, base=base):
-                report_warning(warning)
+                report_warning(warning, source=source.location)
         if not has_newer_python(environment):
             check_syntax(source)
         platform = platform_of(base_attrs)

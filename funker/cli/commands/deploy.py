@@ -154,6 +154,7 @@ def deploy(
     if image == "":
         raise UsageError("--image is empty", hint="Name an image, or leave out the option.")
     session: Session = ctx.obj
+    ctx.with_resource(output.without_repeats())
     reject_environment_as_variable(flags.bare_variables, file)
     request = Request(
         "funker deploy SRC [NAME]",
@@ -220,11 +221,19 @@ def deploy(
             raise typer.Exit(
                 show_dry_run(deployer, functions, orphans, output_format, show_secrets=show_secrets)
             )
-        code = deploy_all(deployer, functions, orphans, output_format, left_out=selection.left_out)
+        changed: list[str] = []
+        code = deploy_all(
+            deployer,
+            functions,
+            orphans,
+            output_format,
+            left_out=selection.left_out,
+            on_change=changed.append,
+        )
         if deployer.canaries:
             code = watch_canaries(backend, deployer.canaries, weight) or code
         if not (code or deployer.unconfirmed):
-            _print_project_summary(project, _endpoints(backend, functions))
+            _print_project_summary(project, _endpoints(backend, functions), changed)
         raise typer.Exit(code)
     desired = selection.only()
     if keep:
@@ -249,7 +258,8 @@ def deploy(
         deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:
         output.warn(warning)
-    output.data(render_one(deployment_fields(deployment), output_format, key="name"))
+    if not (output_format is Format.TABLE and output.is_terminal()):
+        output.data(render_one(deployment_fields(deployment), output_format, key="name"))
     if deployer.canaries and (code := watch_canaries(backend, deployer.canaries, weight)):
         raise typer.Exit(code)
     is_autoscaled = desired.config.scale is not None
@@ -283,6 +293,7 @@ def _deploy_by_key(
         is_named=selection.is_named,
         update=update,
     )
+    changed: list[str] = []
     with contextlib.closing(deployer):
         code = deploy_all_by_key(
             deployer,
@@ -290,6 +301,7 @@ def _deploy_by_key(
             output_format,
             warn_of_losses=functools.partial(_warn_of_losses, project=project),
             left_out=selection.left_out,
+            on_change=changed.append,
         )
         if code or not functions:
             return code
@@ -305,7 +317,7 @@ def _deploy_by_key(
                 workers = deployer.other_workers([function.name for function in functions])
                 _warn_of_orphans(*workers, can_prune=False)
         try:
-            _print_project_summary(project, deployer.endpoints(functions))
+            _print_project_summary(project, deployer.endpoints(functions), changed)
         except FunkerError:  # up to release 0.2.0-4, controllers report only the URLs of previews
             _print_project_summary(project, [])
             for url in preview_urls:
@@ -494,15 +506,19 @@ def _endpoints(backend: FunctionLocator, functions: Sequence[DesiredFunction]) -
         return []
 
 
-def _print_project_summary(project: Project | None, endpoints: Sequence[Endpoint]) -> None:
+def _print_project_summary(
+    project: Project | None, endpoints: Sequence[Endpoint], changed: Sequence[str] = ()
+) -> None:
     """Print an environment's expiry date, the URLs and the next scheduled runs on stderr."""
+    if changed and output.is_terminal():
+        endpoints = [endpoint for endpoint in endpoints if endpoint["name"] in changed]
     label = project.environment if project else None
     if label and (label.branch or label.expires):
         expires_at = time.localtime(label.expires)
         date = f"{expires_at.tm_mday} {time.strftime('%B', expires_at)}"
         expiry = f", and expires on {date} unless it is redeployed" if label.expires else ""
         output.note(f"{label.environment} is up{expiry}.")
-    elif endpoints:
+    elif endpoints and not output.is_terminal():
         output.note("URLs:")
     for line in (*url_lines(endpoints, with_names=True), *schedule_lines(endpoints, time.time())):
         output.note(line)

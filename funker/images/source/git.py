@@ -71,7 +71,7 @@ def open_source(
     else:
         source = read(address, name=name)
     for line in source.warnings:
-        report_warning(line)
+        report_warning(line, source=source.location)
     return source
 
 

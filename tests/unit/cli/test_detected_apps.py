@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 
 import pytest
@@ -386,3 +387,21 @@ def test_a_known_failure_of_a_build_gets_its_remedy(output, remedy):
     log = BuildLog()
     list(log.feed({"stream": output}))
     assert remedy in log.hint()
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_a_terminal_gets_only_the_function_that_has_changed(run_cli, monkeypatch, is_terminal):
+    write({f"{name}/handler.py": "def handle(): pass" for name in ("cart", "stock")})
+    write({"funker.yaml": "functions:\n  stock: {source: stock}\n  cart:\n    source: cart\n"})
+    run_cli("deploy")
+    write({"funker.yaml": Path("funker.yaml").read_text() + "    timeout: 5s\n"})
+    for stream in (sys.stdout, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: is_terminal)
+    _, out, err = run_cli("deploy")
+    assert sorted(out.split()) == ([] if is_terminal else ["cart", "stock"])
+    assert ("cart updated" in err, "unchanged" in err) == (True, not is_terminal)
+
+
+def test_a_warning_about_a_source_appears_once_for_all_its_functions(run_cli):
+    write({"Procfile": PROCFILE, ".gitignore": "local.py", "local.py": ""})
+    assert run_cli("deploy")[2].count("that git ignores") == 1

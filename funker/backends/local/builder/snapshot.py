@@ -202,7 +202,7 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
         if source.runtime != "node":
             programs, node = node_environment.find_programs(environ), ""
     for warning in version_warnings(source.requested_versions, versions):
-        report_warning(warning)
+        report_warning(warning, source=source.location)
     if source.build is not None and source.build.inputs is not None:
         directories = build_cached(source, source.build, environ)
     manifest = {
