@@ -313,9 +313,7 @@ def _source_origin(request: Request) -> dict[str, str]:
     from funker.project.reader import function_settings_file
 
     if not (request.arguments or function_settings_file(".") or _app_of(".", {})):
-        raise UsageError(
-            "the source is missing", hint=f"Usage: {request.usage}. For this directory, SRC is `.`"
-        )
+        raise UsageError("the source is missing", hint=f"Usage: {request.usage}")
     path, *names = request.arguments or ["."]
     if len(names) > 1:
         raise UsageError("too many arguments", hint=f"Usage: {request.usage}")

@@ -784,6 +784,8 @@ def _unknown_setting_hint(name: str) -> str:
     """Return a hint for an unknown setting."""
     if name == "build":
         return COMPOSE_HINT
+    if name == "timezone":
+        return "Put it into the schedule, like `CRON_TZ=Europe/Berlin 0 9 * * *`."
     plain = name.replace("-", "_")
     fields = {option: setting.field for option, setting in SETTINGS.items()}
     fields |= {
@@ -807,6 +809,8 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
     for key in content:
         if key not in kind.model_fields:
             hint = suggest_setting(key, kind.model_fields)
+            if key == "services":
+                hint = "Deploy a Compose file with `docker stack deploy`, and see `funker adopt`."
             if key == _DEV:
                 hint = "Move it into a function's entry, or into `defaults`."
             raise document.error_at((*path, key), "no such setting", hint=hint, at_key=True)

@@ -80,10 +80,11 @@ def static_files_warnings(files: Files, command: str) -> tuple[str, ...]:
     code = "\n".join(files.get(f"{package}/{module}.py", "") for module in modules)
     if _serves_static_files(f"{settings}\n{_without_comments(code)}\n{command}"):
         return ()
-    return (
+    warning = (
         "nothing serves its static files, such as the admin's CSS. Add the package whitenoise, "
-        "put `whitenoise.middleware.WhiteNoiseMiddleware` into MIDDLEWARE, and set STATIC_ROOT",
+        "put `whitenoise.middleware.WhiteNoiseMiddleware` into MIDDLEWARE, and set STATIC_ROOT"
     )
+    return (warning,)
 
 
 def build_command(files: Files) -> str:

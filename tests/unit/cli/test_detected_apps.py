@@ -80,7 +80,7 @@ def test_a_build_takes_the_web_server_of_a_procfile(run_cli):
     "files",
     [
         {"handler.py": ""},
-        {"go.mod": ""},
+        {"handler.sh": "", "go.mod": ""},
         {"handler.sh": ""},
         {"Dockerfile": "FROM node\nEXPOSE 80"},
         {"Dockerfile": "FROM ${FUNKER_BASE}\nCMD gunicorn"},

@@ -76,7 +76,7 @@ def test_each_function_keeps_its_own_value(ok, fake_backend):
 @pytest.mark.parametrize("directory", [".", "app"])
 def test_what_an_app_s_own_files_provide_needs_no_new_variable(ok, fake_backend, directory):
     Path(directory).mkdir(exist_ok=True)
-    Path(directory, "Procfile").write_text("web: serve\nrelease: migrate\njobs: consume\n")
+    Path(directory, "Procfile").write_text("web: serve\nrelease: migrate\nworker: consume\n")
     Path(directory, ".env").write_text(f"WORD={PASSWORD}\n")
     Path(directory, "funker.yaml").write_text("env: {A: 'a${WORD}'}\ndescription: ${WORD}\n")
     ok("deploy", directory)

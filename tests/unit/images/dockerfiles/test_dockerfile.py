@@ -195,7 +195,7 @@ def test_an_unused_manifest_may_be_invalid(tmp_path: Path) -> None:
 
 
 def test_requirements_that_need_other_files_are_installed_after_them(tmp_path: Path) -> None:
-    files = {"handler.py": HANDLER, "requirements.txt": "-r base.txt", "base.txt": "six"}
+    files = {"handler.py": HANDLER, "requirements.txt": "-r base.txt", "base.txt": "./lib"}
     text = plan_function(read_source(write(tmp_path, files), name="add"), runtime()).dockerfile
 
     assert text.index("COPY app/ /app/") < text.index("-r requirements.txt")

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from funker.spec import SpecError, parse_env_file
 from funker.spec.parse.dotenv import Truncated, parse_dotenv
-from funker.spec.replica_env import parse_env_file
 
 
 @pytest.mark.parametrize(
@@ -87,9 +88,22 @@ def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
         ('A=1\nV="{"id": 7}"\n', "p/.env:2: V: the value continues after its closing quote"),
         ("V='cut'off", "p/.env:1: V: the value continues after its closing quote"),
         ("V=pa${s s}", "p/.env:1: V: unknown expression"),
+        ("A=1\nV=${A", "p/.env:2: .*the closing } is missing"),
+    ],
+)
+def test_an_invalid_value_gets_a_warning_and_is_refused_as_a_secret(text, problem):
+    warnings = []
+    value = parse_dotenv(text, {}, where="p/.env", warn=warnings.append)["V"]
+    assert isinstance(value, Truncated)
+    assert re.match(problem, value.problem)
+    assert warnings[0].startswith(value.problem)
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
         ("V=${A:?ask Ann}", "p/.env:1: V: A: ask Ann"),
         ("two words=1", "p/.env:1: expected a variable"),
-        ("A=1\nV=${A", "p/.env:2: .*the closing } is missing"),
     ],
 )
 def test_an_invalid_line_is_refused_with_its_number(text: str, problem: str) -> None:
