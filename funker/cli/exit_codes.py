@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from funker.cli.help.own_files import module_hint, variable_hint
 from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
 from funker.util.data_loss import VOLUME_HINT
@@ -111,6 +110,8 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     yield from _detail_lines("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
     hints = [*fix_hints(error), *error.hint.split()]
     if traceback or output:
+        from funker.project.error_hints import variable_hint
+
         hints += variable_hint(traceback + output, _source_of(error)).split()
     if hint := " ".join(hints):
         yield "hint", elide_middle(hint)
@@ -135,6 +136,8 @@ def fix_hints(error: FunkerError) -> Iterator[str]:
 
 
 def _own_module_hint(error: FunkerError) -> str:
+    from funker.project.error_hints import module_hint
+
     text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     return module_hint(error.message + text, _source_of(error))
 

@@ -15,6 +15,7 @@ stack_files          reads Docker's stack files, for `funker adopt`
 discovery            finds the directories that are functions
 detection            recognizes web apps that have no handler
 procfile_drift       where a Procfile differs from the file
+error_hints          hints for errors that a `.env` or a module of the user explains
 scaffold             generates an initial file
 variable_references  writes hidden values as references to variables
 gitignore            keeps `.env` out of git

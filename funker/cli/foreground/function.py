@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from funker.cli import call_history, output
 from funker.cli.foreground.debugging import own_paths_in_errors, with_own_paths
-from funker.cli.help.own_files import variable_hint
 from funker.cli.session import ForegroundBackend
+from funker.project.error_hints import variable_hint
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
 from funker.protocol.status import FunctionStatus, RouterStatus

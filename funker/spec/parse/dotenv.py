@@ -128,7 +128,6 @@ def entries(
                 key, variables[key], range(line, line + text.count("\n", start, position) + 1)
             )
         position = _match_end(_BLANKS_AND_COMMENTS, text, position)
-    return variables
 
 
 def _interpolated(

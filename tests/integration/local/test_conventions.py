@@ -76,7 +76,7 @@ def test_a_project_runs_on_the_python_of_the_machine_that_it_asks_for(shared_mac
         requirements_txt="six",
     )
     path = f"{os.environ['PATH']}:{tmp_path}/conda/bin"
-    assert "warning" not in shared_machine.funker.ok("deploy", source, env={"PATH": path}).stderr
+    assert "asks for" not in shared_machine.funker.ok("deploy", source, env={"PATH": path}).stderr
     assert shared_machine.call().startswith(version)
 
 

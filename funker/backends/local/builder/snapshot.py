@@ -205,7 +205,7 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
         report_warning(warning, source=source.location)
     if source.build is not None and source.build.inputs is not None:
         directories = build_cached(source, source.build, environ)
-    manifest = {
+    manifest: dict[str, Any] = {
         "handler": source.handler,
         "inside": source.function_dir,
         "linked": sorted(directories),
