@@ -29,7 +29,7 @@ PORTABLE = {
         SHUT_RDWR SHUT_WR SOCK_DGRAM SOCK_SEQPACKET SOCK_STREAM SOL_SOCKET SO_ACCEPTCONN
         SO_DONTROUTE SO_ERROR SO_KEEPALIVE SO_LINGER TCP_NODELAY create_connection create_server
         gaierror getaddrinfo gethostbyname gethostbyname_ex gethostname if_nameindex inet_aton
-        inet_ntoa inet_ntop send_fds socket socketpair
+        inet_ntoa inet_ntop recv_fds send_fds socket socketpair
     """,
 }
 #: Every build for Linux has these, because glibc 2.17 does. Builds for macOS may lack them.

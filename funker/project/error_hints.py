@@ -32,12 +32,12 @@ def module_hint(text: str, source: Path) -> str:
     """Return a hint if the text reports a missing module that is the user's own code."""
     if not (match := re.search(r"No module named '(\w+)[\w.]*'", text)):
         return ""
-    if match[1] == source.name:  # a function may be named after the package that it uses
-        return ""
     for directory in _directories(source):
         for path in (directory / f"{match[1]}.py", directory / match[1]):
             with contextlib.suppress(OSError):
-                if path.is_file() if path.suffix else any(path.glob("*.py")):
+                is_code = path.is_file() if path.suffix else any(path.glob("*.py"))
+                # A function may be named after the package that it uses.
+                if is_code and path.stem != source.stem and not (path / "handler.py").exists():
                     return (
                         f"{path} is your own code. Put it, or a symbolic link to it, into the "
                         "function's directory, and check that .dockerignore doesn't exclude it."

@@ -195,6 +195,7 @@ def test_keep_keeps_the_secret_that_was_taken_from_another_version(ok, fake_back
 @pytest.mark.parametrize("names", [(), ("shop",)])
 def test_a_rollback_can_keep_the_current_secrets(ok, fake_backend, names):
     Path("Procfile").write_text(WEB + MAIL)
+    Path("app.json").write_text('{"formation": {"mail": {}}}')
     for mode, password in (("good", "revoked"), ("bad", "new")):
         ok("deploy", "-e", f"MODE={mode}", "-e", f"PASSWORD={password}")
     assert "old value" not in ok("rollback", *names, "--keep-secrets")
