@@ -8,7 +8,11 @@ services            translates between function specs and Docker services
 adopted             reads and scales adopted services, and hands them back
 rollout             rolling updates of functions: preflight, update, readiness, rollback
 control_plane       runs the router, gateway, reconciler and job service as a stack
-volumes             the homes of local volumes, and `funker volume`
+volumes             the homes of local volumes
+volume_commands     `funker volume`
+leftovers           cleans up after an unfinished change
+node_status         the reports of `funker nodes`
+node_loss           predicts what the loss of a node takes down
 exec_command        `funker exec`
 mtu                 tests whether large packets pass between nodes
 relay               tunnels calls from the CLI into the overlay network

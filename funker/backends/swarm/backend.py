@@ -42,9 +42,10 @@ from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.leftovers import SwarmLeftovers
+from funker.backends.swarm.node_status import node_reports
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, service_change, version_update
-from funker.backends.swarm.rollout.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.release_command import remove_release_commands
 from funker.backends.swarm.rollout.stop_first import resumed_spec
 from funker.backends.swarm.services import components, function_keys, lint, logs
@@ -55,7 +56,6 @@ from funker.backends.swarm.services.availability import (
 )
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
-from funker.backends.swarm.services.node_status import node_reports
 from funker.backends.swarm.services.references import has_client_key, image_config
 from funker.backends.swarm.services.service_reader import access_of, is_function, spec_of, stack_of
 from funker.backends.swarm.services.service_status import (
@@ -579,13 +579,13 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     # -- volumes -------------------------------------------------------------------------------
 
     def volumes(self) -> list[VolumeReport]:
-        from funker.backends.swarm.volumes import commands
+        from funker.backends.swarm.volume_commands import commands
 
         with self._engine.errors():
             return commands.list_volumes(self._engine)
 
     def set_volume_home(self, name: str, node: str, *, empty: bool) -> None:
-        from funker.backends.swarm.volumes import commands
+        from funker.backends.swarm.volume_commands import commands
 
         with self._engine.errors():
             commands.set_home(self._engine, self.operations, name, node, empty=empty)
@@ -593,7 +593,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def move_volume(
         self, name: str, node: str, *, replace: bool, on_progress: Callable[[int, int], None]
     ) -> list[str]:
-        from funker.backends.swarm.volumes.move import move
+        from funker.backends.swarm.volume_commands.move import move
 
         with self._engine.errors():
             return move(

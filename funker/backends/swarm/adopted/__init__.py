@@ -5,7 +5,6 @@ The one exception is the rollback that a service's own `failure_action` names.
 reader    turns the Docker API's services and tasks into Funker's models
 versions  reads whether a service's current version crashes, and what a rollback would restore
 traefiks  describes Traefik's own services
-records   stores what the swarm forgets during sleep
 listing   fetches them from the engine
 inventory lists all services with their images and memory, for `funker adopt`
 leaving   follows services whose label was removed, until they run without Funker

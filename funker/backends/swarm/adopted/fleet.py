@@ -24,7 +24,6 @@ from funker.backends.swarm.adopted.inspector import Inspector
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, LeavingServices
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
-from funker.backends.swarm.adopted.records import load_records, remove_records, save_record
 from funker.backends.swarm.adopted.traefiks import (
     has_hidden_selection,
     missing_setup,
@@ -33,6 +32,11 @@ from funker.backends.swarm.adopted.traefiks import (
 from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.services.adoption_records import (
+    load_records,
+    remove_records,
+    save_record,
+)
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of

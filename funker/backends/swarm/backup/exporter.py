@@ -12,7 +12,6 @@ from typing import Any, cast
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
-from funker.backends.swarm.adopted.records import RECORD_LABEL
 from funker.backends.swarm.backup import helper, image_files, records, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
@@ -27,6 +26,7 @@ from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, STACK
 from funker.backends.swarm.services.placement import hostname

@@ -13,7 +13,7 @@ from funker.backends.operations.manager import Operations
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.images import buildx_for
-from funker.backends.swarm.rollout.leftovers import SwarmLeftovers
+from funker.backends.swarm.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services import log_rotation

@@ -4,8 +4,7 @@ service_spec       builds a service spec from a function spec
 service_settings   writes and reads each setting of a task template
 service_reader     reads service specs, including those of stack files
 service_status     the status of functions
-node_status        the status of nodes
-node_loss          predicts what the loss of a node would take down
+adoption_records   stores the record of each adopted service
 node_images        records which images each node has
 exclusion_label    names the labels that keep a function off a node without its image or data
 availability       detects that a command's own node is drained

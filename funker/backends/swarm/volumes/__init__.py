@@ -11,8 +11,4 @@ claim         gives a service's volumes their homes, and its spec their constrai
 holder        an idle task on each node, which keeps volumes in use and identifies them
 keeper        makes labels, constraints and holders match the records
 survey        finds out which nodes have a volume
-commands      `funker volume ls` and `funker volume home`
-move          `funker volume move`
-transfer      copies volumes between two nodes
-copy_program  runs on both of these nodes
 """

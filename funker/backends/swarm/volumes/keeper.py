@@ -16,10 +16,10 @@ import docker.errors
 
 from funker.backends.errors import BackendError, Removed
 from funker.backends.swarm import node_exclusion
-from funker.backends.swarm.adopted.records import load_records
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import exclusion_label
+from funker.backends.swarm.services.adoption_records import load_records
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, is_down, node_state

@@ -2,8 +2,8 @@
 
 import pytest
 
+from funker.backends.swarm.node_status import node_reports
 from funker.backends.swarm.services import node_images
-from funker.backends.swarm.services.node_status import node_reports
 from funker.backends.swarm.volumes.record import VolumeRecord
 from funker.backends.swarm.volumes.rule import Homes, home_on, local_mounts
 

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from funker.backends.swarm.volumes.copy_program import TAR, digest, pack
+from funker.backends.swarm.volume_commands.copy_program import TAR, digest, pack
 
 
 def overwrite(path, offset):

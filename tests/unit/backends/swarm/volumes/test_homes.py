@@ -8,16 +8,17 @@ import re
 import pytest
 
 from funker.backends.errors import BackendError, VolumeUnavailable
-from funker.backends.swarm.adopted.records import save_record
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import jobs_node
+from funker.backends.swarm.services.adoption_records import save_record
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import labels_on, set_home_constraints
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
-from funker.backends.swarm.volumes import commands, holder, store
+from funker.backends.swarm.volume_commands import commands
+from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.spec import FunctionSpec, canary

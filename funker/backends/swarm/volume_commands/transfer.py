@@ -34,7 +34,8 @@ from funker.backends.swarm.temporary_service import (
     poll_tasks,
     single_task_spec,
 )
-from funker.backends.swarm.volumes import copy_program, holder
+from funker.backends.swarm.volume_commands import copy_program
+from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.store import MOVE_LABEL
 from funker.progress_log import report_progress
 

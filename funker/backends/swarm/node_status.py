@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 
 from funker.backends.models import NodeReport
 from funker.backends.swarm.engine.objects import Node, Service, Task
+from funker.backends.swarm.node_loss import single_points_of_failure
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.node_images import has_image, nodes_without_image
-from funker.backends.swarm.services.node_loss import single_points_of_failure
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of, is_function
 from funker.backends.swarm.services.tasks import has_no_image, has_started, state_of

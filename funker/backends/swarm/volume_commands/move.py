@@ -31,7 +31,8 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.temporary_service import runs_once
-from funker.backends.swarm.volumes import commands, holder, store, transfer
+from funker.backends.swarm.volume_commands import commands, transfer
+from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import Move, VolumeRecord, constraint_for
 from funker.backends.swarm.volumes.rule import Homes, describe, home_on
