@@ -16,8 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks.report import Report, main, percentile
-from benchmarks.rig.processes import free_port
-from benchmarks.web import Route, cpu_us
+from benchmarks.rig.processes import cpu_seconds, free_port
 from funker import packaged
 from funker.backends.swarm.control_plane import compose
 from funker.certificates.storage import Storage
@@ -26,7 +25,7 @@ from funker.service.caddy_secret import make_caddy_key
 NAME = "shop.test"
 #: A closed port: nothing is ordered.
 ACME = "https://127.0.0.1:9/dir"
-HANDSHAKES = 500
+HANDSHAKES = 100
 
 
 def measure(report: Report, *, turns: int) -> None:
@@ -46,13 +45,13 @@ def measure(report: Report, *, turns: int) -> None:
 
 
 def cost_us(tls: ssl.SSLContext, port: int, pid: int) -> float:
-    route = Route(f"https://{NAME}:{port}", [pid])
-    before = cpu_us(route)
+    before = cpu_seconds(pid)
     for _ in range(HANDSHAKES):
         connection = socket.create_connection(("127.0.0.1", port))
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with tls.wrap_socket(connection, server_hostname=NAME) as secured:
             secured.unwrap()
-    return (cpu_us(route) - before) / HANDSHAKES
+    return (cpu_seconds(pid) - before) / HANDSHAKES * 1e6
 
 
 def store_certificate(volume: Path) -> Path:

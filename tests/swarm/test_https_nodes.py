@@ -73,7 +73,7 @@ class Site:
         output = self.funker.ok("up", *options, env={"FUNKER_CADDY_IMAGE": image}).stdout
         (directory / "shop").mkdir()
         (directory / "shop/handler.py").write_text(HANDLER)
-        words = ["--public", "--isolation", "none", "--replicas", "2", "--concurrency", "8"]
+        words = ["--public", "--isolation", "none", "--replicas", "2", "--slots", "8"]
         self.funker.ok("deploy", directory / "shop", *words, *(f"--http-host={n}" for n in NAMES))
         self.point_dns_at(self.nodes_of("caddy"))
         assert self.serial(*self.nodes_of("caddy"), "shop.test")
