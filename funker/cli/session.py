@@ -289,7 +289,7 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
 
         require_current(session.backend().find(name).name, session.environ)
         return None
-    from funker.backends.swarm.rollout import runtime_upgrade
+    from funker.backends.swarm import runtime_upgrade
 
     return runtime_upgrade.upgrade_runtime(session.engine(), name, registry=registry)
 

@@ -11,6 +11,7 @@ control_plane       runs the router, gateway, reconciler and job service as a st
 volumes             the homes of local volumes
 volume_commands     `funker volume`
 leftovers           cleans up after an unfinished change
+runtime_upgrade     `funker rebuild` for a function without its source
 node_status         the reports of `funker nodes`
 node_loss           predicts what the loss of a node takes down
 exec_command        `funker exec`

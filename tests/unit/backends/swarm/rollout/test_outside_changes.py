@@ -8,9 +8,9 @@ import pytest
 
 from funker.backends import restarts
 from funker.backends.errors import Overtaken, Removed
+from funker.backends.swarm import runtime_upgrade
 from funker.backends.swarm.rollout import (
     replica_readiness,
-    runtime_upgrade,
     service_change,
     version_update,
 )
