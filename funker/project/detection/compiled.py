@@ -11,7 +11,8 @@ def go_server(files: Files) -> App | None:
     """Return the app of a Go program that listens on the port in the variable `PORT`."""
     paths = (path for path in files if path.endswith(".go") and not path.endswith("_test.go"))
     code = "".join(files[path] for path in paths)
-    if '"PORT"' in code and re.search(r"\.(Listen\w*|Run|Start)\(", code):
+    listens = '"PORT"' in code and re.search(r"\.(Listen\w*|Run|Start)\((?!\))", code)
+    if listens and "os.Stdin" not in code:  # a function reads its request there
         return App("a Go server", {"port": DEFAULT_PORT})
     return None
 
