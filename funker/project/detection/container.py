@@ -9,7 +9,7 @@ from typing import NamedTuple
 from funker.images.dockerfiles.instructions import Instruction
 from funker.images.dockerfiles.stages import instructions_of_image
 from funker.images.languages.python_packages import LAUNCHER_PATTERN
-from funker.project.detection.app import App, Files, port_in
+from funker.project.detection.app import DEFAULT_PORT, App, Files, port_in
 
 #: The port on which each server listens unless it is given another.
 _SERVER_PORTS = {
@@ -95,6 +95,16 @@ def container_app(files: Files, *, target: str = "") -> App | None:
     port = int(fly_ports[0]) if fly_ports else None
     if port is None and container.program in _SERVER_PORTS:
         port = port_in(container.line) or _SERVER_PORTS[container.program]
+    # Such a server reads `PORT`. Other images may inherit a server, with its exposed port.
+    is_compiled = any(name in files for name in ("go.mod", "Cargo.toml", "pom.xml"))
+    if (
+        port is None
+        and is_compiled
+        and container.line
+        and not container.exposed_ports
+        and re.search(r"(?m)^web\s*:", files.get("Procfile", ""))
+    ):
+        port = port_in(container.line) or DEFAULT_PORT
     return App(description, {"port": port}) if port else None
 
 

@@ -340,6 +340,7 @@ FACTORY = "def create_app(config=None):\n    return Flask(__name__)"
         ({"mkdocs.yml": "theme: material"}, "", "pip install mkdocs-material && mkdocs build"),
         ({"mkdocs.yml": "a: b", "docs/requirements.txt": "mkdocs"}, "", "-r docs/requirements.txt"),
         (GO | {"app.go": 'http.ListenAndServe(os.Getenv("PORT"), nil)'}, "", "a Go server"),
+        (GO | {"Procfile": "web: shop", "Dockerfile": "FROM a\nCMD shop"}, "", "port: 8000"),
     ],
 )
 def test_factories_packages_and_documentation_are_detected(run_cli, files, requirement, expected):
