@@ -32,7 +32,7 @@ class Label(NamedTuple):
 
 
 _FORMAT_VERSION = 1
-_PREFIX = f"funker.home.v{_FORMAT_VERSION}"
+_PREFIX = f"funker.address.v{_FORMAT_VERSION}"
 COMPONENTS = ("gateway", "caddy")
 #: Its value is the published port, because another port is another address.
 GATEWAY = Label(f"{_PREFIX}.gateway")

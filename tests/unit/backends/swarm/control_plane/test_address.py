@@ -95,7 +95,7 @@ def test_https_does_not_leave_its_certificates_behind(count, options, message):
     ("component", "running", "down", "hints"),
     [
         ("gateway", "a", "b", []),
-        ("gateway", "b", "a", ["--label-rm funker.home.v1.gateway a"]),
+        ("gateway", "b", "a", ["--label-rm funker.address.v1.gateway a"]),
         ("gateway", "b", "", ["docker service ps"]),
         ("caddy", "", "a", ["FUNKER_CADDY_PLACEMENT"]),
     ],
