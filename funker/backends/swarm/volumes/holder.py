@@ -85,16 +85,11 @@ def service_spec(anchor: Service, node_id: str, mounts: Iterable[MountSpec]) -> 
 
 
 def create(engine: Engine, spec: ServiceSpec) -> None:
-    # A service can't use the network `none`. This one has no other member, not even the node.
+    # A service can't use the network `none`, and a swarm's bridge network rejects all tasks after a
+    # reboot. This one leads nowhere, and has only holders, which don't listen.
+    labels = {STACK_LABEL: spec["Labels"][STACK_LABEL]}
     try:
-        engine.api.create_network(
-            NAME,
-            driver="bridge",
-            scope="swarm",
-            internal=True,
-            options={"com.docker.network.bridge.inhibit_ipv4": "true"},
-            labels={STACK_LABEL: spec["Labels"][STACK_LABEL]},
-        )
+        engine.api.create_network(NAME, driver="overlay", internal=True, labels=labels)
     except docker.errors.APIError as error:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
