@@ -190,6 +190,16 @@ def test_a_move_takes_all_users_along_and_keeps_the_original(lab):
         assert until(lambda: lab.numbers(name)) == ["1", "2"]
 
 
+def test_home_gives_up_newer_data_only_by_force_and_no_later_write_goes_there(lab):
+    with lab.app("node2") as name:
+        assert lab.says(f"volume home {name} node3 --empty", "node2 is available, and has newer")
+        assert lab.says(f"volume home {name} node3 --empty --force", "on node2 stays there")
+        assert until(lambda: lab.numbers(name, 2)) == ["2"]
+        assert lab.funker("volume", "home", name, "node2").code == 125
+        lab.funker.ok("volume", "home", name, "node2", "--force")
+        assert until(lambda: lab.numbers(name, 3)) == ["1", "3"]
+
+
 @contextlib.contextmanager
 def outside_writer(lab, name):
     script = f"while :; do date +%N >> {lab.directory('node2', name)}/log; sleep 0.01; done"

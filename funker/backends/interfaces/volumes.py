@@ -14,10 +14,11 @@ class VolumeManager(Protocol):
     def volumes(self) -> list[VolumeReport]:
         """Return the volumes whose data is on one node, sorted by name."""
 
-    def set_volume_home(self, name: str, node: str, *, empty: bool) -> None:
+    def set_volume_home(self, name: str, node: str, *, empty: bool, force: bool) -> list[str]:
         """Make the node's copy the one that all users get. Nothing is copied or deleted.
 
-        `empty` says whether that copy has no files. If that is wrong, nothing is changed.
+        `empty` says whether that copy has no files. If that is wrong, nothing is changed. `force`
+        allows giving up newer data that is available. Returns the previous homes.
         """
 
     def move_volume(

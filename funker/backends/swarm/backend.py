@@ -579,16 +579,16 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     # -- volumes -------------------------------------------------------------------------------
 
     def volumes(self) -> list[VolumeReport]:
-        from funker.backends.swarm.volume_commands import commands
+        from funker.backends.swarm.volume_commands.listing import list_volumes
 
         with self._engine.errors():
-            return commands.list_volumes(self._engine)
+            return list_volumes(self._engine)
 
-    def set_volume_home(self, name: str, node: str, *, empty: bool) -> None:
-        from funker.backends.swarm.volume_commands import commands
+    def set_volume_home(self, name: str, node: str, *, empty: bool, force: bool) -> list[str]:
+        from funker.backends.swarm.volume_commands.home import set_home
 
         with self._engine.errors():
-            commands.set_home(self._engine, self.operations, name, node, empty=empty)
+            return set_home(self._engine, self.operations, name, node, empty=empty, force=force)
 
     def move_volume(
         self, name: str, node: str, *, replace: bool, on_progress: Callable[[int, int], None]

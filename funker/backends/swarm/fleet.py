@@ -297,6 +297,8 @@ class SwarmFleet:
             warnings = (*function.warnings, unheld)
             function = replace(function, warnings=warnings, problem="; ".join(warnings))
         obstacle = str(self._homes.obstacle(service["Spec"]) or "")
+        if not (obstacle or function.wanted):
+            obstacle = self._keeper.wake_problem(service["Spec"])
         nodes = self._homes.nodes or self._nodes  # the cached ones may lack a home's label
         is_waiting = obstacle and function.running < function.wanted
         missing_reason = ""

@@ -29,7 +29,7 @@ class SwarmLeftovers:
         preflight.remove_preflights(self._engine, name)
         with self._engine.errors():
             if volume_store.moves(self._engine):
-                from funker.backends.swarm.volume_commands import move  # it loads slowly
+                from funker.backends.swarm.volume_commands import switch  # it loads slowly
 
-                move.conclude(self._engine, name)
+                switch.conclude(self._engine, name)
             stop_first.resume(self._engine, name)

@@ -260,7 +260,7 @@ def _with_operations(operations: Operations, states: list[LiveStatus]) -> list[L
     for state in states:
         function, record = state.function, records.get(state.function.name)
         is_stopped = function.is_stopped_for_update and not function.wanted
-        if is_stopped and not (record and record.expires):
+        if is_stopped and not (record and (record.expires or record.phase == "moving")):
             count = "1" if function.spec.scale is None else "auto"
             output.warn(
                 f"{function.name} was stopped by a change that didn't finish. If that had a "

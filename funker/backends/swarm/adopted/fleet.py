@@ -262,6 +262,8 @@ class AdoptedFleet:
             function.adopted,
             record=self._records.get(observed.service["ID"], AdoptionRecord()),
             inspection=self._inspector.result(function.name),
+            wake_obstacle=function.adopted.wake_obstacle
+            or self._keeper.wake_problem(observed.service["Spec"]),
             unheld=self._keeper.unheld.get(function.name, unchecked),
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,

@@ -1,8 +1,6 @@
-"""Moves a volume to another node, together with the other volumes of its users.
+"""`funker volume move`: copies a volume to another node, with the other volumes of its users.
 
-- The source is only read, and it stays the home until the copy is verified.
-- One write of the move's record switches all volumes, or cancels the move.
-- Whoever takes over an operation record of an interrupted move calls `conclude`.
+The source is only read, and it stays the home until the copy is verified.
 """
 
 from __future__ import annotations
@@ -10,19 +8,27 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from funker.backends.errors import BackendError, MissingResource, Overtaken, VolumeUnavailable
-from funker.backends.operations.held import enter_phase
+from funker.backends.errors import (
+    BackendError,
+    MissingResource,
+    VolumeUnavailable,
+)
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
-from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.exclusion_label import home_constraints
+from funker.backends.swarm.services.exclusion_label import (
+    home_constraints,
+)
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import REGISTRY_HINT, hostname, matching_nodes
+from funker.backends.swarm.services.placement import (
+    REGISTRY_HINT,
+    hostname,
+    matching_nodes,
+)
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
@@ -31,13 +37,21 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.temporary_service import runs_once
-from funker.backends.swarm.volume_commands import commands, transfer
+from funker.backends.swarm.volume_commands import transfer
+from funker.backends.swarm.volume_commands.lookup import (
+    mount_of,
+    mounting,
+    named_node,
+    operation_names,
+    require_available,
+    with_job_store,
+)
+from funker.backends.swarm.volume_commands.switch import is_job_store, switching
 from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.keeper import Keeper
-from funker.backends.swarm.volumes.record import Move, VolumeRecord, constraint_for
-from funker.backends.swarm.volumes.rule import Homes, describe, home_on
+from funker.backends.swarm.volumes.record import VolumeRecord, constraint_for
+from funker.backends.swarm.volumes.rule import Homes, describe
 from funker.backends.swarm.volumes.survey import Survey
-from funker.progress_log import report_progress
 
 
 class _Plan(NamedTuple):
@@ -60,7 +74,7 @@ def move(
 ) -> list[str]:
     """See `VolumeManager.move_volume`."""
     Keeper(engine, [source]).settle()
-    destination = commands.named_node(store.load(engine), node_name)
+    destination = named_node(store.load(engine), node_name)
     with operations.hold_all("volume move", lambda: _plan(engine, source, destination).operations):
         plan = _plan(engine, source, destination)
         if not plan.records:
@@ -70,64 +84,23 @@ def move(
         for user in plan.users:
             _require_able_to_follow(engine, plan, user, destination)
         _require_free(engine, plan, origin, destination, replace=replace)
-        record = Move(
-            sources=tuple(each.source for each in plan.records),
-            destination=home_on(destination),
-            operations=tuple(sorted(plan.operations)),
-            replicas={
-                user["Spec"]["Name"]: desired_replicas(user["Spec"]) or 0
-                for user in plan.users
-                if not is_function(user)
-            },
-        )
-        try:
-            for name in record.operations:
-                enter_phase(name, "moving")
-            record = _enter(engine, record, "stopping")
-            _stop(engine, plan.users)
-            # Tasks on a node that is down count as stopped, but may still write.
-            commands.require_available(engine.api.inspect_node(origin["ID"]))
-            record = _enter(engine, record, "copying")
-            store.write_labels(engine, store.load(engine), {})
-            for each in record.sources:
-                _mark_incomplete(engine, each, destination)
-            copier.copy(record.key, on_progress)
-            _require_stopped(engine, plan.users)
-            _enter(engine, record, "switched")
-        except BackendError as error:
-            error.add_hint(f"The home is still {hostname(origin)}.")
-            raise
-        finally:
-            for name in record.operations:
-                operations.leftovers.recover(name)
+        sources = [record.source for record in plan.records]
+        with switching(engine, operations, sources, destination, plan.users) as record:
+            try:
+                # Tasks on a node that is down count as stopped, but may still write.
+                require_available(engine.api.inspect_node(origin["ID"]))
+                for each in sources:
+                    _mark_incomplete(engine, each, destination)
+                copier.copy(record.key, on_progress)
+            except BackendError as error:
+                error.add_hint(f"The home is still {hostname(origin)}.")
+                raise
     _wait_for_replicas(engine, plan.users, hostname(destination))
-    return [*record.sources]
-
-
-def conclude(engine: Engine, operation: str) -> None:
-    """Finish the move that held this operation record if it has switched, or else cancel it."""
-    while record := next((m for m in store.moves(engine) if operation in m.operations), None):
-        if record.phase in ("stopping", "copying"):
-            store.save(engine, record, phase="cancelled")
-            continue
-        if record.phase == "switched" and (node := store.load(engine).node(record.destination)):
-            for source in record.sources:
-                if _is_job_store(engine, source):
-                    jobs_node.assign(engine, node)
-                else:
-                    commands.switch(engine, source, node)
-        # The receiver's container protects the copy from a prune until a holder does.
-        Keeper(engine, record.sources).settle()
-        transfer.remove_services(engine, record.key)
-        services = Services(engine)
-        for name, replicas in record.replicas.items():
-            if service := services.named(name):
-                services.set_replicas_if(service, replicas, _has_no_replicas)
-        store.remove(engine, record)
+    return sources
 
 
 def _plan(engine: Engine, source: str, destination: Node) -> _Plan:
-    homes, services = commands.with_job_store(engine, store.load(engine)), engine.api.services()
+    homes, services = with_job_store(engine, store.load(engine)), engine.api.services()
     if (first := homes.record(source)) is None:
         raise MissingResource(
             f"no {describe(source)} has a home",
@@ -139,7 +112,7 @@ def _plan(engine: Engine, source: str, destination: Node) -> _Plan:
         if record in records or record.node_ids == {destination["ID"]}:
             continue
         records.append(record)
-        for user in commands.mounting(services, record.source):
+        for user in mounting(services, record.source):
             # Any other service has a volume of the same name on a third node.
             if {n["ID"] for n in homes.allowed(user["Spec"])} & {
                 *record.node_ids,
@@ -148,10 +121,10 @@ def _plan(engine: Engine, source: str, destination: Node) -> _Plan:
                 users[user["ID"]] = user
                 pending += homes.records_of(user["Spec"])
     sources = [record.source for record in records]
-    mounts = [commands.mount_of(commands.mounting(services, each), each) for each in sources]
+    mounts = [mount_of(mounting(services, each), each) for each in sources]
     # An interrupted move may have switched this volume, and have yet to start its users.
     unfinished = (move.operations for move in homes.moves if source in move.sources)
-    names = commands.operation_names([source, *sources], [*users.values()]).union(*unfinished)
+    names = operation_names([source, *sources], [*users.values()]).union(*unfinished)
     return _Plan(homes, records, mounts, [*users.values()], names)
 
 
@@ -172,7 +145,7 @@ def _origin(plan: _Plan) -> Node:
             hint = f"Move {source} to {first.homes[0].hostname} first."
             raise VolumeUnavailable(f"{source} and {first.source} have different homes", hint=hint)
         if node := plan.homes.node(record.homes[0]):
-            commands.require_available(node)
+            require_available(node)
         if problem := plan.homes.home_problem(record, record.homes[0]):
             raise VolumeUnavailable(f"can't move {source}: {problem.problem}", hint=problem.fix)
     assert node is not None
@@ -235,43 +208,11 @@ def _require_free(
             )
 
 
-def _enter(engine: Engine, record: Move, phase: str) -> Move:
-    if saved := store.save(engine, record, phase=phase):
-        return saved
-    raise Overtaken("another command has cancelled this move")
-
-
-def _stop(engine: Engine, users: Sequence[Service]) -> None:
-    services = Services(engine)
-    for user in users:
-        report_progress(f"stopping {user['Spec']['Name']}")
-        if is_function(user):
-            services.change_spec(user, stop_first.stopped_spec)
-        else:
-            services.set_replicas_if(services.existing(user["Spec"]["Name"]), 0, lambda _: True)
-    for user in users:
-        services.wait_for_surplus(services.existing(user["Spec"]["Name"]))
-
-
-def _require_stopped(engine: Engine, users: Sequence[Service]) -> None:
-    for name in (user["Spec"]["Name"] for user in users):
-        if not _has_no_replicas(Services(engine).existing(name)):
-            raise Overtaken(f"another client has started {name} during the move")
-
-
-def _has_no_replicas(service: Service) -> bool:
-    return desired_replicas(service["Spec"]) == 0
-
-
-def _is_job_store(engine: Engine, source: str) -> bool:
-    return (record := jobs_node.volume_record(engine)) is not None and record.source == source
-
-
 def _mark_incomplete(engine: Engine, source: str, node: Node) -> None:
     def mark(record: VolumeRecord) -> VolumeRecord:
         return record.model_copy(update={"incomplete": record.incomplete | {hostname(node)}})
 
-    if not _is_job_store(engine, source):
+    if not is_job_store(engine, source):
         store.change(engine, source, mark)
 
 
@@ -279,7 +220,7 @@ def _wait_for_replicas(engine: Engine, users: Sequence[Service], node: str) -> N
     services = Services(engine)
     for name in (user["Spec"]["Name"] for user in users):
         service = services.existing(name)
-        if not _has_no_replicas(service):
+        if desired_replicas(service["Spec"]):
             watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=1)
 
             def fetch(name: str = name, watch: TaskWatch = watch) -> list[Task]:

@@ -51,7 +51,7 @@ STARTING = "nothing protects its volumes from a prune yet"
 
 
 class Keeper:
-    """Only `unheld` and `require_checked` are for other threads."""
+    """Only `unheld`, `wake_problem` and `require_checked` are for other threads."""
 
     def __init__(self, engine: Engine, sources: Collection[str] | None = None) -> None:
         """With `sources`, it looks after the holders of these volumes only."""
@@ -94,6 +94,17 @@ class Keeper:
             return is_settled
         return False
 
+    def wake_problem(self, spec: ServiceSpec) -> str:
+        """Return why `require_checked` will go on failing, because a holder can't run."""
+        if (reason := self.unheld.get(spec["Name"], "")) in ("", STARTING):
+            return ""
+        for record in self._homes.records_of(spec):
+            for home in record.homes:
+                if home.stamp and (home.node_id, record.source) not in self._found:
+                    command = f"funker volume home {record.source} {home.hostname}"
+                    return f"{reason}. `{command}` accepts its volume unchecked"
+        return ""
+
     def require_checked(self, spec: ServiceSpec) -> None:
         """Raise `BackendError` unless the holders that have found its volumes are still running."""
         homes, found = self._homes, self._found
@@ -106,10 +117,7 @@ class Keeper:
                     task, stamp = found.get((home.node_id, record.source), ("", ""))
                     is_same = stamp == home.stamp
                     if not is_same or state_of(self._engine.api.inspect_task(task)) != "running":
-                        raise BackendError(
-                            f"its volume {record.source} hasn't been checked. `funker volume home "
-                            f"{record.source} {home.hostname}` accepts it as it is"
-                        )
+                        raise BackendError(f"its volume {record.source} hasn't been checked")
         if obstacle := homes.obstacle(spec):
             raise BackendError(obstacle.problem)
 

@@ -62,14 +62,19 @@ def home(
     empty: Annotated[
         bool, typer.Option("--empty", help="Start without data, on a node that has none.")
     ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Switch even if an available home has newer data.")
+    ] = False,
 ) -> None:
     """Use a node's copy of a volume from now on, as after a restore or the loss of a disk.
 
-    Nothing is copied or deleted, so the same command with the previous node undoes it.
+    Nothing is copied or deleted, so you can switch back to the previous node.
     """
     with output.progress():
-        backend_of(ctx).set_volume_home(name, node, empty=empty)
+        previous = backend_of(ctx).set_volume_home(name, node, empty=empty, force=force)
     output.data(f"the home of {name} is {node}\n")
+    if previous:
+        output.note(f"Its data on {' and '.join(previous)} stays there, unused")
 
 
 @app.command()

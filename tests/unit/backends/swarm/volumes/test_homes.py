@@ -17,7 +17,7 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
-from funker.backends.swarm.volume_commands import commands
+from funker.backends.swarm.volume_commands.switch import record_home
 from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper
@@ -213,7 +213,7 @@ def test_users_that_are_apart_stay_so_until_a_command_chooses(swarm, mount):
     swarm.play()
     assert (swarm.allowed(), swarm.allowed(swarm.spec("worker"))) == ("a", "c")
     assert "unlike its other users" in next(swarm.homes.warnings(swarm.spec("worker")))
-    commands.switch(swarm.engine, "data", swarm.node("c"))
+    record_home(swarm.engine, "data", swarm.node("c"))
     swarm.play()
     assert (swarm.allowed(), swarm.allowed(swarm.spec("worker")), swarm.held()) == ("c", "c", "c")
     assert len(swarm.homes.records) == len(swarm.node("c")["Spec"]["Labels"]) == 1
@@ -317,9 +317,11 @@ def test_a_wake_up_needs_the_holder_that_has_seen_the_volume(swarm):
         swarm.keeper.require_checked(swarm.spec())
     swarm.play()
     swarm.keeper.require_checked(swarm.spec())
-    swarm.task_overrides["b"] = ("failed", "killed")
+    swarm.task_overrides["b"] = ("rejected", "No such image")
     with pytest.raises(BackendError, match="checked"):
         swarm.keeper.require_checked(swarm.spec())
+    swarm.play()
+    assert "`funker volume home data b`" in swarm.keeper.wake_problem(swarm.spec())
 
 
 def test_a_record_of_a_later_release_changes_neither_labels_nor_constraints(swarm):

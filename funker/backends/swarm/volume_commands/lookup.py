@@ -1,0 +1,75 @@
+"""Finds the users of a volume, and the nodes that a command names."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from funker.backends.errors import (
+    NoNodeFits,
+)
+from funker.backends.swarm.control_plane import jobs_node
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import MountSpec, Node, Service
+from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
+from funker.backends.swarm.services.network import STACK
+from funker.backends.swarm.services.placement import (
+    hostname,
+    is_down,
+    node_state,
+)
+from funker.backends.swarm.services.service_reader import (
+    labels_of,
+    stack_of,
+)
+from funker.backends.swarm.volumes.record import key_of
+from funker.backends.swarm.volumes.rule import Homes, local_mounts, user_of
+
+
+def mounting(services: Sequence[Service], source: str) -> list[Service]:
+    """Return all services that mount the volume, except for holders and other helpers."""
+    return [
+        service
+        for service in services
+        if source in local_mounts(service["Spec"])
+        and HOLDER_LABEL not in labels_of(service)
+        and (component_of(service) or stack_of(service) != STACK)
+    ]
+
+
+def mount_of(users: Sequence[Service], source: str) -> MountSpec:
+    if users:
+        return local_mounts(users[0]["Spec"])[source]
+    return {"Type": "bind" if source.startswith("/") else "volume", "Source": source}
+
+
+def operation_names(sources: Sequence[str], users: Sequence[Service]) -> set[str]:
+    """Return the operation records that keep other commands away from these volumes."""
+    names = {name for each in users for name in (each["Spec"]["Name"], user_of(each["Spec"]))}
+    return names | {f"volume.{key_of(source)}" for source in sources}
+
+
+def named_node(homes: Homes, name: str) -> Node:
+    """Return the available node with this host name or ID. Raises `NoNodeFits`."""
+    named = [node for node in homes.nodes if name in (node["ID"], hostname(node))]
+    named = [node for node in named if not is_down(node)] or named[:1]
+    if len(named) != 1:
+        problem = "several nodes named" if named else "no node"
+        hint = "Give a host name or an ID from `docker node ls`."
+        raise NoNodeFits(f"the swarm has {problem} {name}", hint=hint)
+    require_available(named[0])
+    return named[0]
+
+
+def require_available(node: Node) -> None:
+    if (state := node_state(node)) != "ready":
+        name = hostname(node)
+        activate = f"Run `docker node update --availability active {name}` first."
+        hint = activate if state in ("drain", "pause") else "Try again when it is back."
+        raise NoNodeFits(f"{name} takes no tasks ({state})", hint=hint)
+
+
+def with_job_store(engine: Engine, homes: Homes) -> Homes:
+    record = jobs_node.volume_record(engine)
+    return (
+        Homes({**homes.records, record.key: record}, homes.moves, homes.nodes) if record else homes
+    )

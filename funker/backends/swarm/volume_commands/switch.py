@@ -1,0 +1,147 @@
+"""Gives volumes another home while their users are stopped, so that no write gets lost.
+
+- One write of the `Move` record switches all volumes, or cancels the change.
+- Whoever takes over an operation record of an interrupted command calls `conclude`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from funker.backends.errors import (
+    Overtaken,
+)
+from funker.backends.operations.held import enter_phase
+from funker.backends.operations.manager import Operations
+from funker.backends.swarm import node_exclusion
+from funker.backends.swarm.control_plane import jobs_node
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.rollout import stop_first
+from funker.backends.swarm.services.exclusion_label import (
+    HOME_PREFIX,
+    OLD_AFFINITY_PREFIX,
+)
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import (
+    desired_replicas,
+    is_function,
+)
+from funker.backends.swarm.volume_commands import transfer
+from funker.backends.swarm.volume_commands.lookup import (
+    mounting,
+    operation_names,
+)
+from funker.backends.swarm.volumes import store
+from funker.backends.swarm.volumes.first_home import OLD_RECORD_PREFIX
+from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.record import Move
+from funker.backends.swarm.volumes.rule import home_on
+from funker.progress_log import report_progress
+
+
+@contextlib.contextmanager
+def switching(
+    engine: Engine,
+    operations: Operations,
+    sources: Sequence[str],
+    destination: Node,
+    users: Sequence[Service],
+) -> Iterator[Move]:
+    """Stop the users during the block, and then switch. The caller holds their records."""
+    record = Move(
+        sources=tuple(sources),
+        destination=home_on(destination),
+        operations=tuple(sorted(operation_names(sources, users))),
+        replicas={
+            user["Spec"]["Name"]: desired_replicas(user["Spec"]) or 0
+            for user in users
+            if not is_function(user)
+        },
+    )
+    try:
+        for name in record.operations:
+            enter_phase(name, "moving")
+        record = _enter(engine, record, "stopping")
+        _stop(engine, users)
+        record = _enter(engine, record, "copying")
+        store.write_labels(engine, store.load(engine), {})
+        yield record
+        _require_stopped(engine, users)
+        _enter(engine, record, "switched")
+    finally:
+        for name in record.operations:
+            operations.leftovers.recover(name)
+
+
+def conclude(engine: Engine, operation: str) -> None:
+    """Finish the move that held this operation record if it has switched, or else cancel it."""
+    while record := next((m for m in store.moves(engine) if operation in m.operations), None):
+        if record.phase in ("stopping", "copying"):
+            store.save(engine, record, phase="cancelled")
+            continue
+        if record.phase == "switched" and (node := store.load(engine).node(record.destination)):
+            for source in record.sources:
+                if is_job_store(engine, source):
+                    jobs_node.assign(engine, node)
+                else:
+                    record_home(engine, source, node)
+        # The receiver's container protects the copy from a prune until a holder does.
+        Keeper(engine, record.sources).settle()
+        transfer.remove_services(engine, record.key)
+        services = Services(engine)
+        for name, replicas in record.replicas.items():
+            if service := services.named(name):
+                services.set_replicas_if(service, replicas, _has_no_replicas)
+        store.remove(engine, record)
+
+
+def record_home(engine: Engine, source: str, node: Node) -> None:
+    """Make the node the only home for all users. The caller then runs a `Keeper`."""
+    homes = store.load(engine)
+    separate = [each for each in homes.records.values() if each.source == source and each.user]
+    others = {home.hostname for record in separate for home in record.homes}
+    store.change(engine, source, lambda record: record.moved_to(home_on(node), others))
+    for record in separate:
+        store.remove(engine, record)
+    # Up to release 0.3.0, a command would follow the old labels back.
+    outdated = [HOME_PREFIX + record.key for record in separate] + [
+        prefix + service["Spec"]["Name"]
+        for service in mounting(engine.api.services(), source)
+        for prefix in (OLD_RECORD_PREFIX, OLD_AFFINITY_PREFIX)
+    ]
+    for each in homes.nodes:
+        node_exclusion.lift(engine, each["ID"], outdated)
+
+
+def _enter(engine: Engine, record: Move, phase: str) -> Move:
+    if saved := store.save(engine, record, phase=phase):
+        return saved
+    raise Overtaken("another command has cancelled this move")
+
+
+def _stop(engine: Engine, users: Sequence[Service]) -> None:
+    services = Services(engine)
+    for user in users:
+        report_progress(f"stopping {user['Spec']['Name']}")
+        if is_function(user):
+            services.change_spec(user, stop_first.stopped_spec)
+        else:
+            services.set_replicas_if(services.existing(user["Spec"]["Name"]), 0, lambda _: True)
+    for user in users:
+        services.wait_for_surplus(services.existing(user["Spec"]["Name"]))
+
+
+def _require_stopped(engine: Engine, users: Sequence[Service]) -> None:
+    for name in (user["Spec"]["Name"] for user in users):
+        if not _has_no_replicas(Services(engine).existing(name)):
+            raise Overtaken(f"another client has started {name} during the move")
+
+
+def _has_no_replicas(service: Service) -> bool:
+    return desired_replicas(service["Spec"]) == 0
+
+
+def is_job_store(engine: Engine, source: str) -> bool:
+    return (record := jobs_node.volume_record(engine)) is not None and record.source == source
