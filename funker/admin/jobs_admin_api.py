@@ -11,6 +11,11 @@ from funker.protocol.key_permissions import JOBS
 
 #: How many of the newest jobs in each state are searched. Other queries wait during a search.
 MAX_SEARCHED_JOBS = 10_000
+#: The replay check's reason for a version that has removed a patch too early.
+OLD_PATH_ERROR = (
+    "the job needs the old path of the patch {!r}, but this version doesn't call `patched` with "
+    "that name. Keep the call until such jobs have ended"
+)
 
 
 class ScheduleStatus(TypedDict):
@@ -153,14 +158,6 @@ def dependents(key: str) -> BuiltinRequest[Dependents]:
 def waiting_places(function: str) -> BuiltinRequest[WaitingPlaces]:
     """The places where a function's unfinished workflows are, the most important first."""
     return BuiltinRequest(JOBS, "waiting_places", function=function)
-
-
-def old_path_error(patch: str) -> str:
-    """Return the replay check's reason for a version that has removed a patch too early."""
-    return (
-        f"the job needs the old path of the patch {patch!r}, but this version doesn't call "
-        "`patched` with that name. Keep the call until such jobs have ended"
-    )
 
 
 def replay(id: str) -> BuiltinRequest[ReplayInput]:

@@ -85,6 +85,8 @@ def check_deploy(
         return check_replays(backend, spec, before, mode, obstacle=obstacle)
     if spec.worker:  # it gets no jobs
         return ()
+    if mode == "error" and not backend.has_controller():  # a first deploy may precede `funker up`
+        mode = "warn"
     return _check(backend, spec, partial(_replay_in_canary, backend, spec), mode, obstacle)
 
 
@@ -184,7 +186,7 @@ def _replay(
         for id, earlier in _run(backend, before, passed).items():
             for patch, answer in earlier.get("patches", {}).items():
                 if not answer and patch not in reports[id]["patches"]:
-                    verdicts[id] = Verdict("diverged", jobs_admin_api.old_path_error(patch))
+                    verdicts[id] = Verdict("diverged", jobs_admin_api.OLD_PATH_ERROR.format(patch))
     return verdicts
 
 

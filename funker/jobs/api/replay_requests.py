@@ -25,12 +25,13 @@ _MAX_RESULT_BYTES = 8 * 1024 * 1024
 
 
 class _FunctionRequest(JobsRequest):
-    """A request that only the function itself, or a key with access to all jobs, may make."""
+    """A request that only the function, its canary, or a key with access to all jobs, may make."""
 
     function: str
 
     async def authorize(self, jobs: JobsContext, call: Call) -> None:
-        if call.caller != self.function and not await jobs.can_access_all(call.caller):
+        is_own = self.function in (call.caller, await jobs.owner(call.caller))
+        if not is_own and not await jobs.can_access_all(call.caller):
             raise Unauthorized(f"{call.caller} may not read the jobs of {self.function}")
 
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 
-from funker.admin.jobs_admin_api import old_path_error
+from funker.admin.jobs_admin_api import OLD_PATH_ERROR
 from funker.jobs.db import images
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import jobs
@@ -105,7 +105,10 @@ def check_fields(store: Store, job: Job, image: str | None) -> dict[str, Any]:
     fields = journal_fields(store, job, image)
     for name, (answer, at) in _stored(store, job.id).items():
         if image and not answer and not images.has_served(store, job.function, image, before=at):
-            fields["required_patches"][name] = {"error": old_path_error(name), "position": None}
+            fields["required_patches"][name] = {
+                "error": OLD_PATH_ERROR.format(name),
+                "position": None,
+            }
     return fields
 
 

@@ -534,7 +534,12 @@ class CallStates:
             pool = self._replicas.pools.get(function)
             error = self._lookup.unserved_error(function, now)
             while pool and error and (call := pool.queue.pop()) is not None:
-                self._fail(call, error.replace(retry_safe=not call.may_have_started), now)
+                # A call that was to be repeated has lost its replica together with the volume.
+                is_lost = call.may_have_started and function in self._lookup.without_volume
+                code = "replica_lost" if is_lost else error.code
+                self._fail(
+                    call, error.replace(code=code, retry_safe=not call.may_have_started), now
+                )
 
     def reresolve(self, waiting: FunctionPool, now: float) -> None:
         """Resolve the function names of queued calls again after the catalogue has changed."""

@@ -123,7 +123,8 @@ _NO_ROUTER = (
 _LOST_NODE = (
     "a worker node's network for longer, or the node | for up to 100 s, broken HTTP connections, "
     "and `replica_lost` for calls from before the loss was detected, if they ran on that node or "
-    "nowhere: at most the calls of its replicas, or one for each caller if the router was there"
+    "nowhere, or their router was there: at most the calls of its replicas, or one for each caller "
+    "if the router was there"
 )
 _UNVERIFIED = (
     "any lost node, during a deploy | for up to 100 s, a working version may fail its verification "

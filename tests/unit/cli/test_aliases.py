@@ -21,6 +21,8 @@ def requests(monkeypatch):
 
     def record_request(*arguments):
         sent.append(json.loads(json.dumps(arguments[-1])))
+        if sent[-1]["do"] == "status":
+            return {"id": sent.pop()["id"], "function": "order", "key": "", "state": "waiting"}
         return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
 
     monkeypatch.setattr(group, "send_request", record_request)
@@ -32,7 +34,9 @@ def requests(monkeypatch):
 
 @pytest.mark.parametrize("command", ["signal", "answer"])
 def test_both_commands_send_the_same_signal(run_cli, requests, command):
-    assert run_cli("jobs", command, JOB, "approved", "true") == (0, "", "")
+    code, stdout, stderr = run_cli("jobs", command, JOB, "approved", "true")
+    assert (code, stdout) == (0, "")
+    assert stderr.startswith("Sent approved to")
     content = {"body": "dHJ1ZQ==", "content_type": "application/json"}
     assert requests == [{"do": "answer", "id": JOB, "name": "approved", **content}]
 

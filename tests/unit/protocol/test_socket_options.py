@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[3]
 CONNECTION = "funker/protocol/connection.py"
 #: Runs in images of any release, so it can't import `new_context`.
 BACKUP_HELPER = "funker/backends/swarm/backup/helper.py"
+EXEC_AGENT = "funker/backends/swarm/exec_command/agent.py"
 
 
 def files_with(pattern):
@@ -30,9 +31,9 @@ def files_with(pattern):
 @pytest.mark.parametrize(
     ("pattern", "files"),
     [
-        (r"zmq\.Context[(.]", [BACKUP_HELPER, CONNECTION]),
+        (r"zmq\.Context[(.]", [BACKUP_HELPER, EXEC_AGENT, CONNECTION]),
         (r"from zmq import .*Context|zmq\.asyncio|import zmq as", []),
-        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [BACKUP_HELPER, CONNECTION]),
+        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [BACKUP_HELPER, EXEC_AGENT, CONNECTION]),
         (r"zmq\.HEARTBEAT_|\.heartbeat_(ivl|ttl|timeout)\b", []),
         (r"zmq\.ROUTER_HANDOVER|\.router_handover", ["funker/router/sockets.py"]),
     ],

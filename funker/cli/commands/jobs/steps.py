@@ -95,7 +95,9 @@ def signal(
             waits = [step for step in job_steps if step["kind"] == "wait"]
             if names := [repr(wait["name"]) for wait in waits if wait["state"] == "waiting"]:
                 output.note(f"It is still waiting for {', '.join(names)}.")
-    if result["job_state"] in ("dead", "lost"):
+    if result["job_state"] == "lost" and not result["kind"]:
+        output.warn(f"a retry would still repeat what may have run: see `funker jobs steps {id}`")
+    elif result["job_state"] in ("dead", "lost"):
         output.note(f"`funker jobs retry {id}` resumes the job.")
 
 

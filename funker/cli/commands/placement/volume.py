@@ -36,7 +36,7 @@ _COLUMNS = {
 def list_volumes(
     ctx: typer.Context, format: options.Output = None, json: options.Json = False
 ) -> None:
-    """List the volumes, with their homes, their users, and copies on other nodes."""
+    """List the volumes, with their homes, users and other copies."""
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     reports = backend_of(ctx).volumes()
     items = [asdict(report) for report in reports]
@@ -66,7 +66,7 @@ def home(
         bool, typer.Option("--force", help="Switch even if an available home has newer data.")
     ] = False,
 ) -> None:
-    """Use a node's copy of a volume from now on, as after a restore or the loss of a disk.
+    """Use a node's copy of a volume, as after the loss of a disk.
 
     Nothing is copied or deleted, so you can switch back to the previous node.
     """
@@ -87,10 +87,10 @@ def move(
     ] = False,
     yes: options.Yes = False,
 ) -> None:
-    """Move a volume to another node, with its users and their other volumes.
+    """Move a volume and its users to another node.
 
-    The users are stopped until the copy is verified. The original is never deleted, and it stays
-    the home if the move fails or is interrupted.
+    Their other volumes move, too. The users are stopped until the copy is verified. The original is
+    never deleted, and it stays the home if the move fails or is interrupted.
     """
     if replace:
         output.confirm(f"Delete what {node} has of {name} and its users' other volumes", yes=yes)

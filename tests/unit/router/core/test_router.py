@@ -2089,6 +2089,17 @@ def test_calls_of_a_function_without_its_volume_end_at_once() -> None:
     assert error(sent).message == "add can't start, because its volume is unavailable"
 
 
+def test_a_call_that_ran_on_the_node_of_an_unavailable_volume_is_lost() -> None:
+    router = RouterHarness()
+    router.attach_caller()
+    router.join_replica()
+    router.submit_call(idempotent=True)
+    router.join_replica(function="other")  # the replica is gone, and the call waits for another
+    router.advance(5)
+    sent = router.feed(Catalogue({"add": [], "other": []}, without_volume=frozenset({"add"})))
+    assert errors(sent) == [(CALLER, "replica_lost", False)]
+
+
 def test_a_replica_on_the_former_home_of_its_volume_gets_no_calls() -> None:
     router = RouterHarness()
     router.attach_caller()

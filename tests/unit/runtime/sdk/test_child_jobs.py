@@ -19,8 +19,8 @@ from funker.jobs.api.job_requests import OPTION_NAMES, Submit
 from funker.jobs.api.step_requests import _StepOptions
 from funker.jobs.queue.children import result_sizes
 
-#: The fields of a submission that aren't its function or input.
-OPTIONS = Submit.model_fields.keys() - {"function", "value", "body", "content_type"}
+#: The fields of a submission that aren't its function or input, or only for `funker jobs run`.
+OPTIONS = Submit.model_fields.keys() - {"function", "value", "body", "content_type", "manual_run"}
 
 
 def camel_case(name: str) -> str:
