@@ -247,8 +247,8 @@ class DeployedFunction:
     placement_problem: str = ""
     #: Whether that problem is a volume's, so that calls needn't wait for a replica.
     waits_for_volume: bool = False
-    #: The host names of the nodes that have outdated copies of its volumes.
-    former_homes: tuple[str, ...] = ()
+    #: The host names of the nodes that aren't the home of its volumes.
+    nodes_without_data: tuple[str, ...] = ()
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.

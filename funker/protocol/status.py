@@ -261,8 +261,8 @@ class FunctionStatus:
     cannot_wake: str | None = _reported("")
     #: Whether the reason is that one of its volumes is unavailable.
     waits_for_volume: bool | None = _reported(False)
-    #: The nodes that were the home of its volumes. Replicas there may not join.
-    former_homes: Sequence[str] | None = _reported([])
+    #: The nodes that aren't the home of its volumes. Replicas there may not join.
+    nodes_without_data: Sequence[str] | None = _reported([])
     #: Advice on how to serve the calls better. Empty if there is none.
     hint: str | None = _reported("")
     #: Whether `problem` is only a warning about settings, which doesn't keep replicas from

@@ -575,7 +575,11 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         "routed": function.routed,
         "problem": function.problem,
         **({"waits_for_volume": True} if function.waits_for_volume else {}),
-        **({"former_homes": function.former_homes} if function.former_homes else {}),
+        **(
+            {"nodes_without_data": function.nodes_without_data}
+            if function.nodes_without_data
+            else {}
+        ),
         "sleeps": scale is not None and not scale.min and not function.pinned,
         "timeout_s": float(function.spec.timeout),
         "http": function.http.to_json(),

@@ -317,7 +317,7 @@ class SwarmFleet:
             placement_problem=obstacle
             or placement.why_no_node(service["Spec"]["TaskTemplate"], nodes),
             waits_for_volume=bool(obstacle),
-            former_homes=self._homes.former(service["Spec"]),
+            nodes_without_data=self._homes.without_data(service["Spec"]),
             routed=is_routed(service["Spec"], funker_networks),
             updating=is_updating(service) or stop_first.is_stopped(service),
             problem=obstacle if is_waiting else missing_reason or function.problem,

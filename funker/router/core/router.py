@@ -155,7 +155,7 @@ class Router:
         self.providers = Providers()
         self.verdicts = Verdicts()
         self.traefiks: Sequence[ReportedTraefik] = ()
-        self._former_homes: frozenset[tuple[str, str]] = frozenset()
+        self._nodes_without_data: frozenset[tuple[str, str]] = frozenset()
         self._is_catalogue_cached = False
         self._calls = CallStates(
             calls=self._open,
@@ -472,8 +472,11 @@ class Router:
             self._replicas.forget(peer)
 
     def _may_join(self, peer: bytes, function: str, node: str) -> bool:
-        # After a partition, a replica reconnects long before the swarm stops it.
-        return self.access.may_serve(peer, function) and (function, node) not in self._former_homes
+        # A replica may run there for a while after a partition, or after a stack deploy.
+        return (
+            self.access.may_serve(peer, function)
+            and (function, node) not in self._nodes_without_data
+        )
 
     def _is_refused(self, peer: bytes, function: str, now: float, node: str = "") -> bool:
         """Reject a peer that may not serve the function. That may still change later."""
@@ -482,7 +485,7 @@ class Router:
         caller = self._callers.get_or_create(peer, now)
         caller.is_known = True
         caller.refused_function, caller.refused_node = function, node
-        message = f"the volume of {function} is no longer on {node}"
+        message = f"the data of {function} isn't on {node}"
         if not self.access.may_serve(peer, function):
             self.access.refused += 1
             message = f"this key may not serve {function}"
@@ -548,7 +551,7 @@ class Router:
             self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._lookup.without_volume = catalogue.without_volume
-        self._former_homes = catalogue.former_homes
+        self._nodes_without_data = catalogue.nodes_without_data
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
         self._calls.actions += self._call_leases.recall_invalid(now)

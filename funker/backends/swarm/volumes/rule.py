@@ -109,10 +109,14 @@ class Homes:
         records = self.records_of(spec)
         return [n for n in self.allowed(spec) if all(n["ID"] in each.node_ids for each in records)]
 
-    def former(self, spec: ServiceSpec) -> tuple[str, ...]:
-        """Return the host names of the nodes with outdated copies of the spec's volumes."""
-        copies = {name for record in self.records_of(spec) for name in record.copies}
-        return tuple(sorted(copies and copies - {*map(hostname, self.with_data(spec))}))
+    def without_data(self, spec: ServiceSpec) -> tuple[str, ...]:
+        """Return the host names of the nodes whose replicas must get no calls."""
+        names: set[str] = set()
+        for record in self.records_of(spec):
+            intact = (self.node(home) for home in record.homes if not home.is_replaced)
+            known = record.copies.union(map(hostname, self.nodes))
+            names |= known - {hostname(node) for node in intact if node}
+        return tuple(sorted(names))
 
     def constraints(self, spec: ServiceSpec) -> set[str]:
         """Return the constraints that a function needs. One whose record is missing stays."""

@@ -90,8 +90,8 @@ class Catalogue(NamedTuple):
     traefiks: Sequence[ReportedTraefik] = ()
     #: All functions that can't start, because one of their volumes is unavailable.
     without_volume: frozenset[str] = frozenset()
-    #: All pairs of a function and a node that has an outdated copy of one of its volumes.
-    former_homes: frozenset[tuple[str, str]] = frozenset()
+    #: All pairs of a function and a node that isn't the home of its volumes.
+    nodes_without_data: frozenset[tuple[str, str]] = frozenset()
 
 
 class CatalogueChanges(NamedTuple):
@@ -106,7 +106,7 @@ class CatalogueChanges(NamedTuple):
     upstreams: Mapping[str, UpstreamReport | None] = {}
     traefiks: Sequence[ReportedTraefik] = ()
     without_volume: frozenset[str] = frozenset()
-    former_homes: frozenset[tuple[str, str]] = frozenset()
+    nodes_without_data: frozenset[tuple[str, str]] = frozenset()
 
 
 class NameResolver:
@@ -227,7 +227,7 @@ class ReconcilerReports:
         self.admitted_tags: dict[str, str] = {}
         self._health_reports: list[HealthReport] = []
         self._without_volume: frozenset[str] = frozenset()
-        self._former_homes: frozenset[tuple[str, str]] = frozenset()
+        self._nodes_without_data: frozenset[tuple[str, str]] = frozenset()
         self._upstreams: dict[str, UpstreamReport] = {}
         self._traefiks: Sequence[ReportedTraefik] = ()
         # The members of the complete SNAPSHOT and of its `functions`, each encoded as JSON.
@@ -274,12 +274,16 @@ class ReconcilerReports:
         ]
         waiting = {name for name, fields in functions.items() if fields["waits_for_volume"]}
         self._without_volume = self._without_volume.difference(covered) | waiting
-        self._former_homes = frozenset(
-            [pair for pair in self._former_homes if pair[0] not in covered]
-            + [(name, str(node)) for name in functions for node in functions[name]["former_homes"]]
+        self._nodes_without_data = frozenset(
+            [pair for pair in self._nodes_without_data if pair[0] not in covered]
+            + [
+                (name, str(node))
+                for name in functions
+                for node in functions[name]["nodes_without_data"]
+            ]
         )
         changes = CatalogueChanges(
-            former_homes=self._former_homes,
+            nodes_without_data=self._nodes_without_data,
             without_volume=self._without_volume,
             desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},

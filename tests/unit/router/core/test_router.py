@@ -2103,7 +2103,7 @@ def test_a_call_that_ran_on_the_node_of_an_unavailable_volume_is_lost() -> None:
 def test_a_replica_on_the_former_home_of_its_volume_gets_no_calls() -> None:
     router = RouterHarness()
     router.attach_caller()
-    router.feed(Catalogue({"add": []}, former_homes=frozenset({("add", "node2")})))
+    router.feed(Catalogue({"add": []}, nodes_without_data=frozenset({("add", "node2")})))
     router.submit_call()
     assert dispatched(router.join_replica(node="node2")) == []
     assert dispatched(router.join_replica(REPLICA_2, node="node3")) == [(REPLICA_2, ID)]

@@ -227,6 +227,7 @@ def test_the_constraint_returns_after_a_stack_deploy_and_is_named_for_the_file(s
     swarm.replicas["app"] = "c"
     swarm.play()
     assert swarm.allowed() == "b"
+    assert swarm.homes.without_data(swarm.spec()) == ("a", "c")
     (constraint,) = swarm.homes.constraints(swarm.spec())
     assert f"{constraint} to its stack file" in next(swarm.homes.warnings(swarm.spec()))
 

@@ -22,7 +22,7 @@ ADD: dict[str, Any] = {
     "problem": "",
     "cannot_wake": "",
     "waits_for_volume": False,
-    "former_homes": [],
+    "nodes_without_data": [],
     "hint": "",
     "calls": {
         "idempotent": True,
@@ -119,7 +119,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
-    expected |= {"cannot_wake": "", "waits_for_volume": False, "former_homes": []}
+    expected |= {"cannot_wake": "", "waits_for_volume": False, "nodes_without_data": []}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
     expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
