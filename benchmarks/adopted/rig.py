@@ -76,6 +76,7 @@ class Service:
     node: str = ""
     update_order: str = "stop-first"
     health_interval_s: int = 0
+    has_volume: bool = False
 
     @property
     def is_adopted(self) -> bool:
@@ -182,6 +183,8 @@ class ProxiedSwarm:
         if service.health_interval_s:
             interval_ns = service.health_interval_s * 10**9
             container["Healthcheck"] = {"Test": ["CMD", "true"], "Interval": interval_ns}
+        if service.has_volume:
+            container["Mounts"] = [{"Type": "volume", "Source": name, "Target": "/data"}]
         constraints = [f"node.role=={service.node}"] if service.node else []
         return {
             "name": name,

@@ -20,6 +20,7 @@ PAUSE_S = 0.5
 CASES = {
     "gateway's node": Service("near", node="manager"),
     "other node": Service("far", node="worker"),
+    "other node, with a volume": Service("far-data", node="worker", has_volume=True),
     "gateway's node, 30 s health check": Service("near-hc", node="manager", health_interval_s=30),
     "other node, 30 s health check": Service("far-hc", node="worker", health_interval_s=30),
 }
