@@ -42,7 +42,7 @@ def choose(
             f"--https-nodes {count} needs {count} nodes, and can use {names(chosen) or 'none'}",
             hint="Each has to be available, to get the controller's image (`--with-registry`), and "
             "to match FUNKER_PLACEMENT and FUNKER_CADDY_PLACEMENT. An empty variable discards its "
-            "saved value.",
+            f"saved value: `FUNKER_CADDY_PLACEMENT= funker up --https-nodes {count}`.",
         )
     return chosen
 
