@@ -304,7 +304,10 @@ def test_a_wiped_node_is_restored_from_a_backup(
         assert not [service for service in manager.services.list() if "backup" in service.name]
 
         wipe(installation, manager)
-        funker.ok("restore", archive, "--key", key)
+        assert "funker volume home" in funker.ok("restore", archive, "--key", key).stderr
+        assert "its volume is unavailable" in funker("call", "pay").stderr
+        funker.ok("volume", "home", "uploads", "node1", "--empty")
+        until(lambda: funker("call", "pay").code == 0, "a replica")
         assert funker.ok("call", "pay").json == [1, PASSWORD]
 
 

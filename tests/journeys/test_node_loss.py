@@ -226,15 +226,10 @@ def lose_node(swarm, users, node):
     assert users.call("archive")
     reports = swarm.nodes()
     losses = {name: report["takes_down"] for name, report in reports.items()}
-    # Funker can't know that all nodes share the ledger. The swarm chooses the nodes that use it.
-    paths = {
-        f"the path {swarm.ledger} of {name}"
-        for name in ("archive", "purchase", "report", "sleeper")
-    }
-    assert paths <= {*itertools.chain(*losses.values())}
-    assert {name: [text for text in losses[name] if text not in paths] for name in losses} == {
+    data = [f"the path {swarm.ledger} of archive", "the volume papers of archive"]
+    assert losses == {
         "node1": ["the registry"],
-        "node2": ["the only node for archive", "the volume papers of archive"],
+        "node2": ["the only node for archive", *data],
         "node3": [],
     }
     assert [report["lacks"] for report in reports.values()] == [[], [], []]

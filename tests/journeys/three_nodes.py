@@ -125,7 +125,8 @@ class ThreeNodes:
     def deploy(self, name, code, *options):
         mount = f"type=bind,source={self.ledger},target=/ledger"
         recorded = ("-e", "LEDGER=/ledger", "--mount", mount, "--isolation", "process")
-        recorded += ("--label", "funker.shared-volumes=true")  # all nodes are on this machine
+        if "--mount" not in options:  # all nodes share the ledger, unlike a volume
+            recorded += ("--label", "funker.shared-volumes=true")
         return self.funker("deploy", self.source(name, code), *recorded, *options)
 
     def request(self, path, body=None, *, host="funker.example.com", timeout_s=CLIENT_TIMEOUT_S):

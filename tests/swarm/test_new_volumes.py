@@ -28,6 +28,7 @@ def test_a_volume_is_writable_on_a_node_that_comes_later(two_nodes, funker, tmp_
         label("node1", {"data": "here"})
         options = ["--mount=source=later,target=/data", "--constraint=node.labels.data==here"]
         options += ["--registry", two_nodes.registry, "--isolation=none", "--replicas=1"]
+        options.append("--label=funker.shared-volumes=true")  # or it would wait for node1
         funker.ok("deploy", tmp_path, "writer", *options, env=two_nodes.env)
         assert funker.ok("call", "writer", env=two_nodes.env).stdout == "node1"
         label("node2", {"data": "here"})
