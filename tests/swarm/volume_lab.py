@@ -8,6 +8,7 @@ import subprocess
 import threading
 import urllib.error
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
 
 import docker
@@ -15,6 +16,7 @@ import docker
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.volumes import store
+from tests.cluster import Cluster
 from tests.command_line import Funker
 from tests.swarm.shared_lab import retry
 from tests.waiting import until
@@ -36,7 +38,7 @@ PORT = 8080
 
 
 class VolumeLab:
-    def __init__(self, cluster, directory):
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
         self.environ = {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
         self.funker = Funker(self.environ)
@@ -48,7 +50,7 @@ class VolumeLab:
         self.source.mkdir()
         (self.source / "handler.py").write_text(APP)
 
-    def close(self):
+    def close(self) -> None:
         self.engine.close()
 
     def docker(self, node, *words, stdin=""):
@@ -73,7 +75,7 @@ class VolumeLab:
         finally:
             self.set_availability(node, "active")
 
-    def start(self, run):
+    def start(self, run: Callable[..., object]) -> None:
         """Start the controller with `run`, and keep its single components off the other nodes."""
         with self.availability("node2", "pause"), self.availability("node3", "pause"):
             run(*self.up)
