@@ -254,7 +254,15 @@ def test_load_errors_are_hidden(gateway, kind, tmp_path):
     assert_hidden(gateway.request(path))
     for headers in ({"accept": "text/html"}, {"user_agent": "Uptime-Kuma/1.23"}):
         assert SECRET not in gateway.request(path, **headers)
-    assert_hidden(gateway.request(gateway.submit(name) + "/result?wait=60s"))
+    # A job waits until the handler loads, and only a caller with a token learns why.
+    job = gateway.submit(name)
+    until(lambda: "can't run: the function has no replica" in gateway.request(job))
+    for response in (gateway.request(job), gateway.request(f"{job}/result")):
+        assert '"state": "waiting"' in response
+        assert reason not in response
+    own_job = gateway.submit(name, token=gateway.token)
+    until(lambda: reason in gateway.request(own_job, token=gateway.token))
+    assert reason not in gateway.request(job, "DELETE")
     gateway.machine.funker.ok("rm", "-y", name)
 
 
