@@ -49,7 +49,8 @@ DEFAULT_RECYCLE_TIME_S = 1.0
 TOLERATED_QUEUE_TIME_S = 0.5
 #: Seconds for which a function's first call may run before it counts as a long call.
 FIRST_OUTCOME_WAIT_S = 0.1
-#: A queue is standing if it has more seconds of work per slot throughout the tolerated time.
+#: A queue is standing if it has more seconds of work for one replica throughout the tolerated time.
+#: It doesn't depend on the count, or the last callers of many would never get a replica.
 STANDING_QUEUE_WORK_S = 0.02
 #: Seconds for which a limit must keep calls queued before the function counts as saturated.
 SATURATED_AFTER_S = 5.0
@@ -123,7 +124,7 @@ class Stats:
     slots: int = 1
     #: Whether each replica serves a single call and is then replaced.
     one_shot: bool = True
-    #: Whether gateways reservation a slot for each concurrent request, as they do for web servers.
+    #: Whether gateways reserve a slot for each concurrent request, as they do for web servers.
     uses_reservations: bool = False
     #: Whether this is an adopted service.
     adopted: bool = False
@@ -222,7 +223,7 @@ class ScaleHistory:
     used_at: float = -math.inf
     #: (time, target) pairs of the stabilization window, by descending target (a monotonic queue).
     targets: deque[tuple[float, int]] = field(default_factory=deque)
-    #: Since when every decision has seen `STANDING_QUEUE_WORK_S` of queued work per slot.
+    #: Since when every decision has seen `STANDING_QUEUE_WORK_S` of queued work.
     backlog_since: float = 0.0
     #: When a decision last saw that much. Reset by one that doesn't.
     backlog_at: float = -math.inf
@@ -331,7 +332,7 @@ def _track_standing_queue(stats: Stats, history: ScaleHistory, now: float) -> bo
     """Record the queue's state, and return whether it has lasted beyond the tolerated time."""
     is_measured = stats.reuses_replicas and stats.service_s is not None and not stats.is_waking
     work_s = stats.waiting * stats.slot_time_s
-    if not is_measured or work_s <= STANDING_QUEUE_WORK_S * stats.ready * stats.slots:
+    if not is_measured or work_s <= STANDING_QUEUE_WORK_S * stats.slots:
         history.backlog_at = -math.inf
         return False
     if now - history.backlog_at > MAX_SATURATION_GAP_S:
