@@ -40,6 +40,8 @@ class Retried(TypedDict):
     superseded: NotRequired[int]
     #: Jobs that were skipped, because they have run, and only their result didn't fit.
     too_large: NotRequired[int]
+    #: Jobs that were skipped, because a retry could repeat an effect.
+    may_have_run: NotRequired[int]
 
 
 class Cancelled(TypedDict):

@@ -77,6 +77,8 @@ class _Outcome(TypedDict):
 
 class JobResult(_Outcome):
     id: str
+    #: The job's state after a response with 5xx. `state` is `done` for every response.
+    job_state: NotRequired[str]
     #: Why an unfinished job waits, as in `JobStatus`.
     says: NotRequired[str]
 

@@ -49,6 +49,8 @@ CONNECTION_LOST, STREAM_BROKEN = "connection_lost", "stream_broken"
 
 #: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
 _LOST_HINT = "The function may have run. Retry only"
+#: Only the error page for `router_unavailable` has this hint.
+_NO_ROUTER_HTML = "Try again in a moment. <code>funker up</code> starts the controller."
 _DEADLOCK_REASON = "deadlock, all replicas are held by waiting calls"
 _GATEWAY_STOPS = "the gateway is shutting down"
 _NO_RECONCILER = "the router doesn't know newly deployed functions"
@@ -94,6 +96,8 @@ def of_response(status: int, body: str) -> str:
         return WRONG
     if _GATEWAY_STOPS in body:
         return DISCONNECTED
+    if status == 503 and _NO_ROUTER_HTML in body:
+        return NO_ROUTER
     if status == 404 and _NO_RECONCILER in body:
         return NOT_YET_KNOWN
     with contextlib.suppress(ValueError, KeyError, TypeError):

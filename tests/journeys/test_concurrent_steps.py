@@ -62,7 +62,7 @@ async def handle(do, ledger=""):
         try:
             await effect("hung", 30, timeout=0.1, retries=3)
         except funker.StepFailed as error:
-            return error.exception_type
+            return error.may_have_run and error.exception_type
     if do == "saga":
         await asyncio.gather(effect("flight"), effect("hotel"))
         try:
@@ -133,7 +133,8 @@ export default async ({do: what}, {step, sleep, waitFor, startChild}) => {
   }
   if (what === 'policy') {
     await effect('flaky', 0, 2, {retries: 2, backoff: 0.01})
-    return effect('hung', 30, 0, {timeout: 0.1, retries: 3}).catch((error) => error.exceptionType)
+    return effect('hung', 30, 0, {timeout: 0.1, retries: 3})
+      .catch((error) => error.mayHaveRun && error.exceptionType)
   }
   if (what === 'saga') {
     await Promise.all([effect('flight'), effect('hotel')])

@@ -473,6 +473,7 @@ def test_a_patch_stays_while_a_job_needs_its_old_path(local_platform, language):
     succeeds_quietly(deploy(local_platform, name, plan, *strict))  # the job's own code
 
 
+@on_both_backends
 def test_a_deploy_after_a_removal_is_checked(platform):
     name, strict = "removed-py", ("--replay-check", "error")
     succeeds_quietly(deploy(platform, name, OLD))

@@ -27,7 +27,7 @@ from funker.jobs.api.context import (
     encode_field,
     in_batches,
 )
-from funker.jobs.queue import callbacks, serialize
+from funker.jobs.queue import callbacks, serialize, steps
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
@@ -246,6 +246,9 @@ class Result(SingleJobRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
         reply = {"id": job.id, "state": job.state, **serialize.result(job)}
+        if job.state != State.DONE and serialize.has_response(job):
+            # Clients up to release 0.3.0 return a response only with this state.
+            reply |= {"state": State.DONE, "job_state": job.state}
         if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
             reply["says"] = reason
         return reply
@@ -282,11 +285,13 @@ class Retry(_BulkRequest):
     """Run finished jobs again.
 
     If a job is listed in `ids` and its key has been revoked, it is transferred to the caller.
-    The result's `taken_over` counts these jobs. `superseded` and `too_large` count the skipped
-    ones (see `Store.unsafe_to_restart`). Each is omitted if there are none.
+    The result's `taken_over` counts these jobs. `superseded`, `too_large` and `may_have_run` count
+    the skipped ones (see `Store.unsafe_to_restart`). Each is omitted if there are none.
     """
 
     do = "retry"
+    #: Whether `ids` is a group whose jobs nobody has checked, like those of a `function`.
+    bulk: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         # Take over only jobs listed in `ids`. Doing so for a whole `function` would also run
@@ -296,9 +301,14 @@ class Retry(_BulkRequest):
         owners = {job.caller for job in listed} - {call.caller, new_owner, ""}
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
         orphans = [job.id for job in listed if job.caller in revoked and job.state in FINAL]
+        are_named = bool(listed) and not self.bulk
+        lost = {job.id for job in listed if job.state == State.LOST}
 
         def restart(store: Store, ids: Sequence[str]) -> Counter[str]:
-            skipped = store.unsafe_to_restart(ids, are_named=bool(listed))
+            skipped = store.unsafe_to_restart(ids, are_named=are_named)
+            if not are_named:
+                timed_out = steps.unsafe_after_timeout(store, ids, jobs.runner.policies)
+                skipped |= dict.fromkeys(timed_out | lost.intersection(ids), "may_have_run")
             ids = [id for id in ids if id not in skipped]
             taken_over = job_owners.transfer(store, [*{*ids}.intersection(orphans)], new_owner)
             retried = store.restart(ids, time.time())

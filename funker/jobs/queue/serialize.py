@@ -71,7 +71,7 @@ def _activity(job: Job) -> str:
     """Return a human-readable description of what a job is doing, or of an unusual outcome."""
     if is_cancellation_unconfirmed(job):
         return "no replica confirmed the cancellation, so the handler may have kept running"
-    if job.state == State.DONE and job.answer_http:
+    if job.answer_http and has_response(job):
         status = json.loads(job.answer_http)["status"]
         return f"responded with status {status}" if status >= 400 else ""
     if job.state == State.WAITING:

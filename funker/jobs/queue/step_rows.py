@@ -68,6 +68,11 @@ class Step(NamedTuple):
         failure = json.loads(self.error) if self.error and self.state == State.RUNNING else {}
         return str(failure.get("message") or "unknown") if failure.get("has_run") else ""
 
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the step has failed, but an attempt that timed out may have had its effect."""
+        return self.state == State.DEAD and bool(json.loads(self.error or "{}").get("timed_out"))
+
     def option(self, name: str, default: T) -> T:
         return cast("T", json.loads(self.options or "{}").get(name, default))
 
@@ -143,6 +148,13 @@ _record_seen = Prepared(steps.update().where(*_named).values(may_rerun=False))
 def of_job(store: Store, id: str, *, with_results: bool = True) -> list[Step]:
     query = _select_all if with_results else _select_outline
     return [Step(*row) for row in store.execute(query, of_job=id)]
+
+
+def timed_out(store: Store, ids: Iterable[str]) -> list[Step]:
+    """Return the steps of these jobs that have failed after a timeout."""
+    query = _outline.where(_c.job.in_(ids), _c.error.contains('"timed_out"'))
+    with store.transaction() as connection:
+        return [step for row in connection.execute(query) if (step := Step(*row)).has_timed_out]
 
 
 def result_outline(store: Store, id: str) -> list[tuple[Step, int]]:

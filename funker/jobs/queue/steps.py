@@ -30,7 +30,7 @@ import contextlib
 import json
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -214,9 +214,7 @@ def complete(
     is_overdue = step.state == State.WAITING and step.kind == "wait" and (step.until or 0.0) < now
     if is_overdue and job.state not in FINAL:  # the job just hasn't resumed yet
         step = step_rows.put(store, stored, finish_due(store, step))
-    # A cancelled step's function may return all the same.
-    lacks_result = step.is_result_omitted or (step.kind, step.state) == ("step", State.CANCELLED)
-    if step.state in FINAL_STEP_STATES and not lacks_result:
+    if step.state in FINAL_STEP_STATES and not _lacks_result(store, job, step):
         return step, False
     if (total := result_sizes.total(store, job.id) + len(body)) > MAX_RESULT_BYTES:
         message = (
@@ -230,6 +228,28 @@ def complete(
         store.wake_paused(job.id, now)
     done = step._replace(answer=body, answer_type=content_type, error="", ended_at=now)
     return step_rows.put(store, stored, done._replace(state=State.DONE, step_bytes=total)), True
+
+
+def _lacks_result(store: Store, job: Job, step: Step) -> bool:
+    """Whether a step that has ended still accepts a result."""
+    if step.has_timed_out and job.state in FINAL:
+        # A later step may be the compensation for this failure.
+        others = of_job(store, job.id, with_results=False)
+        return not any(0 < step.sequence <= (other.begun_after or 0) for other in others)
+    # A cancelled step's function may return all the same.
+    return step.is_result_omitted or (step.kind, step.state) == ("step", State.CANCELLED)
+
+
+def unsafe_after_timeout(
+    store: Store, ids: Sequence[str], policies: Mapping[str, CallPolicy]
+) -> set[str]:
+    """Return the jobs whose retry could repeat a step that has timed out and isn't idempotent."""
+    return {
+        job.id
+        for step in step_rows.timed_out(store, ids)
+        if (job := store.get(step.job))
+        and not step.is_idempotent(with_defaults(job, policies.get(job.function)))
+    }
 
 
 def fail(
@@ -246,6 +266,8 @@ def fail(
         return stored
     if failure.get("has_run"):
         return step_rows.put(store, stored, stored._replace(error=json.dumps(failure)))
+    if json.loads(stored.error or "{}").get("timed_out"):  # that attempt's effect is still unknown
+        failure = {**failure, "timed_out": True}
     step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
     is_final = failure.get("permanent") or (
         failure.get("timed_out") and not step.is_idempotent(job)

@@ -285,7 +285,7 @@ def test_a_signal_with_a_typo_in_its_name_or_value_says_so(machine, funker):
     job = funker("submit", "add").stdout.strip()
     until(lambda: "waiting" in funker("jobs", "steps", job).stdout)
     misnamed = funker("jobs", "signal", job, "approve", "true").stderr
-    assert "It gets the signal only if it does.\nIt is still waiting for 'approved'" in misnamed
+    assert "the job is waiting for 'approved', not for 'approve'\nSent" in misnamed
     assert 'gets the string "False"' in funker("jobs", "signal", job, "approved", "False").stderr
 
 

@@ -22,7 +22,12 @@ def requests(monkeypatch):
     def record_request(*arguments):
         sent.append(json.loads(json.dumps(arguments[-1])))
         if sent[-1]["do"] == "status":
-            return {"id": sent.pop()["id"], "function": "order", "key": "", "state": "waiting"}
+            return {
+                "id": sent.pop()["id"],
+                "function": "order",
+                "awaits": "approved",
+                "state": "waiting",
+            }
         return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
 
     monkeypatch.setattr(group, "send_request", record_request)

@@ -8,7 +8,8 @@ import urllib.error
 import pytest
 from websockets import Headers, InvalidStatus, Response
 
-from funker.gateway.response.from_outcome import hint_for
+from funker.gateway.response.from_outcome import _HINTS, hint_for
+from funker.gateway.response.html_pages import error_section
 from funker.mcp.messages import INTERNAL_ERROR, Message, Refused
 from funker.mcp.tool_calls import tool_result
 from funker.protocol.messages import Error
@@ -96,3 +97,9 @@ def test_the_symptom_of_an_unexpected_exit_code(exit_code, output, symptom) -> N
 def test_the_symptom_of_a_failed_tool_is_its_code_whatever_its_text(code) -> None:
     result = tool_result(Error(code=code, message="the replica is gone"))
     assert symptoms.of_mcp_error(Message(1).result(result)) == code
+
+
+@pytest.mark.parametrize("code", [*_HINTS, "queue_full"])
+def test_only_its_own_error_page_counts_as_an_unavailable_router(code) -> None:
+    page = error_section("shop", code, hint_for(Error(code=code, message=""), "shop"))
+    assert (symptoms.of_response(503, page) == symptoms.NO_ROUTER) == (code == "router_unavailable")

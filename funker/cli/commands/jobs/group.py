@@ -19,7 +19,7 @@ from funker.cli.views.results import ServerError, print_result
 from funker.client import jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.protocol.call_record import SERVER_ERROR
-from funker.protocol.errors import FunctionError
+from funker.protocol.errors import FunctionError, FunctionNotFound
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, JOBS, is_reserved
 from funker.protocol.messages import TEXT
 
@@ -452,6 +452,12 @@ def retry(
                 "jobs whose result was too large aren't retried in bulk, because they have run: "
                 f"{too_large}. Retry them by id"
             )
+        if may_have_run := result.get("may_have_run"):
+            output.warn(
+                "jobs with a step that timed out aren't retried in bulk, because it may have run: "
+                f"{may_have_run}. Check them with `funker jobs steps`, record the result of a step "
+                "that took effect with `funker jobs signal`, and retry them by id"
+            )
         if taken_over := result.get("taken_over"):
             output.note(
                 f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
@@ -629,6 +635,15 @@ def _full_name(ctx: typer.Context, name: str, router: str | None) -> str:
     if "://" in name or is_reserved(name) or router_address.address(router):
         return name
     return str(ctx.obj.backend().find(name).name)
+
+
+def is_removed(ctx: typer.Context, function: str, router: str | None) -> bool:
+    """Whether the function with this full name is known not to exist."""
+    try:
+        _full_name(ctx, function, router)
+    except FunctionNotFound:
+        return True
+    return False
 
 
 def _parse_time(text: str) -> str:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from json import dumps
 from typing import Annotated, Any
 
@@ -15,6 +14,7 @@ from funker.cli.commands.jobs.group import (
     Id,
     app,
     find_job,
+    is_removed,
     job_label,
     resolve_job_id,
     send_request,
@@ -23,7 +23,6 @@ from funker.cli.output import Format, age, milliseconds, render
 from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
 from funker.protocol import arguments
-from funker.protocol.errors import FunkerError
 
 #: Maximum number of characters of a step's result in the table.
 _MAX_RESULT_LENGTH = 60
@@ -66,39 +65,72 @@ def signal(
     id: Id,
     name: Annotated[str, typer.Argument(metavar="STEP", help="The name of the wait or step.")],
     value: Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or else a string.")] = "null",
+    yes: options.Yes = False,
     router: options.Router = None,
 ) -> None:
     """Send a signal to a waiting job.
 
     The job's `wait_for(STEP)` returns VALUE. For a step that may have run, VALUE is recorded as
-    its result. Only the first signal for each name counts.
+    its result. Only the first signal for each name counts, so on a terminal the command asks
+    before it sends one that looks like a mistake.
     """
     from funker.client.jobs import Job
 
     content_type, body = encode_value(arguments.value(value))
     job_id = resolve_job_id(ctx, router, id, to_change=True)
     job = find_job(ctx, router, job_id)  # None if the key may only send signals
+    doubts = [*_value_doubts(value)]
+    if job and job["state"] not in ("done", "cancelled"):  # these refuse the signal
+        if job.get("awaits") != name:
+            job_steps = Job(job_id, ask=lambda request: send_request(ctx, router, request)).steps()
+            doubts += _name_doubts(name, job, job_steps)
+        if is_removed(ctx, job["function"], router):
+            doubts.append(
+                f"{job['function']} has been removed, so the job fails when it resumes. It keeps "
+                f"the signal for `funker jobs retry {id}`, once you have deployed the function"
+            )
+    label = job_label(job) if job else f"the job {job_id}"
+    for doubt in doubts:
+        output.warn(doubt)
+    if doubts and output.can_ask():
+        output.confirm(f"Send {name} to {label} anyway", yes=yes)
+
     result = send_request(ctx, router, jobs_api.complete_step(job_id, name, content_type, body))
     if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
         return
-    output.note(f"Sent {name} to {job_label(job) if job else f'the job {job_id}'}.")
+    output.note(f"Sent {name} to {label}.")
+    if job and job.get("says", "").startswith("can't"):
+        output.warn(f"the job {job['says']}")
+    if not result["kind"]:
+        output.note(f"The job hasn't reached {name}. It gets the signal only if it does.")
+    if result["job_state"] in ("dead", "lost") and not doubts:
+        output.note(f"`funker jobs retry {id}` resumes the job.")
+
+
+def _value_doubts(value: str) -> Iterator[str]:
     if value in _JSON_SPELLINGS:
-        output.warn(
+        yield (
             f'{value} isn\'t JSON, so the job gets the string "{value}", which counts as true. '
             f"In JSON, write {_JSON_SPELLINGS[value]}"
         )
-    if not result["kind"]:
-        output.note(f"The job hasn't reached {name}. It gets the signal only if it does.")
-        with contextlib.suppress(FunkerError):  # the signal is stored, so the command has succeeded
-            job_steps = Job(job_id, ask=lambda request: send_request(ctx, router, request)).steps()
-            waits = [step for step in job_steps if step["kind"] == "wait"]
-            if names := [repr(wait["name"]) for wait in waits if wait["state"] == "waiting"]:
-                output.note(f"It is still waiting for {', '.join(names)}.")
-    if result["job_state"] == "lost" and not result["kind"]:
-        output.warn(f"a retry would still repeat what may have run: see `funker jobs steps {id}`")
-    elif result["job_state"] in ("dead", "lost"):
-        output.note(f"`funker jobs retry {id}` resumes the job.")
+
+
+def _name_doubts(
+    name: str, job: jobs_api.JobStatus, job_steps: Sequence[Mapping[str, Any]]
+) -> Iterator[str]:
+    """Yield the reasons to think that the signal was meant for another step."""
+    if any(step["name"] == name and step["kind"] for step in job_steps):
+        return
+    waits = [step for step in job_steps if (step["kind"], step["state"]) == ("wait", "waiting")]
+    if names := [repr(wait["name"]) for wait in waits]:
+        yield f"the job is waiting for {', '.join(names)}, not for {name!r}"
+    has_unknown_effect = job["ended_at"] and any(step.get("may_have_run") for step in job_steps)
+    if job["state"] == "lost" or has_unknown_effect:
+        yield (
+            f"the job has no step {name!r}, so a retry would still repeat what may have run: "
+            f"see `funker jobs steps {job['id']}`"
+        )
 
 
 def _row(step: Mapping[str, Any]) -> dict[str, Any]:

@@ -108,7 +108,8 @@ function resultOf(name, {failure, value, body, content_type: contentType}) {
     const error = failure.http
       ? Object.assign(new CallerError(failure.message, JSON.parse(failure.http)), {name: 'StepFailed'})
       : permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`)
-    throw Object.assign(error, {exceptionType: failure.exception_type}, failure.status && {status: Number(failure.status)})
+    const mayHaveRun = Boolean(failure.timed_out || failure.is_lost)
+    throw Object.assign(error, {exceptionType: failure.exception_type, mayHaveRun}, failure.status && {status: Number(failure.status)})
   }
   if (body === undefined) return value
   return contentType.startsWith('text/') ? Buffer.from(body, 'base64').toString() : Buffer.from(body, 'base64')

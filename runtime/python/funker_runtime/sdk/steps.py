@@ -59,7 +59,12 @@ class StepFailed(FunctionError):
     `exception_type` names the exception that the step raised. It is "TimeoutError" if the step
     exceeded its timeout. A failed child job raises `StepFailed`, too. `status` is that of a
     `CallerError` that was the cause, or else 500.
+
+    `may_have_run` is true after a timeout, and for a lost child job. The work may then have had its
+    effect, or may still be running, so don't compensate as if it had failed.
     """
+
+    may_have_run = False
 
 
 class StepRefused(StepFailed, CallerError):
@@ -371,10 +376,13 @@ def stop_flow(run: Run, error: FunkerError) -> Flow:
 def _step_failed(name: str, failure: dict[str, Any]) -> StepFailed:
     message = failure.get("message", "")
     details = {field: failure.get(field, "") for field in ("exception_type", "traceback", "hint")}
+    error: StepFailed
     if "http" in failure:
-        return StepRefused(message, **json.loads(failure["http"]), **details, permanent=True)
-    error = StepFailed(f"the step {name!r} has failed: {message}", **details, permanent=True)
-    error.status = int(failure.get("status", error.status))
+        error = StepRefused(message, **json.loads(failure["http"]), **details, permanent=True)
+    else:
+        error = StepFailed(f"the step {name!r} has failed: {message}", **details, permanent=True)
+        error.status = int(failure.get("status", error.status))
+    error.may_have_run = bool(failure.get("timed_out") or failure.get("is_lost"))
     return error
 
 

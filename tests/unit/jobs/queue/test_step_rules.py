@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs.queue import step_rows, steps
+from funker.jobs.queue import journal, step_rows, steps
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, State, Store
 from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
@@ -250,3 +250,43 @@ def test_a_pause_without_a_body_waits_for_the_steps_of_its_call(store: Store, jo
 def test_a_binary_result_with_the_content_type_of_a_pause_is_kept(store: Store, job: Job) -> None:
     ended = steps.after_call(store, job, Result(id=job.id, content_type=PAUSE, body=b"\xff"), NOW)
     assert (ended.state, ended.answer) == (State.DONE, b"\xff")
+
+
+def time_out(store: Store, job: Job, **options: object) -> None:
+    journal.update(store, job, NOW, "a", [], [journal.Reached("pay", "step", 0, options=options)])
+    steps.fail(store, job, NOW, name="pay", run="a", failure={"timed_out": True})
+
+
+@pytest.mark.parametrize(
+    ("options", "is_function_idempotent", "is_unsafe"),
+    [
+        ({}, False, True),
+        ({}, True, False),
+        ({"idempotent": True}, False, False),
+        ({"idempotent": False}, True, True),
+    ],
+)
+def test_a_step_that_timed_out_is_safe_to_repeat_only_if_it_is_idempotent(
+    store, job, options, is_function_idempotent, is_unsafe
+):
+    time_out(store, job, **options)
+    policies = {job.function: CallPolicy(idempotent=is_function_idempotent)}
+    assert bool(steps.unsafe_after_timeout(store, [job.id], policies)) == is_unsafe
+
+
+@pytest.mark.parametrize("state", [State.RUNNING, State.DEAD])
+@pytest.mark.parametrize("later", [[], [journal.Reached("refund", "step", 1)]])
+def test_a_step_that_timed_out_accepts_a_result_only_if_its_job_ended_there(
+    store, job, state, later
+):
+    time_out(store, job)
+    journal.update(store, job, NOW, "a", [journal.Seen("pay", 1)], later)
+    job = job._replace(state=state)
+    _, is_new = steps.complete(store, job, NOW, name="pay", content_type=JSON, body=b"1")
+    assert is_new == (state == State.DEAD and not later)
+
+
+def test_a_later_error_does_not_hide_that_an_attempt_timed_out(store, job):
+    time_out(store, job, idempotent=True, retries=1)
+    steps.begin(store, job, NOW + 60, name="pay", run="a")
+    assert steps.fail(store, job, NOW + 60, name="pay", run="a", failure={}).has_timed_out

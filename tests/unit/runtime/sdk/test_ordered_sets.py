@@ -45,6 +45,8 @@ def test_a_changed_set_has_the_same_order_in_every_process():
 def quote(how):
     users = {
         "step": lambda: funker.step("users", lambda: set(LETTERS)),
+        "copy": lambda: set(funker.step("users", lambda: set(LETTERS))),
+        "of list": lambda: frozenset(funker.step("users", list, LETTERS)),
         "sorted": lambda: sorted(set(LETTERS)),
         "call": lambda: set(LETTERS),
         "literal": lambda: {*LETTERS},
@@ -56,7 +58,9 @@ def quote(how):
     return [*users] == prices
 
 
-@pytest.mark.parametrize("how", ["step", "sorted", "call", "literal", "comprehension", "keys"])
+@pytest.mark.parametrize(
+    "how", ["step", "copy", "of list", "sorted", "call", "literal", "comprehension", "keys"]
+)
 def test_a_tested_job_exposes_code_that_depends_on_the_order_of_a_set(how):
     code = quote.__code__
     assert funker.testing.job(quote, how=how).value == (how in ("step", "sorted"))
