@@ -30,7 +30,7 @@ from funker.protocol.errors import FunkerError
 from funker.util.interrupt_guard import active_warnings
 
 #: Net allocations between garbage collections. Imports create many objects and no garbage.
-_GC_THRESHOLD = 100_000
+_GC_THRESHOLD = 300_000
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import Deployment
     from funker.backends.swarm.engine.client import Engine
+    from funker.client.transport.threaded import Routed
 
 
 class BackendName(StrEnum):
@@ -188,6 +189,14 @@ class Session:
                     hint="Unset the variable, and run `funker up` for a controller that stays.",
                 )
         return open_backend(self, subnet=subnet)
+
+    def quick_transport(self, name: str) -> Routed | None:
+        """Connect to a function without loading the backend. None if that takes the backend."""
+        if self.backend_name() is not BackendName.LOCAL:
+            return None
+        from funker.backends.local.control_plane import quick_transport
+
+        return quick_transport.connect(self.environ, name)
 
     @contextlib.contextmanager
     def foreground_backend(

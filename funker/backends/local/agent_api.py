@@ -41,10 +41,13 @@ import selectors
 import socket
 import time
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from funker.backends.errors import ControllerStalled, NoController
-from funker.backends.local.state import StateDirectory
+from funker.backends.local import paths
+
+if TYPE_CHECKING:
+    from funker.backends.local.state import StateDirectory
 
 #: The largest request contains a function's spec, with all its environment variables.
 _MAX_REQUEST_BYTES = 4 * 1024 * 1024
@@ -67,23 +70,28 @@ def send_request(state: StateDirectory, do: str, **fields: Any) -> Status:
 
     Raises `NoController` if no agent runs, and `ControllerStalled` if it doesn't respond in time.
     """
+    return send_request_at(str(state.root), do, **fields)
+
+
+def send_request_at(root: str, do: str, **fields: Any) -> Status:
+    """Like `send_request`, without `StateDirectory`, which is slow to import."""
     request = json.dumps({"do": do, **fields}).encode() + b"\n"
     try:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(_REQUEST_TIMEOUT_S + float(fields.get("seconds", 0.0)))
-            sock.connect(state.agent_socket)
+            sock.connect(paths.agent_socket(root))
             sock.sendall(request)
             with sock.makefile("rb") as reader:
                 line = reader.readline()
         status: Status = json.loads(line)
     except (TimeoutError, BlockingIOError) as error:  # the latter: its listen backlog is full
         raise ControllerStalled(
-            f"the local controller for {state.root} isn't responding",
+            f"the local controller for {root} isn't responding",
             hint="`funker up --backend local` restarts it.",
         ) from error
     except (OSError, ValueError) as error:
         raise NoController(
-            f"no local controller is up for {state.root}",
+            f"no local controller is up for {root}",
             hint="`funker up --backend local` starts one.",
         ) from error
     return status

@@ -50,3 +50,15 @@ def sockets(root: str) -> str:
 
 def agent_socket(root: str) -> str:
     return f"{sockets(root)}/agent"
+
+
+def router_endpoint(root: str) -> str:
+    return f"ipc://{sockets(root)}/router"
+
+
+def router_key(root: str) -> str:
+    return f"{root}/router-key"
+
+
+def functions(root: str) -> str:
+    return f"{root}/functions"

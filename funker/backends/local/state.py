@@ -197,7 +197,7 @@ class StateDirectory:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.functions = root / "functions"
+        self.functions = Path(paths.functions(str(root)))
         self.code = root / "code"
         self.keys = root / "keys"
         self.volumes = root / "volumes"
@@ -213,7 +213,7 @@ class StateDirectory:
         self.controller = root / "controller.json"
         self.options = root / "options.json"
         self.client_key = root / "client-key"
-        self.router_key = root / "router-key"
+        self.router_key = Path(paths.router_key(str(root)))
         self.gateway_key = root / "gateway-key"
         self.caddy_key = root / "caddy-key"
         self.jobs = root / "jobs.db"
@@ -237,7 +237,7 @@ class StateDirectory:
     @property
     def router_endpoint(self) -> str:
         """The router's address for callers and replicas. Stable across restarts."""
-        return f"ipc://{self.sockets}/router"
+        return paths.router_endpoint(str(self.root))
 
     @property
     def dispatch_log(self) -> Path:

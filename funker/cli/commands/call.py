@@ -171,6 +171,10 @@ def transport(
         with router_address.connect(endpoint) as routed:
             yield routed, name
         return
+    if address is None and (quick := session.quick_transport(name)):
+        with contextlib.closing(quick):
+            yield quick, name
+        return
     if address is None:
         backend = session.backend()
         if is_reserved(name):  # backends don't list built-in functions

@@ -46,7 +46,10 @@ def machine() -> Iterator[Machine]:
     ("command", "unneeded"),
     [
         ("--help", {"zmq", "funker.backends.base", "funker.spec.function"}),
-        ("call add", {"funker.cli.commands.deploy", "funker.cli.commands.functions"}),
+        (
+            "call add",
+            {"funker.cli.commands.deploy", "funker.cli.commands.functions", "funker.spec.function"},
+        ),
         ("ls", {"funker.cli.commands.deploy", "funker.cli.commands.call"}),
     ],
 )
