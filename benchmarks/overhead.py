@@ -23,8 +23,13 @@ from benchmarks.rig.processes import cpu_seconds
 MAX_IDLE_RATIO = 0.18
 #: Target: its CPU time with the sleeping functions, as a ratio to that without.
 MAX_SLEEPING_RATIO = 2
-#: Target: a command's CPU time as a multiple of that of `import typer`.
-MAX_COMMAND_RATIO = 3
+#: Targets: a command's CPU time as a multiple of that of `import typer`.
+MAX_COMMAND_RATIOS = {
+    "funker call": 2.9,
+    # A guard against regression. `ls` needs the models of all settings, and imports take its time.
+    "funker ls": 4.5,
+    "funker --help": 3,
+}
 
 #: Time for a controller to finish the work of its start and of the deploys.
 SETTLE_S = 10
@@ -111,7 +116,7 @@ def commands(report: Report) -> None:
             "ms",
             floor=floor,
             floor_is=f"`{BASELINE}`",
-            target=at_most_times(MAX_COMMAND_RATIO, floor),
+            target=at_most_times(MAX_COMMAND_RATIOS[name], floor),
         )
 
 

@@ -32,6 +32,8 @@ from funker.protocol import key_permissions
 
 #: Target, as a ratio to Traefik alone.
 MIN_RATE_RATIO = 0.9
+#: A guard against regression. Behind Traefik, each request passes two proxies on the same cores.
+MIN_BOTH_PROXIES_RATIO = 0.45
 #: The host name with which the client reaches the adopted app at the gateway.
 GATEWAY_HOST = "through-gateway.test"
 #: Only the gateway adds it. If the gateway misses a health check, Traefik bypasses it.
@@ -70,9 +72,9 @@ def compare(schedule: Schedule, *, compiled: bool = True) -> list[Comparison]:
             "requests/s",
             {contender: results[contender] for contender in (path, TRAEFIK)},
             reference=TRAEFIK,
-            target_ratio=MIN_RATE_RATIO,
+            target_ratio=ratio,
         )
-        for path in (BOTH_PROXIES, GATEWAY)
+        for path, ratio in ((BOTH_PROXIES, MIN_BOTH_PROXIES_RATIO), (GATEWAY, MIN_RATE_RATIO))
     ]
 
 

@@ -23,6 +23,8 @@ CONNECTIONS = 16
 MIN_RATE_RATIO = 1.0
 MAX_CPU_RATIO = 1.2
 MIN_WAITING_RATE_RATIO = 0.85
+MIN_SLOTS_RATE_RATIO = 0.95
+SLOTS = 32
 #: Time after a load in which Funker writes the history of the calls. Its CPU time counts.
 HISTORY_DELAY_S = 1.5
 
@@ -34,6 +36,11 @@ NO_ISOLATION = Contender(
     "Funker, isolation none",
     "autoscaling, call history",
     "Autoscales. Each call has a deadline, runs at most once, and gets a history record.",
+)
+WITH_SLOTS = Contender(
+    f"Funker, isolation none, {SLOTS} slots",
+    "threads in one replica",
+    "The same, but limited to one replica, which runs the calls in threads as FastAPI does.",
 )
 PROCESS_ISOLATION = Contender(
     "Funker, isolation process",
@@ -90,7 +97,20 @@ def compare_empty(schedule: Schedule) -> list[Comparison]:
 
 def compare_waiting(schedule: Schedule) -> list[Comparison]:
     work = f"Function that waits {handlers.WAIT_S * 1000:g} ms"
-    return [rates(work, _measure(handlers.waiting, schedule), MIN_WAITING_RATE_RATIO)]
+    with _local() as (rig, gateway, home), _fastapi(home, handlers.waiting) as fastapi:
+        funker = partial(_funker, rig, gateway, handlers.waiting, "none")
+        results = schedule.run(
+            {
+                NO_ISOLATION: funker(),
+                WITH_SLOTS: funker(f"--slots={SLOTS}", "--max=1", name="slots"),
+                FASTAPI: partial(_load, rig, fastapi),
+            }
+        )
+    targets = {NO_ISOLATION: MIN_WAITING_RATE_RATIO, WITH_SLOTS: MIN_SLOTS_RATE_RATIO}
+    return [
+        rates(work, {name: results[name] for name in (subject, FASTAPI)}, ratio)
+        for subject, ratio in targets.items()
+    ]
 
 
 def compare_computing(schedule: Schedule) -> list[Comparison]:
@@ -138,9 +158,11 @@ def _load(rig: LocalRig, server: Server, seconds: int) -> Turn:
     return Turn(load["rate"], load["p99_ms"], cpu_us)
 
 
-def _funker(rig: LocalRig, gateway: str, handler: Handler, isolation: str) -> Load:
-    name = f"hello-{isolation}"
-    rig.deploy(name, handler_file(handler), "--public", "--isolation", isolation)
+def _funker(
+    rig: LocalRig, gateway: str, handler: Handler, isolation: str, *options: str, name: str = ""
+) -> Load:
+    name = name or f"hello-{isolation}"
+    rig.deploy(name, handler_file(handler), "--public", "--isolation", isolation, *options)
     server = Server(f"http://{gateway}/function/{name}{QUERY}", [rig.agent_pid], HISTORY_DELAY_S)
     return partial(_load, rig, server)
 

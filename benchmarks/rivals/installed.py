@@ -16,6 +16,7 @@ from tests.releases import ROOT
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 TRAEFIK_VERSION = "3.7.1"
+TEMPORAL_CLI_VERSION = "1.7.0"
 #: The rivals' processes: one for each core, since Funker may use all cores too.
 WORKERS = os.cpu_count() or 1
 
@@ -33,18 +34,26 @@ def python() -> Path:
 
 
 def traefik() -> Path:
-    """Return conda-forge's build of Traefik. Without micromamba, return the one on the PATH."""
+    return _program("traefik", "traefik", TRAEFIK_VERSION)
+
+
+def temporal() -> Path:
+    return _program("temporal", "temporalio-cli", TEMPORAL_CLI_VERSION)
+
+
+def _program(name: str, package: str, version: str) -> Path:
+    """Return conda-forge's build of a program. Without micromamba, return the one on the PATH."""
 
     def install(directory: Path) -> None:
-        package = f"traefik={TRAEFIK_VERSION}"
         options = ["--quiet", "--yes", "--no-deps", "--override-channels", "-c", "conda-forge"]
-        subprocess.run(["micromamba", "create", *options, "-p", directory, package], check=True)
+        pin = f"{package}={version}"
+        subprocess.run(["micromamba", "create", *options, "-p", directory, pin], check=True)
 
-    if not has_traefik():
-        raise SystemExit(f"Traefik is missing: put micromamba or Traefik {TRAEFIK_VERSION} on PATH")
     if shutil.which("micromamba"):
-        return _cached(f"traefik-{TRAEFIK_VERSION}", install) / "bin/traefik"
-    return Path(str(shutil.which("traefik")))
+        return _cached(f"{name}-{version}", install) / "bin" / name
+    if found := shutil.which(name):
+        return Path(found)
+    raise SystemExit(f"{name} is missing: put micromamba or {name} {version} on PATH")
 
 
 def has_traefik() -> bool:
@@ -59,7 +68,7 @@ def pins() -> dict[str, str]:
 def versions() -> dict[str, str]:
     """Return the version of each rival."""
     pinned = pins()
-    names = ("FastAPI", "Uvicorn", "functions-framework", "Celery", "RQ", "DBOS")
+    names = ("FastAPI", "Uvicorn", "functions-framework", "Celery", "RQ", "DBOS", "temporalio")
     traefik_version = subprocess.check_output([traefik(), "version"], text=True).split()[1]
     return {"Traefik": traefik_version, **{name: pinned[name.lower()] for name in names}}
 

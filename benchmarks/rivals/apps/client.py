@@ -26,12 +26,13 @@ RESULT_TIMEOUT_S = 60
 Submit = Callable[[int], Callable[[], object]]
 
 
-def serve(*, job: Submit, workflow: Submit | None = None) -> None:
+def serve(*, job: Submit | None = None, workflow: Submit | None = None) -> None:
     # The threads last for all turns, because some clients have a connection for each thread.
     with ThreadPoolExecutor(THREADS) as threads:
         for line in sys.stdin:
             load, seconds = line.split()
             if load == "jobs":
+                assert job is not None
                 print(*run_jobs(job, float(seconds), threads), flush=True)
             else:
                 assert workflow is not None
