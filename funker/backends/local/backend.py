@@ -25,7 +25,6 @@ from funker.backends.interfaces.connections import Controller, Transport
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, is_running, logs
 from funker.backends.local.backup import files as backup_files
-from funker.backends.local.builder import volumes
 from funker.backends.local.control_plane import (
     lifecycle,
     saved_settings,
@@ -325,6 +324,8 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         ]
 
     def volumes(self) -> list[VolumeReport]:
+        from funker.backends.local.builder import volumes
+
         return volumes.reports(self._state, self.deployed().values())
 
     def move_volume(self, name: str, node: str, **_: object) -> NoReturn:
