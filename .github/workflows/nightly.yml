@@ -43,6 +43,9 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: sudo --preserve-env=CI scripts/test release "$JOB"
+      # The job ran as root, and the upload fails on a directory that it can't read.
+      - if: always()
+        run: if [ -d build ]; then sudo chown -R "$(id -u):$(id -g)" build; fi
       - if: always()
         uses: actions/upload-artifact@v4
         with:
