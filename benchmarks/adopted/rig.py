@@ -182,7 +182,8 @@ class ProxiedSwarm:
         }
         if service.health_interval_s:
             interval_ns = service.health_interval_s * 10**9
-            container["Healthcheck"] = {"Test": ["CMD", "true"], "Interval": interval_ns}
+            test = ["CMD", "curl", "--fail", f"http://localhost:{PORT}/"]
+            container["Healthcheck"] = {"Test": test, "Interval": interval_ns}
         if service.has_volume:
             container["Mounts"] = [{"Type": "volume", "Source": name, "Target": "/data"}]
         constraints = [f"node.role=={service.node}"] if service.node else []

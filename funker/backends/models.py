@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from funker.protocol.upstreams import ReportedTraefik
+from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.access import Access
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.function import FunctionSettings
@@ -131,6 +131,15 @@ class AdoptedVersion:
     has_completed: bool = False
 
 
+class RoutingTraefik(NamedTuple):
+    """A Traefik with tasks that may route to an adopted service."""
+
+    name: str
+    addresses: Sequence[str]
+    #: What to tell its owner if its options lack the gateway. Otherwise empty.
+    setup: str = ""
+
+
 class Rollback(NamedTuple):
     """Asks for the rollback that an adopted service's own `failure_action` names."""
 
@@ -165,6 +174,11 @@ class AdoptedService:
     traefik_setup: str = ""
     #: Whether its Traefik may select services by labels that Funker doesn't know.
     has_hidden_selection: bool = False
+    traefiks: tuple[RoutingTraefik, ...] = ()
+    #: Whether its tasks may have a health check in Docker.
+    may_have_docker_check: bool = False
+    #: The request that equals that check. None if only Docker can perform it.
+    docker_request: HealthCheck | None = None
     #: Whether an unfinished update forbids changing its replica count.
     is_locked: bool = False
     #: Whether it has no replicas, or had none before its last change.

@@ -21,6 +21,7 @@ from funker.protocol.key_permissions import TRAEFIK
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.traefik.instances import (
     API_ENTRY_POINT,
+    CONFIGURATION_FILES,
     DEFAULT_API_PORT,
     VARIABLE_PREFIX,
     Traefik,
@@ -95,6 +96,12 @@ def plan_setup(
     `ServiceManager.read_text`. Raises `MissingResource` or `NetworkUnusable`.
     """
     traefik = _find(name, services)
+    # Its spec shows neither the files in a mounted directory, nor those in its image.
+    texts = [read_text(traefik.name, path) for path in CONFIGURATION_FILES]
+    if any(texts):
+        traefik = traefik._replace(options={})
+    elif None not in texts:
+        traefik = traefik._replace(configuration_mount="")
     joined = {network for each in services if each.name == _GATEWAY for network in each.networks}
     # Traefik ignores the file if it has a directory.
     paths = (traefik.options.get(f"providers.file.{kind}") for kind in ("directory", "filename"))
@@ -128,8 +135,8 @@ def is_connected(traefik: Traefik, services: Iterable[ServiceDescription]) -> bo
     is_named = any(
         traefik.name in split_names(service.environment.get(SETTING, "")) for service in services
     )
-    if not traefik.options:
-        return is_named
+    if traefik.may_have_file and is_named:
+        return True
     return traefik.polls_gateway and (is_named or traefik.has_token)
 
 
@@ -144,7 +151,8 @@ def instructions(services: Iterable[ServiceDescription], networks: Collection[st
     for traefik in traefiks:
         if is_connected(traefik, services):
             continue
-        setup = _setup(traefik, services, networks, files="")  # the command itself reads them
+        # The command itself reads the files.
+        setup = _setup(traefik._replace(configuration_mount=""), services, networks, files="")
         lines += [
             "Once for the swarm, connect Traefik to Funker's gateway:",
             f"    funker up --traefik {traefik.name}",
@@ -256,6 +264,12 @@ def _refusals(
             "it seems to have a configuration file. Check that no router leads to api@internal "
             "without a login, and that the port below is free. If it ignores some services, as "
             "with exposedByDefault, append ?label=traefik.enable=true or another label to the URL"
+        )
+    if traefik.configuration_mount:
+        yield (
+            f"its directory {traefik.configuration_mount} can't be read from this node. If that "
+            "has a traefik.yml or traefik.toml, Traefik reads only this file, so put the same "
+            "settings there instead"
         )
     if traefik.http_endpoint and not traefik.polls_gateway:
         yield (

@@ -421,6 +421,8 @@ class RouterStatus:
     provided: Mapping[str, float] = field(default_factory=dict)
     #: The `upstreams.Verdict` on each adopted service that has one. Sent only to the reconciler.
     verdicts: Mapping[str, Sequence[Any]] | None = None
+    #: The addresses of the Traefiks with a verdict on each service. Sent only to the reconciler.
+    judged_by: Mapping[str, Sequence[str]] | None = None
     #: The `upstreams.ProbeResult` of each adopted task, by its ID. Sent only to the reconciler.
     probes: Mapping[str, Sequence[Any]] | None = None
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
@@ -464,7 +466,7 @@ class RouterStatus:
         functions = {name: status.to_json() for name, status in self.functions.items()}
         facts = [report.to_json() for report in self.facts]
         fields = vars(self) | {"functions": functions, "facts": facts}
-        for optional in ("changed", "verdicts", "probes"):
+        for optional in ("changed", "verdicts", "judged_by", "probes"):
             if fields[optional] is None:
                 del fields[optional]
         return fields

@@ -34,6 +34,10 @@ CLEARED = "cleared"
 OBJECTED = "objected"
 #: Nothing shows whether it would be safe.
 UNOBSERVED = "unobserved"
+#: Traefik doesn't use a router of the copy, so requests for that one bypass the gateway.
+DISABLED = "disabled"
+#: This Traefik doesn't route to the service, so only the others decide.
+IGNORED = "ignored"
 
 
 class Verdict(NamedTuple):
@@ -72,7 +76,7 @@ class Original(NamedTuple):
 
 
 class HealthCheck(NamedTuple):
-    """Traefik's health check of a service's tasks, which the gateway performs in its place."""
+    """Traefik's or Docker's health check of a task, which the gateway performs in their place."""
 
     path: str = ""
     #: 0 for the service's own port.
@@ -85,6 +89,8 @@ class HealthCheck(NamedTuple):
     status: int = 0
     interval_s: float = 30.0
     timeout_s: float = 5.0
+    #: Whether the response at the end of any redirects decides.
+    follows_redirects: bool = False
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> HealthCheck:
@@ -110,6 +116,8 @@ class ReportedTraefik(NamedTuple):
     api_port: int = 8080
     #: Whether that port is published, so that Funker must not add a router to it.
     is_api_port_published: bool = False
+    #: By entry point, a middleware that its options name without a provider.
+    unqualified_middlewares: Mapping[str, str] = {}
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> ReportedTraefik:
@@ -138,6 +146,10 @@ class Upstream(NamedTuple):
     original: Mapping[str, Any] = {}
     #: The fields of its `HealthCheck`. Empty if it has none.
     health_check: Mapping[str, Any] = {}
+    #: Whether a task may have a health check in Docker, and gets no request before that would pass.
+    awaits_docker_check: bool = False
+    #: The fields of the `HealthCheck` that equals that check. Empty if only Docker can perform it.
+    docker_check: Mapping[str, Any] = {}
     #: The kind of the last `Verdict` that has counted. Empty before the first.
     verdict: str = ""
     #: Whether a task has run for so long that Traefik should have found it.

@@ -578,6 +578,7 @@ class RouterServer:
             nat_networks=self._reports.nat_networks,
             provided=self._core.providers.provided(now),
             verdicts=self._core.verdicts.current(now) if for_reconciler else None,
+            judged_by=self._core.verdicts.judged_by(now) if for_reconciler else None,
             probes=self._core.probe_results(time.time() - time.monotonic())
             if for_reconciler
             else None,

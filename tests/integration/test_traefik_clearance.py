@@ -16,7 +16,7 @@ import pytest
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.adopted.provider import Selection, document_for
 from funker.gateway.adopted.traefik_api import TraefikApi
-from funker.protocol.upstreams import CLEARED, OBJECTED, ReportedTraefik, Upstream
+from funker.protocol.upstreams import CLEARED, DISABLED, OBJECTED, ReportedTraefik, Upstream
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import read_adoptions
 from tests.conda_forge import conda_program
@@ -36,6 +36,7 @@ class Site:
     def __init__(self, program, directory, file, labels, options):
         self.is_running = True
         self.verdict = ""
+        self.problem = ""
         self.app = Server("app")
         self.gateway = Server("gateway")
         self.docker = Server(
@@ -117,6 +118,9 @@ class Site:
         document = document_for(selection, directory, SIGNER, config)
         if not (verdict := document.verdicts["site"]).delay_s:
             self.verdict = verdict.kind
+        elif "has disabled" in verdict.problem:
+            self.verdict = verdict.kind
+            self.problem = verdict.problem
         return document.body.decode()
 
 
@@ -219,3 +223,35 @@ def test_a_copy_that_would_tie_with_a_router_in_a_file_never_exists(start):
     site = start(admin(priority=2, service="noop@internal"), {"routers.site.priority": "1"})
     until(lambda: site.get().body == "app", "the original")
     assert (site.verdict, site.gateway.requests) == (OBJECTED, [])
+
+
+SECOND_ENTRY_POINT = f"--entrypoints.lan.address={LOOPBACK}:0"
+
+
+@pytest.mark.parametrize(
+    ("labels", "options", "problem"),
+    [
+        (
+            {"middlewares.gzip.compress": "true"},
+            [SECOND_ENTRY_POINT, "--entrypoints.lan.http.middlewares=gzip"],
+            'middleware "gzip@http" does not exist. Write gzip@',
+        ),
+        ({"routers.site.middlewares": "gone@file"}, [], '"gone@file" does not exist'),
+        ({"routers.site.entrypoints": "gone"}, [], "no valid entryPoint"),
+        ({"routers.site.tls.options": "gone@file"}, [], "unknown TLS options"),
+        (
+            {"routers.site.middlewares": "own", "middlewares.own.basicauth.users": "a:b:secret"},
+            [],
+            "error parsing BasicUser. ",
+        ),
+    ],
+)
+def test_a_disabled_copy_is_reported_with_traefik_s_error(start, labels, options, problem):
+    site = start({}, labels, options)
+    until(lambda: problem in site.problem, problem, within=10)
+    assert site.verdict == DISABLED
+
+
+def test_a_copy_that_traefik_splits_by_entry_point_is_cleared(start):
+    options = [f"--entrypoints.{name}.http.middlewares=login@file" for name in ("web", "lan")]
+    assert start({}, options=[SECOND_ENTRY_POINT, *options]).verdict == CLEARED

@@ -412,6 +412,50 @@ def test_a_sleeping_service_is_unpublished_with_the_label_that_a_hidden_rule_req
         web.wait_for_ls_message("picky_traefik doesn't route to it by its own labels")
 
 
+@concurrent
+def test_a_second_traefik_without_the_provider_wakes_its_service_until_it_is_removed(swarm):
+    proxy = traefik_with_files(swarm, 89, "--providers.swarm.constraints=Label(`lan`,`yes`)")
+    with deployed_site(swarm, "both", {"lan": "yes"}) as web:
+        web.wait_until_asleep()
+        with swarm.stack("lan", traefik=proxy):
+            web.wait_for_ls_message("funker up --traefik lan_traefik")
+            replace(web, proxy=(swarm.addresses[0], 89)).wait_until_served()
+            check_stays_awake(web)
+        web.wait_until_asleep()
+
+
+@concurrent
+def test_a_copy_that_traefik_disables_during_sleep_wakes_its_service_until_it_is_repaired(swarm):
+    stack = unique("broken")
+    middlewares = {stack: {"compress": {}}}
+    write_routes(swarm, stack, middlewares=middlewares)
+    labels = {f"traefik.http.routers.{stack}_web.middlewares": f"{stack}@file"}
+    with swarm.stack(stack, web=site(f"{stack}_web", labels)) as (web,):
+        web.wait_until_asleep()
+        (swarm.files / f"{stack}.yaml").unlink()
+        web.wait_for_ls_message(f'middleware "{stack}@file" does not exist')
+        check_stays_awake(web)
+        write_routes(swarm, stack, middlewares=middlewares)
+        web.wait_until_asleep()
+
+
+@pytest.mark.parametrize(
+    "test",
+    [
+        "test ! -e /tmp/sick",
+        "python3 -c \"import urllib.request as r; r.urlopen('http://localhost:8000/health')\"",
+    ],
+    ids=["a command", "a request"],
+)
+@concurrent
+def test_a_waking_service_gets_no_request_before_its_health_check_would_pass(swarm, test):
+    script = "touch /tmp/sick; (sleep 8; rm /tmp/sick) & exec python3 /app.py"
+    check = {"test": test, "interval": "5s", "retries": 100}
+    with deployed_site(swarm, "warming", command=["sh", "-c", script], healthcheck=check) as web:
+        web.wait_until_asleep()
+        assert web.request("/health").status == 200
+
+
 # Data
 
 

@@ -125,6 +125,17 @@ def test_a_traefik_with_a_file_only_gets_instructions(swarm, program, tmp_path):
         assert deployed.revision == before
 
 
+def test_a_file_in_a_mounted_directory_counts_despite_arguments(swarm, program, tmp_path):
+    service = traefik(program, PORT)
+    service["volumes"].append(f"{tmp_path}:/etc/traefik:ro")
+    with running(swarm, "directory", service) as deployed:
+        assert "--api=true" in swarm.funker("up", "--traefik", deployed.name, "--dry-run").stdout
+        (tmp_path / "traefik.yml").write_text(json.dumps(CONFIGURATION))
+        planned = swarm.funker("up", "--traefik", deployed.name, "--dry-run")
+        assert "--api=true" not in planned.stdout
+        assert "endpoint: http://funker_gateway:8082/traefik" in planned.stderr
+
+
 def test_a_router_to_the_api_in_a_file_keeps_the_api_off(swarm, program, tmp_path):
     router = {"rule": "PathPrefix(`/api`)", "service": "api@internal"}
     (tmp_path / "api.yaml").write_text(json.dumps({"http": {"routers": {"api": router}}}))

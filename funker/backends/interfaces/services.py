@@ -23,7 +23,8 @@ class ServiceManager(Protocol):
     def read_text(self, service: str, path: str) -> str | None:
         """Return the text of a file, or of all files below a directory, in a service's container.
 
-        None if that can't be read completely, as on another node. Only a swarm has services.
+        Empty if the path doesn't exist, and None if it can't be read completely, as on another
+        node. Only a swarm has services.
         """
 
     def add_options(

@@ -8,6 +8,8 @@ only on evidence that nothing does:
 - that can't be read, but Traefik's options or the service's owner say that all routes are in
   labels.
 
+A service may sleep only while Traefik also reports each router of its untied copy as enabled.
+
 A Traefik that has just started serves its API only once it has loaded a document. Until then, the
 service's last verdict holds, and requests wait if a wrong one could let them through.
 """
@@ -20,6 +22,7 @@ from typing import NamedTuple
 
 from funker.protocol.upstreams import (
     CLEARED,
+    DISABLED,
     OBJECTED,
     TRAEFIK_DISCOVERY_S,
     UNOBSERVED,
@@ -29,13 +32,17 @@ from funker.protocol.upstreams import (
     Verdict,
 )
 from funker.spec.adoption.labels import ROUTES_IN_LABELS
-from funker.spec.adoption.traefik.running_config import RunningConfig
+from funker.spec.adoption.traefik.provider import ProvidedService
+from funker.spec.adoption.traefik.running_config import RunningConfig, qualify_middleware
 
 #: How long Traefik's API may be unreadable before it counts as missing. Traefik polls every 5 s.
 API_TIMEOUT_S = 20.0
 #: How long a Traefik may lack the original of a service that has woken. Its swarm provider polls
 #: every 15 s, unless its owner has chosen more.
 DISCOVERY_TIMEOUT_S = 90.0
+#: How long Traefik may take to enable a copy. Its providers start one by one, its reloads are 2 s
+#: apart, and a reading of its API may be 5 s old.
+LOAD_TIMEOUT_S = 15.0
 
 
 class Copy(Enum):
@@ -110,12 +117,31 @@ def judge(upstream: Upstream, traefik: ReportedTraefik, config: RunningConfig | 
     return Clearance(Copy.TIED, Verdict(OBJECTED, problem, TRAEFIK_DISCOVERY_S))
 
 
+def judge_loaded(
+    service: ProvidedService, traefik: ReportedTraefik, config: RunningConfig | None
+) -> Verdict:
+    """Judge whether requests would reach the gateway by a service's untied copy."""
+    if config is not None:
+        if finding := config.disabled(service):
+            return Verdict(DISABLED, f"{traefik.name} {finding}", LOAD_TIMEOUT_S)
+        return Verdict(CLEARED)
+    for entry_point, middleware in traefik.unqualified_middlewares.items():
+        for name, router in service.routes["routers"].items():
+            if entry_point in map(str.lower, router.get("entryPoints") or [entry_point]):
+                problem = (
+                    f"{traefik.name} can't find the middleware {middleware} for Funker's copy of "
+                    f"its router {name}. {qualify_middleware(middleware, traefik.label_provider)}"
+                )
+                return Verdict(DISABLED, problem, LOAD_TIMEOUT_S)
+    return Verdict(CLEARED)
+
+
 def _judge_without_api(
     upstream: Upstream, original: Original, traefik: ReportedTraefik
 ) -> Clearance:
     may_have_api = bool(traefik.api_port)
     is_vouched_for = traefik.has_only_labels or original.has_routes_in_labels
-    if is_vouched_for and not (may_have_api and upstream.verdict == OBJECTED):
+    if is_vouched_for and not (may_have_api and upstream.verdict in (OBJECTED, DISABLED)):
         return _CLEARED
     problem = (
         f"Funker can't read the API of {traefik.name}, so a login in a file could be skipped "

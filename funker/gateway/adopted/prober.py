@@ -2,6 +2,9 @@
 
 The gateway does this because it is the only component on the users' networks. It also repeats
 Traefik's health check, because Traefik's copy of the routes leads to the gateway and not to tasks.
+
+A task runs once Docker's health check has passed. Before that, a task with such a check is ready
+only if the check is an HTTP request, and succeeds when the gateway makes it.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import ssl
 import string
 import time
 from collections.abc import Callable, Mapping
-from urllib.parse import quote
+from urllib.parse import quote, urljoin
 
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.gateway.proxy.task_address import require_listed
@@ -47,8 +50,12 @@ REPORT_AFTER_S = 2.0
 MIN_CHECK_INTERVAL_S = 0.5
 #: A success is repeated after this long if the router still lists the task.
 REPEAT_INTERVAL_S = 0.5
+#: After this many redirects, a check is left to Docker.
+MAX_REDIRECTS = 5
+_AWAITS_DOCKER = "its health check in Docker hasn't passed"
 
 _status_line = re.compile(rb"HTTP/1\.[01] (\d{3})").match
+_is_redirect = re.compile(rb"HTTP/1\.[01] 30[12378]").match
 
 
 class Prober:
@@ -140,6 +147,13 @@ def next_interface_delay(delay_s: float, problem: str) -> float:
 
 async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
     """Send the readiness probe and any health check. Return why the server isn't ready, or ""."""
+    if upstream.awaits_docker_check and not target.is_running:
+        if not upstream.docker_check:
+            return _AWAITS_DOCKER
+        check = HealthCheck.from_json(upstream.docker_check)
+        status, problem = await _request(target, upstream, check, connect_timeout_s)
+        if not 200 <= status < (300 if check.follows_redirects else 400):
+            return problem or _AWAITS_DOCKER
     if not upstream.health_check or upstream.health_check["path"] != upstream.probe_path:
         host, slash, path = upstream.probe_path.partition("/")
         check = HealthCheck(
@@ -165,7 +179,11 @@ async def check_health(target: ProbeTarget, upstream: Upstream, connect_timeout_
 
 
 async def _request(
-    target: ProbeTarget, upstream: Upstream, check: HealthCheck, connect_timeout_s: float
+    target: ProbeTarget,
+    upstream: Upstream,
+    check: HealthCheck,
+    connect_timeout_s: float,
+    redirects: int = 0,
 ) -> tuple[int, str]:
     """Return the response's status, or 0 and why there is none."""
     port = check.port or upstream.port
@@ -178,19 +196,36 @@ async def _request(
         return 0, f"nothing listens on its port {port}"
     except OSError:
         return 0, f"{UNREACHABLE} {port}"
+    next_path = ""
     try:
         async with asyncio.timeout(check.timeout_s):
             if check.uses_tls:
                 await writer.start_tls(_unverified_tls())
             writer.write(_serialize(check, upstream.probe_host or target.address))
             line = await reader.readline()
+            if check.follows_redirects and _is_redirect(line):
+                next_path = await _redirect_path(reader, check)
     except (OSError, ValueError):
         line = b""
     finally:
         writer.close()
     if (match := _status_line(line)) is None:
         return 0, f"its port {port} sends no HTTP/1.1 response"
+    if next_path and redirects < MAX_REDIRECTS:
+        check = check._replace(path=next_path)
+        return await _request(target, upstream, check, connect_timeout_s, redirects + 1)
     return int(match[1]), ""
+
+
+async def _redirect_path(reader: asyncio.StreamReader, check: HealthCheck) -> str:
+    """Read a redirect's headers. Return its path and query, or "" if it leaves the origin."""
+    origin = f"{'https' if check.uses_tls else 'http'}://{check.headers['host']}"
+    while line := (await reader.readline()).decode("latin-1").strip():
+        name, _, value = line.partition(":")
+        if name.lower() == "location":
+            url = urljoin(origin + check.path, value.strip()).partition("#")[0]
+            return url.removeprefix(origin) if url.startswith(f"{origin}/") else ""
+    return ""
 
 
 def _serialize(check: HealthCheck, default_host: str) -> bytes:

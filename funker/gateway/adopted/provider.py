@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
-from funker.gateway.adopted.clearance import Copy, judge_all
+from funker.gateway.adopted.clearance import Copy, judge_all, judge_loaded
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.http.parser import Head
-from funker.protocol.upstreams import Original, Verdict
+from funker.protocol.upstreams import CLEARED, IGNORED, Original, Verdict
 from funker.spec.adoption.traefik.instances import has_label
 from funker.spec.adoption.traefik.provider import ApiAccess, ProvidedService, build_document
 from funker.spec.adoption.traefik.running_config import RunningConfig
@@ -47,7 +47,7 @@ class Document(NamedTuple):
     services: Mapping[str, ProvidedService]
     version: str
     body: bytes
-    #: On each service that this Traefik would route to, whether or not it gets a copy.
+    #: On each service that this Traefik could route to, whether or not it gets a copy.
     verdicts: Mapping[str, Verdict]
 
 
@@ -112,6 +112,10 @@ def document_for(
     )
     by_name = {service.name: service for service in services}
     verdicts = {name: clearance.verdict for name, clearance in clearances.items()}
+    for name, service in by_name.items():
+        if verdicts[name].kind == CLEARED:
+            verdicts[name] = judge_loaded(service, traefik, config)
+    verdicts |= dict.fromkeys(ignored, Verdict(IGNORED))
     return Document(by_name, version, json.dumps(document).encode(), verdicts)
 
 

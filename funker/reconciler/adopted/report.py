@@ -35,6 +35,8 @@ def upstream_field(
         timeout_s=float(web.timeout_s or 0),
         original=web.original._asdict() if web.original else {},
         health_check=web.health_check._asdict() if web.health_check else {},
+        awaits_docker_check=service.may_have_docker_check and not web.has_health_path,
+        docker_check=service.docker_request._asdict() if service.docker_request else {},
         verdict=verdict,
         is_discovered=is_discovered,
         is_blocked=is_blocked,

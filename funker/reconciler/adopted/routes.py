@@ -5,16 +5,24 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
-from funker.backends.models import AdoptedService
+from funker.backends.models import AdoptedService, RoutingTraefik
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import CLEARED, PROVIDER_TIMEOUT_S, TRAEFIK_DISCOVERY_S, Verdict
+from funker.protocol.upstreams import (
+    CLEARED,
+    DISABLED,
+    PROVIDER_TIMEOUT_S,
+    TRAEFIK_DISCOVERY_S,
+    Verdict,
+)
 from funker.reconciler.autoscaling.recommender import Floor
 
 #: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
 FAILOVER_AFTER_S = 4.0
+#: Seconds in which a Traefik whose options seem to lack the gateway could show that it polls one.
+MISSING_PROVIDER_TIMEOUT_S = 10.0
 
 _DEFAULT_SETUP = (
     "Check that Traefik has the lines that `funker up --traefik SERVICE` prints, and has restarted "
@@ -43,6 +51,10 @@ class Routes:
     is_router_new: bool = True
     #: Until then, Traefik may not have seen the service's current labels. On a monotonic clock.
     void_until: float = -math.inf
+    #: Since when each Traefik that may route to it has been without a verdict, by name.
+    unjudged_since: dict[str, float] = field(default_factory=dict)
+    #: One of these that has had enough time, and so sends its requests straight to the tasks.
+    unconnected: RoutingTraefik | None = None
 
     @classmethod
     def of(cls, service: AdoptedService) -> Routes:
@@ -67,11 +79,26 @@ class Routes:
         self.is_verdict_current = verdict is not None
         self.verdict = verdict or self.verdict
 
+    def check_traefiks(self, service: AdoptedService, judged_by: Sequence[str], now: float) -> None:
+        """Find the Traefiks without a verdict. `judged_by` has the addresses of those with one."""
+        unjudged = [each for each in service.traefiks if {*each.addresses}.isdisjoint(judged_by)]
+        self.unjudged_since = {
+            traefik.name: self.unjudged_since.get(traefik.name, now) if self.is_verified else now
+            for traefik in unjudged
+        }
+        self.unconnected = None
+        for traefik in unjudged:
+            timeout_s = MISSING_PROVIDER_TIMEOUT_S if traefik.setup else PROVIDER_TIMEOUT_S
+            if now >= self.unjudged_since[traefik.name] + timeout_s:
+                self.unconnected = traefik
+
     def lead_to_gateway(self, service: AdoptedService) -> bool:
         if (web := service.settings.web) is None:
             return True  # its policy already allows for that
         if web.routes is None:
             return self.is_verified
+        if self.unconnected or self.verdict.kind == DISABLED:
+            return False
         # If Traefik's options have lost the gateway, its silence is no passing failure.
         is_gone = bool(service.traefik_setup) and self.has_failed_over
         return self.is_verified and self.silence_s is not None and not is_gone
@@ -93,7 +120,9 @@ class Routes:
             return
         if self.verdict.kind != CLEARED:
             yield Floor(1, "Traefik's routes aren't known to be safe without a task")
-        elif not self.is_verdict_current:
+        elif self.unconnected:
+            yield Floor(1, f"{self.unconnected.name} couldn't wake it")
+        elif self.unjudged_since or not self.is_verdict_current:
             yield Floor(min(current, 1), "Traefik's routes are being checked")
 
     def problems(self, service: AdoptedService) -> Iterator[str]:
@@ -104,6 +133,12 @@ class Routes:
         if is_refused and not service.traefik_setup:
             if service.settings.may_sleep or not is_routed:
                 yield f"it stays awake: {self.verdict.problem}"
+        elif not is_routed and self.unconnected and len(service.traefiks) > 1:
+            name, _, setup = self.unconnected
+            yield (
+                f"it stays awake: {name} may route to it, but hasn't loaded its routes from the "
+                f"gateway. {setup or _DEFAULT_SETUP.replace('SERVICE', name)}"
+            )
         elif not is_routed:
             yield (
                 "Traefik hasn't loaded its routes from the gateway: it stays awake, and outdated "

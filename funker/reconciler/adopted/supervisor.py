@@ -185,6 +185,7 @@ class Supervisor:
                 state.used_at = now - state.status.last_call_s
             self._record_selectors(state, now)
             state.routes.on_status(name, router, now)
+            state.routes.check_traefiks(state.service, (router.judged_by or {}).get(name, ()), now)
             state.starts.on_status(state.service, probes, probing_since=probing_since)
             state.data.observe(state.service, now)
             self._record_version(state)

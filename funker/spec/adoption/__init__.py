@@ -4,6 +4,7 @@ service       describes a service, whether it is deployed or in a stack file
 labels        parses the labels of one service
 dependencies  finds which services need or call each other
 traefik       reads Traefik's labels, and copies them for its HTTP provider
+docker_check  reads Docker's health check
 images        recognizes well-known software
 record        what Funker stores about a service
 finding       a limit on what Funker does with a service, and how to remove it

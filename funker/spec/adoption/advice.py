@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from funker.names.lookup import short
 from funker.protocol.defaults import PROXY_PORT
 from funker.spec.adoption import labels as label
-from funker.spec.adoption.cautions import find_cautions, find_unsaved_data
+from funker.spec.adoption.cautions import find_cautions, find_slow_check, find_unsaved_data
 from funker.spec.adoption.dependencies import (
     COMMAND,
     Dependencies,
@@ -366,6 +366,7 @@ class _Advisor:
             cautions.append(_in_use(uses))
         if adoption.web:
             cautions += self._scheduled_requests(adoption.web.hosts)
+            cautions += find_slow_check(item)
         if label.own_labels(item.description.container_labels):
             problem = "Funker's labels have no effect outside `deploy:`"
             cautions.append(Finding(problem, "Move them there"))

@@ -11,8 +11,11 @@ from pathlib import PurePosixPath
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.images import TRANSIENT_PATHS, has_data_mount, may_hold_data
 from funker.spec.adoption.inventory import InventoryItem
-from funker.spec.adoption.labels import DISPOSABLE, read_labels
+from funker.spec.adoption.labels import DISPOSABLE, HEALTH_PATH, read_labels
 from funker.spec.adoption.roles import STORES, Role, background_work, is_backend, stores_uploads
+
+#: A health check that adds at most this many seconds to a wake-up isn't worth a caution.
+SHORT_CHECK_DELAY_S = 2.0
 
 
 def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
@@ -57,6 +60,19 @@ def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
         yield Finding("it seems to be a login portal, whose sleep can lock everyone out")
     if work := background_work(item):
         yield Finding(f"sleep pauses its {work}")
+
+
+def find_slow_check(item: InventoryItem) -> Iterator[Finding]:
+    """Yield a caution if a web service's wake-up has to wait for Docker's health check."""
+    check = item.docker_check
+    is_replaced = check.request or read_labels(item.description.labels).probe_path
+    if check.test and check.may_exist and not is_replaced and check.delay_s > SHORT_CHECK_DELAY_S:
+        option = "start_interval" if check.start_period_s else "interval"
+        yield Finding(
+            f"each wake-up waits for its health check, which Docker runs every {check.delay_s:g} s",
+            f"Shorten the check's `{option}`, or add {HEALTH_PATH} with a path that fails until "
+            "the app is ready",
+        )
 
 
 def _has_place_for_data(item: InventoryItem) -> bool:

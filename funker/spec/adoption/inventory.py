@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from funker.spec.adoption.docker_check import DockerCheck
 from funker.spec.adoption.service import ServiceDescription
 
 #: Matches the constraints that are likely to select a single node.
@@ -45,6 +46,7 @@ class InventoryItem:
     may_have_more_nodes: bool = False
     #: The host name of the only node that can run it now. Empty if there isn't exactly one.
     only_node: str = ""
+    docker_check: DockerCheck = DockerCheck()  # noqa: RUF009  # immutable
     layout: LabelLayout = LabelLayout()  # noqa: RUF009  # immutable
 
     @property

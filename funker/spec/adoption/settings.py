@@ -60,6 +60,8 @@ class WebSettings:
     selectors: Mapping[str, str] = field(default_factory=dict)
     #: From its label, or else from Traefik's health check.
     probe_path: str = ""
+    #: Whether that is from its label, which takes the place of Docker's health check in a wake-up.
+    has_health_path: bool = False
     health_check: HealthCheck | None = None
     is_sticky: bool = False
     http_labels: Mapping[str, str] = field(default_factory=dict)
@@ -316,6 +318,7 @@ class _Reader:
                 if not name.lower().startswith(("traefik.http.", "funker."))
             },
             probe_path=labels.probe_path or (check.path if check else ""),
+            has_health_path=bool(labels.probe_path),
             health_check=check,
             is_sticky=labels.is_sticky or routing.is_sticky,
             http_labels=labels.http_labels,

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from funker.names.lookup import short
 from funker.spec.adoption.dependencies import forward_auth_hosts, mentioned_hosts
+from funker.spec.adoption.docker_check import DockerCheck
 from funker.spec.adoption.inventory import Inventory, InventoryItem, LabelLayout, selects_node
 from funker.spec.adoption.labels import ENABLE, MIN, read_needs
 from funker.spec.adoption.service import DataMount, ServiceDescription
@@ -109,6 +110,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
         private_networks=tuple(
             key for key in sorted(networks) if not networks[key].get("external")
         ),
+        docker_check=DockerCheck(**service.get("healthcheck", {}), environment=environment),
         is_adoptable=is_adoptable,
         may_have_more_nodes=not any(map(selects_node, service.get("constraints", ()))),
     )

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from funker.spec.adoption.stack_variables import is_unknown, with_names, without_unset
+from funker.spec.adoption.traefik.decoding import parse_duration
 from funker.spec.parse.values import SpecError, is_whole_number, parse_size
 
 #: The keys and indices that lead from the root of a file to a value.
@@ -73,6 +74,7 @@ def _service(value: object, path: FieldPath) -> Fields:
         "mounts": read("volumes", _mounts),
         "configs": read("configs", _file_targets),
         "secrets": read("secrets", _file_targets),
+        "healthcheck": read("healthcheck", _health_check),
         "labels": read("deploy.labels", _pairs),
         "mode": read("deploy.mode", _text),
         "replicas": read("deploy.replicas", _count),
@@ -112,6 +114,23 @@ def _words(value: object, path: FieldPath) -> tuple[str, ...]:
         return tuple(shlex.split(value))
     except ValueError:  # an unclosed quote
         return tuple(value.split())
+
+
+def _health_check(value: object, path: FieldPath) -> Fields:
+    """Return the given fields of a `DockerCheck`."""
+    fields = _mapping(value, path)
+    check: Fields = {
+        f"{name}_s": parse_duration(_text(fields[name], (*path, name))) or 0.0
+        for name in ("interval", "start_period", "start_interval")
+        if name in fields
+    }
+    if _is_true(fields.get("disable")):
+        check["test"] = ("NONE",)
+    elif isinstance(test := fields.get("test"), str):
+        check["test"] = ("CMD-SHELL", test)
+    elif test:
+        check["test"] = tuple(_texts(test, (*path, "test")))
+    return check
 
 
 def _env_files(value: object, path: FieldPath) -> list[str]:

@@ -150,7 +150,7 @@ def test_funker_changes_a_traefik_only_if_that_exposes_nothing(service, labels, 
 )
 def test_a_traefik_with_routes_in_files_is_changed_only_if_they_were_read(text, is_changed):
     files = {("edge_traefik", "/dynamic"): text}
-    setup = plan_setup("edge_traefik", [traefik(FILES)], read_text=lambda *key: files[key])
+    setup = plan_setup("edge_traefik", [traefik(FILES)], read_text=lambda *key: files.get(key))
     assert setup.changes_traefik == is_changed
 
 
@@ -205,3 +205,21 @@ def test_the_instructions_lead_with_one_command(services, command, text):
     lines = instructions(services, ["proxy"])
     assert lines[1] == f"    funker up --traefik {command}"
     assert text in "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("mount", "path", "others", "refusal"),
+    [
+        ("/etc/traefik", "/etc/traefik/traefik.yml", "", "a configuration file"),
+        ("/root", "/root/.config/traefik.toml", "", "a configuration file"),
+        ("/certificates", "/traefik.yaml", "", "a configuration file"),
+        ("/etc/traefik/", "", None, "can't be read from this node"),
+        ("/etc/traefik", "", "", ""),
+        ("/etc/traefik/dynamic", "", None, ""),
+    ],
+)
+def test_a_configuration_file_is_sought_in_the_container(mount, path, others, refusal):
+    service = traefik(mounts=(DataMount(mount, "/srv", is_bind=True),))
+    setup = plan_setup("traefik", [service], (), lambda _, at: "api: {}" if at == path else others)
+    assert refusal in setup.refusal
+    assert setup.changes_traefik == (not refusal)

@@ -4,6 +4,7 @@ The one exception is the rollback that a service's own `failure_action` names.
 
 reader    turns the Docker API's services and tasks into Funker's models
 versions  reads whether a service's current version crashes, and what a rollback would restore
+docker_checks  reads a service's health check
 traefiks  describes Traefik's own services
 listing   fetches them from the engine
 inventory lists all services with their images and memory, for `funker adopt`

@@ -7,19 +7,22 @@ it sleeps. Traefik's tasks are polled too, because the gateway recognizes it by 
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 
-from funker.backends.errors import Removed
+from funker.backends.errors import BackendError, Removed
 from funker.backends.models import (
     AdoptedAction,
     AdoptedObservation,
     DeployedFunction,
     InspectionRequest,
     Rollback,
+    RoutingTraefik,
 )
+from funker.backends.swarm.adopted.docker_checks import docker_check
 from funker.backends.swarm.adopted.inspector import Inspector
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, LeavingServices
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
@@ -28,10 +31,11 @@ from funker.backends.swarm.adopted.traefiks import (
     has_hidden_selection,
     missing_setup,
     reported_traefik,
+    setups_by_traefik,
 )
 from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.engine.objects import ImageConfig, Service, Task
 from funker.backends.swarm.services.adoption_records import (
     load_records,
     remove_records,
@@ -39,10 +43,11 @@ from funker.backends.swarm.services.adoption_records import (
 )
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper
 from funker.backends.swarm.volumes.rule import local_mounts
-from funker.protocol.upstreams import ReportedTraefik
+from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ENABLE
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.service import ServiceDescription
@@ -74,6 +79,11 @@ class _Observed:
     #: As in `AdoptedService`.
     traefik_setup: str = ""
     has_hidden_selection: bool = False
+    may_have_docker_check: bool = True
+    docker_request: HealthCheck | None = None
+    #: The time of the change after which those two were read.
+    docker_check_of: str = ""
+    setups_by_traefik: dict[str, str] = field(default_factory=dict)
     poll_at: float = 0.0
 
 
@@ -192,6 +202,9 @@ class AdoptedFleet:
             networks = layout.network_names(observed.service)
             observed.traefik_setup = missing_setup(self._traefiks, networks)
             observed.has_hidden_selection = has_hidden_selection(self._traefiks, networks)
+            labels = labels_of(observed.service)
+            observed.setups_by_traefik = setups_by_traefik(self._traefiks, networks, labels)
+            self._read_docker_check(observed)
         self._records = records
         # A service that sleeps without its labels may get them back, and has to find its data then.
         needed = {
@@ -202,6 +215,19 @@ class AdoptedFleet:
         if records.keys() - needed:
             remove_records(self._engine, keep=needed)
         self._poll_traefiks_at = now
+
+    def _read_docker_check(self, observed: _Observed) -> None:
+        """Read it again after each change, because its image may have been pulled since."""
+        service = observed.service
+        if observed.adoption.web is None or observed.docker_check_of == service["UpdatedAt"]:
+            return
+        image: ImageConfig = {}
+        with contextlib.suppress(BackendError), self._engine.errors():
+            image = image_config(self._engine, service["Spec"])
+        check = docker_check(service, image)
+        observed.may_have_docker_check = check.may_exist
+        observed.docker_request = check.request
+        observed.docker_check_of = service["UpdatedAt"]
 
     def _poll_traefiks(self, now: float) -> None:
         assert self._listing is not None
@@ -258,6 +284,7 @@ class AdoptedFleet:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
         unchecked = STARTING if local_mounts(observed.service["Spec"]) else ""
+        setups = observed.setups_by_traefik
         adopted = replace(
             function.adopted,
             record=self._records.get(observed.service["ID"], AdoptionRecord()),
@@ -267,6 +294,13 @@ class AdoptedFleet:
             unheld=self._keeper.unheld.get(function.name, unchecked),
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,
+            traefiks=tuple(
+                RoutingTraefik(traefik.name, traefik.addresses, setups[traefik.name])
+                for traefik in self._reported_traefiks
+                if traefik.addresses and traefik.name in setups
+            ),
+            may_have_docker_check=observed.may_have_docker_check,
+            docker_request=observed.docker_request,
         )
         return self._leaving.apply(replace(function, adopted=adopted), now)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import PurePosixPath
 
+from funker.backends.swarm.adopted.docker_checks import docker_check
 from funker.backends.swarm.adopted.listing import list_swarm
 from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
@@ -50,6 +51,7 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
         restart_condition=(template.get("RestartPolicy") or {}).get("Condition") or "any",
         private_networks=tuple(name for name in description.networks if name in stack_networks),
         unmounted_volumes=_unmounted_volumes(service, image),
+        docker_check=docker_check(service, image),
         is_adoptable=is_adoptable(service),
         may_have_more_nodes=not any(map(selects_node, constraints_of(spec))),
         only_node=placement.hostname(nodes[0]) if len(nodes) == 1 else "",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from funker.backends.proxy_setup import missing_options
 from funker.backends.swarm.adopted.reader import SwarmLayout
@@ -21,7 +21,7 @@ def reported_traefik(
         if state_of(task) not in TERMINAL_STATES  # the swarm reuses the address of an ended task
         for address in addresses_of(task, traefik.networks)
     )
-    may_have_api = not traefik.options or (traefik.has_api and traefik.has_api_entry_point)
+    may_have_api = traefik.may_have_file or (traefik.has_api and traefik.has_api_entry_point)
     return ReportedTraefik(
         name=traefik.name,
         addresses=sorted(addresses),
@@ -32,13 +32,14 @@ def reported_traefik(
         has_only_labels=traefik.has_only_labels,
         api_port=traefik.api_port if may_have_api else 0,
         is_api_port_published=traefik.api_port in traefik.published_ports,
+        unqualified_middlewares=traefik.unqualified_middlewares,
     )
 
 
 def missing_setup(traefiks: Sequence[Traefik], networks: Collection[str]) -> str:
     """Return what to do if no Traefik on these networks has the gateway in its options."""
     nearby = _on_networks(traefiks, networks)
-    if not nearby or any(traefik.polls_gateway or not traefik.options for traefik in nearby):
+    if not nearby or any(traefik.polls_gateway or traefik.may_have_file for traefik in nearby):
         return ""
     traefik = nearby[0]
     return (
@@ -47,10 +48,23 @@ def missing_setup(traefiks: Sequence[Traefik], networks: Collection[str]) -> str
     )
 
 
+def setups_by_traefik(
+    traefiks: Sequence[Traefik], networks: Collection[str], labels: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the name of each Traefik that may route to a service, with its `missing_setup`."""
+    return {
+        traefik.name: missing_setup([traefik], networks)
+        for traefik in _on_networks(traefiks, networks)
+        if traefik.may_select(labels)
+    }
+
+
 def has_hidden_selection(traefiks: Sequence[Traefik], networks: Collection[str]) -> bool:
     """Whether a Traefik on these networks may ignore services by rules that Funker can't apply."""
     nearby = _on_networks(traefiks, networks)
-    return not nearby or any(traefik.other_constraints or not traefik.options for traefik in nearby)
+    return not nearby or any(
+        traefik.other_constraints or traefik.may_have_file for traefik in nearby
+    )
 
 
 def _on_networks(traefiks: Sequence[Traefik], networks: Collection[str]) -> list[Traefik]:

@@ -9,7 +9,7 @@ import json
 from typing import NamedTuple
 
 from funker.protocol.messages import Judged
-from funker.protocol.upstreams import CLEARED, OBJECTED, PROVIDER_TIMEOUT_S, Verdict
+from funker.protocol.upstreams import CLEARED, IGNORED, OBJECTED, PROVIDER_TIMEOUT_S, Verdict
 
 
 class _Repeated(NamedTuple):
@@ -50,11 +50,26 @@ class Verdicts:
 
     def current(self, now: float) -> dict[str, Verdict]:
         """Return each service's worst verdict. Omits a service if that one doesn't count yet."""
+        self._expire(now)
+        by_severity = sorted(self._latest.items(), key=lambda item: item[1].severity)
+        worst = {
+            name: repeated
+            for (name, _), repeated in by_severity
+            if repeated.verdict.kind != IGNORED
+        }
+        return {name: repeated.verdict for name, repeated in worst.items() if repeated.counts}
+
+    def judged_by(self, now: float) -> dict[str, list[str]]:
+        """Return the addresses of the Traefiks that have a verdict on each service."""
+        self._expire(now)
+        addresses: dict[str, list[str]] = {}
+        for name, address in self._latest:
+            addresses.setdefault(name, []).append(address.removeprefix("::ffff:"))
+        return addresses
+
+    def _expire(self, now: float) -> None:
         self._latest = {
             key: repeated
             for key, repeated in self._latest.items()
             if now < repeated.last_at + PROVIDER_TIMEOUT_S
         }
-        by_severity = sorted(self._latest.items(), key=lambda item: item[1].severity)
-        worst = {name: repeated for (name, _), repeated in by_severity}
-        return {name: repeated.verdict for name, repeated in worst.items() if repeated.counts}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import zip_longest
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER
@@ -32,11 +33,16 @@ _PROVIDER_SETTINGS = ("providersthrottleduration", "precedence")
 API_ENTRY_POINT = "traefik"
 #: The port of the entry point `traefik`, unless that has an address.
 DEFAULT_API_PORT = 8080
+#: Where Traefik looks for its configuration file, with the user and directory of its own image.
+CONFIGURATION_FILES = tuple(
+    f"{directory}/traefik.{extension}"
+    for directory in ("/etc/traefik", "/root/.config", "")
+    for extension in ("toml", "yaml", "yml")
+)
 _is_entry_point_address = re.compile(r"entrypoints\.([^.]+)\.address").fullmatch
 _is_entry_point_middlewares = re.compile(
     r"entrypoints\.[^.]+\.http\.middlewares(\[\d+])?"
 ).fullmatch
-_is_configuration_file = re.compile(r"(/etc/traefik/|/)?traefik\.(ya?ml|toml)").fullmatch
 _tcp_host = re.compile(r"(?:tcp|https?)://(?:tasks\.)?([\w-]+)").match
 _names_socket_proxy = re.compile(r"(?<!web)(socket|^docker)[-_]?proxy|docker[-_]?sock").search
 _LABEL_CONSTRAINT = re.compile(r"""\s*Label\(\s*[`"]([^`"]+)[`"]\s*,\s*[`"]([^`"]*)[`"]\s*\)\s*""")
@@ -60,6 +66,13 @@ class Traefik(NamedTuple):
     published_ports: tuple[int, ...] = ()
     #: Those of its networks on which a proxy of Docker's socket seems to listen.
     socket_networks: tuple[str, ...] = ()
+    #: A mounted directory in which it looks for a configuration file. Empty if there is none.
+    configuration_mount: str = ""
+
+    @property
+    def may_have_file(self) -> bool:
+        """Whether a configuration file may apply instead of `options`."""
+        return not self.options or bool(self.configuration_mount)
 
     @property
     def http_endpoint(self) -> str:
@@ -84,6 +97,17 @@ class Traefik(NamedTuple):
             value for name, value in self.options.items() if _is_entry_point_middlewares(name)
         )
         return [reference for value in values for reference in split_list(value)]
+
+    @property
+    def unqualified_middlewares(self) -> dict[str, str]:
+        """By entry point, a middleware that Traefik seeks in the provider of each router."""
+        return {
+            name.split(".")[1]: reference
+            for name, value in self.options.items()
+            if _is_entry_point_middlewares(name)
+            for reference in split_list(value)
+            if "@" not in reference
+        }
 
     @property
     def has_token(self) -> bool:
@@ -153,6 +177,14 @@ class Traefik(NamedTuple):
             return BOOLEANS.get(self.options[option].lower() or "true", False)
         return any(name.startswith(f"{option}.") for name in self.options)
 
+    def may_select(self, labels: Mapping[str, str]) -> bool:
+        """Whether nothing that is visible makes it ignore a service with these labels."""
+        if self.may_have_file:
+            return True
+        reads_services = self._is_on("providers.swarm") or self._is_on("providers.docker.swarmmode")
+        is_excluded = self.missing_label(labels) or _excludes(self.other_constraints, labels)
+        return reads_services and not is_excluded
+
     def missing_label(self, labels: Mapping[str, str]) -> str:
         """Return a label without which it ignores a service, or ""."""
         return next((each for each in self.required_labels if not has_label(labels, each)), "")
@@ -202,7 +234,14 @@ def _read_traefik(service: ServiceDescription) -> Traefik:
         reads_environment=bool(_variables(service)) and not _flags(service),
         options={} if _has_configuration_file(service) else _flags(service) or _variables(service),
         published_ports=service.published_ports,
+        configuration_mount=next(_configuration_mounts(service), ""),
     )
+
+
+def _configuration_mounts(service: ServiceDescription) -> Iterator[str]:
+    for mount in service.mounts:
+        if any(PurePosixPath(path).is_relative_to(mount.target) for path in CONFIGURATION_FILES):
+            yield mount.target
 
 
 def _socket_networks(traefik: Traefik, services: Sequence[ServiceDescription]) -> Iterator[str]:
@@ -235,7 +274,7 @@ def _has_configuration_file(service: ServiceDescription) -> bool:
     targets = (*(mount.target for mount in service.mounts), *service.files)
     return (
         "configfile" in _flags(service)
-        or any(map(_is_configuration_file, targets))
+        or any(str(PurePosixPath("/", target)) in CONFIGURATION_FILES for target in targets)
         or not _provider_options(service)
     )
 
@@ -248,6 +287,19 @@ def _required_labels(constraints: str) -> list[str] | None:
             return None
         labels.append(f"{match[1]}={match[2]}")
     return labels
+
+
+def _excludes(constraints: str, labels: Mapping[str, str]) -> bool:
+    """Whether the constraints are known to be false. Groups and regular expressions are unknown."""
+    for alternative in constraints.split("||"):
+        holds = True
+        for term in map(str.strip, alternative.split("&&")):
+            if (match := _LABEL_CONSTRAINT.fullmatch(term.removeprefix("!"))) is None:
+                return False
+            holds &= (labels.get(match[1], "") == match[2]) != term.startswith("!")
+        if holds:
+            return False
+    return True
 
 
 def _provider_options(service: ServiceDescription) -> Mapping[str, str]:

@@ -75,6 +75,11 @@ def build_document(
     return {"http": http}
 
 
+def header_middleware(service: ProvidedService) -> str:
+    """Return the name of the middleware whose header identifies this version of the copy."""
+    return _generated(service, "header")
+
+
 def _api_router(access: ApiAccess) -> dict[str, Any]:
     paths = " || ".join(f"Path(`{path}`)" for path in API_PATHS)
     rule = f"Host(`{access.host}`) && ClientIP(`{access.subnet}`) && Method(`GET`) && ({paths})"
@@ -90,7 +95,7 @@ def _routers(service: ProvidedService) -> dict[str, Any]:
             target = _qualify(service, router["service"])
         else:
             target = _GATEWAY if service.needs_gateway else failover
-            middlewares.append(_generated(service, "header"))
+            middlewares.append(header_middleware(service))
         if service.tied_to and target != failover:  # which refers to the original itself
             middlewares.append(_generated(service, "tie"))
         routers[_qualify(service, name)] = router | {"middlewares": middlewares, "service": target}
@@ -111,7 +116,7 @@ def _middlewares(service: ProvidedService) -> dict[str, Any]:
         errors = {"status": [_UNUSED_STATUS], "service": service.tied_to}
         middlewares[_generated(service, "tie")] = {"errors": errors}
     headers = {"customRequestHeaders": {SERVICE_HEADER: service.header_value}}
-    return middlewares | {_generated(service, "header"): {"headers": headers}}
+    return middlewares | {header_middleware(service): {"headers": headers}}
 
 
 def _load_balancers(service: ProvidedService, tasks_host: str) -> dict[str, Any]:

@@ -1,10 +1,10 @@
-"""Finds what depends on a service in Traefik's running configuration, as its API returns it. Pure.
+"""Finds in Traefik's API what depends on a service, and whether its copy is enabled. Pure.
 
 References are found by scanning all strings, so options that Funker doesn't know count, too. What
 the labels of services say about each other is left to `obstacles` and `priorities`, which also see
 the labels of sleeping services.
 
-The configuration has password hashes and tokens, so only names are kept.
+The configuration has password hashes and tokens, so only names are kept, and the state of copies.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER, Original
 from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService, header_middleware
 from funker.spec.adoption.traefik.rules import parse_rule
 
 #: The provider of Funker's own document.
@@ -24,6 +25,11 @@ _HTTP_PROVIDER = "http"
 _STATUS_FIELDS = frozenset({"error", "serverStatus", "status", "usedBy", "using"})
 #: Finds the host in `scheme://[user@]host`, or in a whole `host:port`.
 _hosts_in = re.compile(r"://(?:[^/\s]*@)?([\w.-]+)|^([\w.-]+):\d+$").findall
+#: Finds a middleware that Traefik seeks in Funker's document, whose own names all have a dot.
+_unqualified_middleware = re.compile(r'middleware "([^".]+)@http" does not exist').search
+#: Traefik's error about an invalid user quotes that user's password or hash.
+_USER_IN_ERROR = re.compile(r"(?<=User): .*", re.DOTALL)
+_MAX_ERROR_CHARS = 300
 
 
 class _Router(NamedTuple):
@@ -42,6 +48,11 @@ class RunningConfig:
         self._clients: dict[str, str] = {}
         #: The routers that are neither in labels nor copies, by priority.
         self._routers: defaultdict[int, list[_Router]] = defaultdict(list)
+        #: The routers of copies, by their name in labels and then by what precedes that. Each has
+        #: Traefik's error, or "" if it is enabled.
+        self._copies: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        #: The value of `SERVICE_HEADER` that each middleware of a copy sets.
+        self._header_values: dict[str, str] = {}
         try:
             has_swarm = SWARM_PROVIDER in map(str.lower, overview["providers"])
             #: The provider that reads the labels of services.
@@ -93,9 +104,42 @@ class RunningConfig:
                     )
         return None
 
+    def disabled(self, service: ProvidedService) -> Finding | None:
+        """Return why Traefik doesn't use each router in this version of a service's copy."""
+        is_current = self._header_values.get(header_middleware(service)) == service.header_value
+        for router in service.routes["routers"]:
+            # Traefik may split a router into one for each entry point, with that as a prefix.
+            errors = [
+                error
+                for prefix, error in self._copies.get(router, {}).items()
+                if f"-{prefix}".endswith(f"-{service.name}")
+            ]
+            if not (is_current and errors):
+                return Finding(
+                    f"hasn't loaded Funker's copy of its router {router}", "See Traefik's log"
+                )
+            if error := max(errors):
+                fix = "Correct that in its labels or in Traefik's configuration"
+                if match := _unqualified_middleware(error):
+                    fix = qualify_middleware(match[1], self.label_provider)
+                return Finding(f"has disabled Funker's copy of its router {router}: {error}", fix)
+        return None
+
+    def _add_copy(self, section: str, name: str, options: Mapping[str, Any]) -> None:
+        if section == "routers":
+            prefix, _, router = name.rpartition(".")
+            error = "; ".join(options.get("error") or ["no reason given"])
+            error = _USER_IN_ERROR.sub("", error)[:_MAX_ERROR_CHARS]
+            is_enabled = options.get("status") in ("enabled", "warning")
+            self._copies[router][prefix] = "" if is_enabled else error
+        elif section == "middlewares":
+            headers = options.get("headers", {}).get("customRequestHeaders", {})
+            self._header_values[name] = headers.get(SERVICE_HEADER, "")
+
     def _add(self, section: str, name: str, options: Mapping[str, Any]) -> None:
-        provider = name.rpartition("@")[2]
+        own_name, _, provider = name.rpartition("@")
         if provider == _HTTP_PROVIDER:
+            self._add_copy(section, own_name, options)
             return
         kind = section.lower().removeprefix("tcp").removeprefix("udp").removesuffix("s")
         subject = f"the {kind} {name}"
@@ -116,6 +160,11 @@ class RunningConfig:
             name, _, provider = text.lower().rpartition("@")
             if provider == self.label_provider:
                 self._referrers.setdefault(name, subject)
+
+
+def qualify_middleware(name: str, label_provider: str) -> str:
+    """Return the fix for an entry point's middleware that only routers in labels can find."""
+    return f"Write {name}@{label_provider} in the middlewares of Traefik's entry point"
 
 
 def _strings(value: Any) -> Iterator[str]:

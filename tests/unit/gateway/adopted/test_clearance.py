@@ -2,14 +2,16 @@
 
 import pytest
 
-from funker.gateway.adopted.clearance import Copy, judge, judge_all
+from funker.gateway.adopted.clearance import Copy, judge, judge_all, judge_loaded
 from funker.protocol.upstreams import (
     CLEARED,
+    DISABLED,
     OBJECTED,
     UNOBSERVED,
     ReportedTraefik,
     Upstream,
 )
+from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService
 from funker.spec.adoption.traefik.running_config import RunningConfig
 
 UNKNOWN = ReportedTraefik()
@@ -139,3 +141,29 @@ def test_a_copy_relies_only_on_the_copies_in_the_same_document(upstreams, ignore
 def test_a_reply_in_another_format_is_no_configuration(replies):
     with pytest.raises(ValueError, match="not Traefik's configuration"):
         RunningConfig(*replies)
+
+
+COPY = ProvidedService("blog", 80, upstream().routes, "current")
+
+
+@pytest.mark.parametrize(
+    ("header", "statuses", "kind"),
+    [
+        ("current", {"blog.site": "enabled", "other.site": "disabled"}, CLEARED),
+        ("current", {"blog.site": "warning"}, CLEARED),
+        ("current", {"blog.site": "enabled", "web-blog.site": "disabled"}, DISABLED),
+        ("current", {}, DISABLED),
+        ("earlier", {"blog.site": "enabled"}, DISABLED),
+    ],
+)
+def test_each_router_of_the_current_copy_has_to_be_enabled(header, statuses, kind):
+    routers = {f"{name}@http": {"status": status} for name, status in statuses.items()}
+    headers = {"customRequestHeaders": {SERVICE_HEADER: header}}
+    running = config(routers=routers, **middleware("blog.funker.header@http", headers=headers))
+    assert judge_loaded(COPY, UNKNOWN, running).kind == kind
+
+
+@pytest.mark.parametrize(("entry_point", "kind"), [("web", DISABLED), ("admin", CLEARED)])
+def test_without_the_api_the_options_show_a_middleware_that_a_copy_lacks(entry_point, kind):
+    traefik = ONLY_LABELS._replace(unqualified_middlewares={entry_point: "gzip"})
+    assert judge_loaded(COPY, traefik, None).kind == kind

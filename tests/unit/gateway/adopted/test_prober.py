@@ -17,7 +17,7 @@ def probe_server(response, target=TARGET, **settings):
 
     async def handle(reader, writer):
         requests.append(await reader.readuntil(b"\r\n\r\n"))
-        writer.write(response)
+        writer.write(response(requests[-1]) if callable(response) else response)
         writer.close()
 
     async def run():
@@ -79,3 +79,39 @@ def test_a_task_is_ready_only_if_its_own_probe_and_a_health_check_on_another_por
         b"HTTP/1.1 200 OK\r\n\r\n", probe_path="/up", health_check=check._asdict()
     )
     assert (problem, len(requests)) == (f"nothing listens on its port {check.port}", 1)
+
+
+STARTING = TARGET._replace(is_running=False)
+
+
+@pytest.mark.parametrize("target", [STARTING, TARGET])
+def test_a_check_that_only_docker_can_perform_holds_a_task_back_until_it_runs(target):
+    problem, requests = probe_server(b"HTTP/1.1 404 X\r\n\r\n", target, awaits_docker_check=True)
+    assert (not problem) == bool(requests) == target.is_running
+
+
+@pytest.mark.parametrize(
+    ("head", "follows_redirects", "is_ready"),
+    [
+        (b"200 X", False, True),
+        (b"404 X", False, False),
+        (b"500 X", False, False),
+        (b"302 X\r\nLocation: /down", False, True),
+        (b"302 X\r\nLocation: /down", True, False),
+        (b"302 X\r\nLocation: up", True, True),
+        (b"302 X\r\nLocation: http://localhost/up", True, True),
+        (b"302 X\r\nLocation: http://localhost:9/up", True, False),
+        (b"302 X\r\nLocation: /check", True, False),
+    ],
+)
+def test_the_gateway_makes_the_request_of_docker_s_check(head, follows_redirects, is_ready):
+    def respond(request):
+        heads = {b"/check": head, b"/up": b"200 X"}
+        return b"HTTP/1.1 %b\r\n\r\n" % heads.get(request.split()[1], b"500 X")
+
+    check = HealthCheck(
+        "/check", headers={"host": "localhost"}, follows_redirects=follows_redirects
+    )
+    settings = {"awaits_docker_check": True, "docker_check": check._asdict()}
+    assert (not probe_server(respond, STARTING, **settings)[0]) == is_ready
+    assert not probe_server(respond, TARGET, **settings)[0]

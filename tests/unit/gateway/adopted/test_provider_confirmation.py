@@ -105,3 +105,12 @@ def test_only_the_address_of_a_named_traefik_needs_no_token():
     controller.set_rules(web="a")
     statuses = [controller.fetch(TRAEFIK._replace(client=f"10.0.1.{n}")).status for n in (2, 3)]
     assert statuses == [200, 401]
+
+
+def test_a_traefik_that_ignores_a_service_has_judged_it_without_clearing_it():
+    controller = Controller()
+    controller.set_rules(web="a")
+    assert controller.verdicts.judged_by(0) == {}
+    controller.fetch(TRAEFIK._replace(query=b"label=zone=lan"))
+    assert controller.verdicts.judged_by(0) == {"web": [TRAEFIK.client]}
+    assert controller.verdicts.current(0) == {}

@@ -6,9 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction, RoutingTraefik
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.protocol.upstreams import CLEARED, OBJECTED, PROVIDER_TIMEOUT_S, UNOBSERVED, Verdict
+from funker.protocol.upstreams import (
+    CLEARED,
+    DISABLED,
+    OBJECTED,
+    PROVIDER_TIMEOUT_S,
+    UNOBSERVED,
+    Verdict,
+)
 from funker.reconciler.adopted.drain import tasks_to_stop
 from funker.reconciler.adopted.prometheus import Reading
 from funker.reconciler.adopted.supervisor import Supervisor
@@ -124,6 +131,8 @@ def test_a_service_keeps_its_replicas_while_requests_may_bypass_the_gateway(
         (True, 0, None, 0),
         (True, 0, Verdict(OBJECTED, "a login"), 1),
         (True, 0, Verdict(UNOBSERVED, "no API"), 1),
+        (True, 0, Verdict(DISABLED, "an error"), 1),
+        (True, 3, Verdict(DISABLED, "an error"), 3),
     ],
 )
 def test_a_service_falls_asleep_only_while_traefik_clears_it_and_wakes_on_a_refusal(
@@ -145,6 +154,26 @@ def test_a_silent_traefik_wakes_a_service_at_once_only_if_its_options_lack_the_g
     problem = reconciler.problem_after(15, provided={"web": 5}, uptime_s=10)
     assert (reconciler.floor(), bool(problem)) == (floor, bool(floor))
     assert problem.endswith(setup)
+
+
+@pytest.mark.parametrize(("setup", "timeout_s"), [("", 60), ("Add the provider", 10)])
+@pytest.mark.parametrize(("replicas", "floors"), [(0, [0, 0, 1, 1]), (3, [1, 1, 3, 3])])
+def test_each_traefik_of_a_service_needs_a_verdict(setup, timeout_s, replicas, floors):
+    traefiks = (RoutingTraefik("edge", ["a"]), RoutingTraefik("lan", ["b"], setup))
+    reconciler = Reconciler(replicas, web=service(WEB, has_slept=True, traefiks=traefiks))
+    for now, floor in zip((0, timeout_s - 1, timeout_s, 90), floors, strict=True):
+        reconciler.report(now=now, judged_by={"web": ["a"]})
+        assert reconciler.floor() == floor
+    assert (setup or "funker up --traefik lan") in reconciler.supervisor.problem("web")
+    reconciler.report(judged_by={"web": ["a", "b"]})
+    assert reconciler.floor() == 0
+
+
+@pytest.mark.parametrize("has_health_path", [False, True])
+def test_a_health_path_takes_the_place_of_docker_s_check(has_health_path):
+    settings = replace(WEB, web=replace(COPIED, has_health_path=has_health_path))
+    reconciler = Reconciler(web=service(settings, may_have_docker_check=True))
+    assert reconciler.announce()["settings"]["awaits_docker_check"] != has_health_path
 
 
 @pytest.mark.parametrize(("value", "floor"), [(0, 3), (50, 5)])

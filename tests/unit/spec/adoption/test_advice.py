@@ -309,3 +309,19 @@ def test_a_caller_in_another_stack_counts_but_gets_no_advice(inventory_of):
 def test_the_gateway_has_to_join_the_network_of_the_proxy(inventory_of, labels, joined, missing):
     items = inventory_of({"web": web("web", *labels)}).items
     assert advise(Inventory(items, frozenset(joined))).proxy_networks == missing
+
+
+@pytest.mark.parametrize(
+    ("check", "labels", "advice"),
+    [
+        ({"test": "/check"}, (), "every 30 s. Shorten the check's `interval`"),
+        ({"test": "/check", "start_period": "1m"}, (), "every 5 s. Shorten the check's `start_"),
+        ({"test": "/check", "interval": "1s"}, (), ""),
+        ({"test": "/check"}, ("funker.health-path=/up",), ""),
+        ({"test": ["CMD", "curl", "-f", "localhost"]}, (), ""),
+        ({"disable": True}, (), ""),
+    ],
+)
+def test_a_health_check_that_delays_each_wake_up_gets_advice(advice_for, check, labels, advice):
+    cautions = advice_for({"app": web("app", *labels, healthcheck=check)})["app"].cautions
+    assert [advice in str(caution) for caution in cautions] == ([True] if advice else [])

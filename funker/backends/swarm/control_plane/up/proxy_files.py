@@ -27,6 +27,8 @@ def read_text(engine: Engine, service: str, path: str) -> str | None:
                 archive += chunk
                 if len(archive) > MAX_ARCHIVE_BYTES:
                     return None
+        except docker.errors.NotFound:
+            return ""
         except docker.errors.APIError:
             return None
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:

@@ -3,7 +3,11 @@
 import pytest
 
 from funker.backends.swarm.adopted.reader import SwarmLayout
-from funker.backends.swarm.adopted.traefiks import missing_setup, reported_traefik
+from funker.backends.swarm.adopted.traefiks import (
+    missing_setup,
+    reported_traefik,
+    setups_by_traefik,
+)
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.traefik.instances import find_traefiks
 
@@ -66,3 +70,28 @@ def test_its_options_show_where_its_api_and_its_routes_are(service, api_port, ha
 )
 def test_the_setup_is_missing_only_if_the_options_of_each_traefik_show_that(traefiks, is_missing):
     assert (POLLS in missing_setup(traefiks, ["proxy"])) == is_missing
+
+
+def constrained(expression):
+    return traefik(f"{SWARM}.constraints={expression}")
+
+
+@pytest.mark.parametrize(
+    ("service", "may_route"),
+    [
+        (traefik(SWARM), True),
+        (traefik(), True),
+        (traefik("--providers.docker.swarmmode=true"), True),
+        (traefik("--providers.docker"), False),
+        (traefik(SWARM, networks=("other",)), False),
+        (traefik(f"{SWARM}.exposedbydefault=false"), False),
+        (constrained("Label(`zone`,`lan`)"), False),
+        (constrained("!Label(`zone`,`public`)"), False),
+        (constrained("Label(`zone`,`lan`) || Label(`zone`,`vpn`)"), False),
+        (constrained("Label(`zone`,`lan`) || Label(`zone`,`public`)"), True),
+        (constrained("!(Label(`zone`,`lan`) && Label(`a`,`b`))"), True),
+        (constrained("LabelRegex(`zone`,`lan`)"), True),
+    ],
+)
+def test_a_traefik_may_route_to_a_service_unless_its_options_rule_that_out(service, may_route):
+    assert bool(setups_by_traefik([service], ["proxy"], {"zone": "public"})) == may_route

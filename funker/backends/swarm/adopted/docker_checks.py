@@ -1,0 +1,25 @@
+"""Combines the health checks of a service and of its image, as the engine does. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from funker.backends.swarm.engine.objects import ImageConfig, Service
+from funker.backends.swarm.services.service_reader import container_of, variables_of
+from funker.spec.adoption.docker_check import DockerCheck
+
+
+def docker_check(service: Service, image: ImageConfig) -> DockerCheck:
+    """`image` is empty if it is unknown."""
+    fields: dict[str, Any] = {"Test": ["NONE"] if image else []}
+    for check in (image.get("Healthcheck"), container_of(service).get("Healthcheck")):
+        fields |= {name: value for name, value in (check or {}).items() if value}
+    image_variables = dict(variable.partition("=")[::2] for variable in image.get("Env") or ())
+    return DockerCheck(
+        test=tuple(fields["Test"]),
+        interval_s=fields.get("Interval", 0) / 1e9,
+        timeout_s=fields.get("Timeout", 0) / 1e9,
+        start_period_s=fields.get("StartPeriod", 0) / 1e9,
+        start_interval_s=fields.get("StartInterval", 0) / 1e9,
+        environment=image_variables | variables_of(service["Spec"]),
+    )
