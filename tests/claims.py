@@ -246,6 +246,9 @@ COMMANDS: Table = {
             "a_command_runs_nowhere_else_while_its_node_takes_no_tasks",
         ),
     },
+    "sleep": {
+        "`is asleep`": ("journeys/test_waking.py", "sleep_skips_only_the_idle_time"),
+    },
     "wake": {
         "`is ready`": ("journeys/test_waking.py", "wake_fails_with_the_reason_and_leaves_no_hold"),
     },

@@ -76,6 +76,8 @@ class InspectedContainer(NamedTuple):
     node_id: str
     #: The Unix time after which written files count as data. Earlier ones are part of each start.
     ready_at: float
+    #: Whether that time is a guess, which a probe would replace at the next start.
+    was_start_missed: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -323,6 +325,13 @@ class DeployedFunction:
             "triggers": spec.triggers.model_dump(mode="json"),
             "isolation": spec.isolation,
         }
+
+
+class Holds(NamedTuple):
+    """The Unix times at which the requests of `funker wake` and `funker sleep` end, by name."""
+
+    awake: Mapping[str, float] = {}
+    sleep: Mapping[str, float] = {}
 
 
 class AdoptedObservation(NamedTuple):

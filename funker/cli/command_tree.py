@@ -45,6 +45,7 @@ COMMAND_GROUPS = {
         "rebuild": "rebuild:rebuild",
         "scale": "scaling.scale:scale",
         "wake": "scaling.wake:wake",
+        "sleep": "scaling.sleep:sleep",
         "restart": "scaling.scale:restart",
     },
     "Jobs and events": {

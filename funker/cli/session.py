@@ -41,7 +41,7 @@ NO_GATEWAY = HttpAddress("off")
 #: controller, or create something that would silently end with `dev`, as `deploy` does.
 _COMMANDS_BESIDE_DEV = (
     "call calls diff exec inspect invite jobs keys logs ls mcp open publish replay restart rm "
-    "rollback scale secret submit versions wake"
+    "rollback scale secret sleep submit versions wake"
 )
 
 

@@ -116,6 +116,8 @@ class ReportedTraefik(NamedTuple):
     api_port: int = 8080
     #: Whether that port is published, so that Funker must not add a router to it.
     is_api_port_published: bool = False
+    #: Whether its options give an entry point a middleware.
+    has_entry_point_middlewares: bool = False
     #: By entry point, a middleware that its options name without a provider.
     unqualified_middlewares: Mapping[str, str] = {}
 

@@ -219,7 +219,7 @@ class Reconciler:
         self._planner.rollouts.begin_observation()
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
-        self._planner.awake.holds = await self._run_in(self._fleet_thread, self._fleet.holds)
+        self._planner.observe_holds(await self._run_in(self._fleet_thread, self._fleet.holds))
         self._planner.nat_networks = await self._run_in(
             self._fleet_thread, self._fleet.nat_networks
         )

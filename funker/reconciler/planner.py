@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.models import DeployedFunction
+from funker.backends.models import DeployedFunction, Holds
 from funker.names.canaries import canary_of, function_of_canary
 from funker.names.environments import Environments
 from funker.protocol.errors import FunkerError
@@ -126,6 +126,10 @@ class Planner:
         if differences.changed or differences.removed:
             self.adopted.observe(functions)
         return self._apply(differences, functions, now)
+
+    def observe_holds(self, holds: Holds) -> None:
+        self.awake.holds = holds.awake
+        self._autoscaler.request_sleep(holds.sleep)
 
     def _apply(
         self, differences: Differences, functions: Mapping[str, DeployedFunction], now: float
@@ -330,6 +334,8 @@ class Planner:
 
     def _scaling_report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
         report = self._autoscaler.report(name, now, unix)
+        if report and "sleep_waits_for" in report:
+            report["sleep_problem"] = self.adopted.problem(name)
         return report and report | self.awake.report(name, unix)
 
     def _problem_fields(self, name: str, state: _FunctionState) -> dict[str, Any]:

@@ -36,6 +36,7 @@ REFUSING = {
     "restart": "restart echo",
     "exec": "exec echo true",
     "wake": "wake echo",
+    "sleep": "sleep echo",
     "call": "call echo key=1",
     "calls": "calls",
     "replay": "replay 0123456789abcdef0123456789abcdef",

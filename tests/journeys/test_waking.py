@@ -1,4 +1,4 @@
-"""Requests that don't wake an app, awake hours, and `funker wake`."""
+"""Requests that don't wake an app, awake hours, `funker wake` and `funker sleep`."""
 
 from __future__ import annotations
 
@@ -129,6 +129,30 @@ def test_wake_returns_when_a_function_is_ready_and_its_hold_ends_by_itself(platf
     assert platform.backend.find("nap").running == 1
     wait_until_asleep(platform, "nap")
     assert platform.backend.held_until("nap") == 0
+
+
+def test_sleep_skips_only_the_idle_time(platform, tmp_path):
+    busy = tmp_path / "busy"
+    handler = f"""
+import os, time
+def handle():
+    open("{busy}", "w").close()
+    while os.path.exists("{busy}"):
+        time.sleep(0.1)
+"""
+    funker = platform.funker
+    funker.ok("deploy", platform.write(handler, "doze"), "--min", "0", "--isolation", "none")
+    assert funker.ok("sleep", "doze").stdout == "doze\n"
+    assert wanted(platform, "doze") == 0
+    with funker.started("call", "doze"):
+        until(busy.exists, "the call")
+        refused = funker("sleep", "doze", "--timeout", "8s")
+        busy.unlink()
+    assert (refused.code, "recent calls" in refused.stderr) == (1, True)
+    check_count_stays(platform, "doze", 1)
+    funker.ok("wake", "doze")
+    refused = funker("sleep", "doze")
+    assert (refused.code, "--for 0" in refused.stderr) == (2, True)
 
 
 def test_a_hold_survives_a_restart_of_the_controller_and_can_be_shortened(platform, app):

@@ -18,6 +18,7 @@ from dataclasses import replace
 from http.client import HTTPConnection
 
 import pytest
+from playwright.sync_api import expect
 
 from funker.gateway.http.connection import WRITE_TIMEOUT_S
 from funker.protocol.key_permissions import TRAEFIK as TRAEFIK_PERMISSION
@@ -267,6 +268,62 @@ def test_sleeping_services_keep_their_routes_when_traefik_or_the_gateway_is_repl
             assert first.request().status == second.request().status == 200
 
 
+# Visitors
+
+STRICT_POLICY = "default-src 'self'"
+#: The middlewares of each service, and the status of a visitor's first response during a wake-up.
+MIDDLEWARES = {
+    "usual": (
+        [
+            {"compress": {}},
+            {"headers": {"frameDeny": True, "contentTypeNosniff": True, "stsSeconds": 60}},
+            {"basicAuth": {"users": [USERS]}},
+            {"ipAllowList": {"sourceRange": ["0.0.0.0/0"]}},
+            {"rateLimit": {"average": 10, "burst": 10}},
+            {"inFlightReq": {"amount": 5}},
+            {"retry": {"attempts": 3}},
+            {"redirectRegex": {"regex": "/old$", "replacement": "/new"}},
+            {"stripPrefix": {"prefixes": ["/usual"]}},
+            {"addPrefix": {"prefix": "/app"}},
+            {"errors": {"status": ["404"], "service": "noop@internal"}},
+        ],
+        503,
+    ),
+    "buffering": ([{"buffering": {"maxRequestBodyBytes": 1000}}], 503),
+    "policy": ([{"headers": {"contentSecurityPolicy": STRICT_POLICY}}], 200),
+    "errors": ([{"errors": {"status": ["500-599"], "service": "noop@internal"}}], 200),
+    "breaker": (
+        [{"circuitBreaker": {"expression": "ResponseCodeRatio(500,600,0,600) > 0.2"}}],
+        200,
+    ),
+}
+
+
+def test_a_visitor_gets_a_sleeping_app_behind_traefik_s_usual_middlewares(swarm, page):
+    stack = unique("visit")
+    address = ":".join(map(str, swarm.traefik))
+    services = {}
+    for name, (middlewares, _) in MIDDLEWARES.items():
+        router = f"{stack}_{name}"
+        members = {f"{router}{index}": each for index, each in enumerate(middlewares)}
+        chain = {router: {"chain": {"middlewares": [*members]}}}
+        write_routes(swarm, router, middlewares=members | chain)
+        labels = {
+            f"traefik.http.routers.{router}.rule": f"Host(`{swarm.traefik[0]}`) && Path(`/{name}`)",
+            f"traefik.http.routers.{router}.middlewares": f"{router}@file",
+        }
+        services[name] = site(router, labels, environment={"START_DELAY_S": "3", "VERSION": name})
+    page.set_extra_http_headers(LOGIN)
+    with swarm.stack(stack, **services) as sites:
+        for web in sites:
+            web.wait_until_asleep()
+        for name, (_, status) in MIDDLEWARES.items():
+            url = f"http://{address}/{name}?a=b#part"
+            assert (name, page.goto(url, wait_until="commit").status) == (name, status)
+            expect(page.locator("body")).to_contain_text(f'"version": "{name}"')
+            assert page.url == url
+
+
 # Other things that depend on a service
 
 
@@ -461,6 +518,19 @@ def test_a_waking_service_gets_no_request_before_its_health_check_would_pass(swa
 
 def write_file(web, path):
     assert web.request(f"/file?{path}", method="POST", body=b"a calendar").status == 200
+
+
+@concurrent
+def test_funker_sleep_skips_the_idle_time_but_not_the_check_for_data(swarm):
+    with deployed_site(swarm, "trial", {"funker.scale.idle": "1h"}, deploy=on_node(1)) as web:
+        web.wait_until_proxied()
+        swarm.funker.ok("sleep", web.name)
+        assert web.replicas == 0
+        write_file(web, "/notes")
+        refused = swarm.funker("sleep", web.name)
+        assert (refused.code, web.replicas) == (1, 1)
+        assert "/notes" in refused.stderr
+        assert "/notes" in swarm.funker.ok("adopt", web.name.removesuffix("_web")).stdout
 
 
 def check_file(web, path):

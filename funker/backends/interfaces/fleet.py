@@ -9,6 +9,7 @@ from funker.backends.models import (
     AdoptedAction,
     AdoptedObservation,
     DeployedFunction,
+    Holds,
 )
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
@@ -43,8 +44,8 @@ class Fleet(Protocol):
     def keys(self) -> list[Key]:
         """Return all keys except the controller's own, including the observed functions' keys."""
 
-    def holds(self) -> dict[str, float]:
-        """Return the Unix time at which each hold ends, by name. Removes those that have ended."""
+    def holds(self) -> Holds:
+        """Return the current holds, and remove those that have ended."""
 
     def wait(self, seconds: float) -> None:
         """Block until something may have changed, for at most `seconds`."""

@@ -1,4 +1,4 @@
-"""The backend interface for `funker wake`."""
+"""The backend interface for `funker wake` and `funker sleep`."""
 
 from __future__ import annotations
 
@@ -13,3 +13,6 @@ class HoldManager(Protocol):
 
     def hold_awake(self, name: str, until: float) -> None:
         """Replace the hold with one that ends at this Unix time. 0 only removes it."""
+
+    def request_sleep(self, name: str, until: float) -> None:
+        """Skip the idle time until this Unix time. 0 withdraws the request."""

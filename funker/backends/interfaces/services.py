@@ -14,8 +14,11 @@ if TYPE_CHECKING:
 class ServiceManager(Protocol):
     """Reads and changes a swarm's ordinary services."""
 
-    def inventory(self) -> Inventory:
-        """Return all services, for `funker adopt`. Only a swarm has any: others raise an error."""
+    def inventory(self, inspected: Sequence[str] = ()) -> Inventory:
+        """Return all services, for `funker adopt`. Only a swarm has any: others raise an error.
+
+        The containers of the `inspected` ones are searched for written files, where possible.
+        """
 
     def describe_services(self) -> list[ServiceDescription]:
         """Describe all services of a swarm, adopted or not. Others raise `Unsupported`."""

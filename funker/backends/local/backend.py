@@ -297,7 +297,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._record(name), self._status())
 
-    def inventory(self) -> Inventory:
+    def inventory(self, inspected: Sequence[str] = ()) -> Inventory:  # noqa: ARG002
         raise BackendError(
             "the local backend has no stacks or services to adopt",
             hint="Give the path of a stack file, or select a swarm with `--backend swarm`.",

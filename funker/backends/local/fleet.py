@@ -16,7 +16,13 @@ from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import read_public_key
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory, StateUnusable
 from funker.backends.local.store import FileStore
-from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction, OldReplicas
+from funker.backends.models import (
+    AdoptedAction,
+    AdoptedObservation,
+    DeployedFunction,
+    Holds,
+    OldReplicas,
+)
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
 from funker.protocol.status import HealthReport
@@ -108,7 +114,7 @@ class LocalFleet:
     def keys(self) -> list[Key]:
         return [*KeyStore(FileStore(self._state)).all(), *self._function_keys]
 
-    def holds(self) -> dict[str, float]:
+    def holds(self) -> Holds:
         return collect_holds(FileStore(self._state), time.time())
 
     def _public_key(self, name: str) -> str:

@@ -321,8 +321,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._services.function(name))
 
-    def inventory(self) -> Inventory:
-        return list_inventory(self._engine)
+    def inventory(self, inspected: Sequence[str] = ()) -> Inventory:
+        return list_inventory(self._engine, inspected)
 
     def read_text(self, service: str, path: str) -> str | None:
         from funker.backends.swarm.control_plane.up import proxy_files

@@ -21,7 +21,7 @@ import docker.errors
 from funker.backends.errors import BackendError
 from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
-from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction
+from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction, Holds
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node, saved_settings
@@ -217,7 +217,7 @@ class SwarmFleet:
         )
         return [*KeyStore(SwarmStore(self._engine)).all(), *chain.from_iterable(service_keys)]
 
-    def holds(self) -> dict[str, float]:
+    def holds(self) -> Holds:
         return collect_holds(SwarmStore(self._engine), time.time())
 
     def wait(self, seconds: float) -> None:

@@ -13,7 +13,7 @@ call            call: a single call, or a load test
 jobs            submit, publish, jobs: background jobs, events and workflow steps
 replay          replay: runs a job's call again on this machine
 functions       ls, inspect, rm: deployed functions
-scaling         scale, restart, wake: set the number of replicas, or keep some awake
+scaling         scale, restart, wake, sleep: set the number of replicas, or keep some awake
 logs            logs: the output of functions
 exec_command    exec: a one-off command with a function's image and settings
 calls           calls: call history and traces

@@ -53,6 +53,9 @@ def adopt(
         inventory = backend_of(ctx).inventory()
         if stack is not None:
             _require_stack(stack, inventory)
+        services = advise(inventory, stack=stack).services
+        if apps := [each.item.name for each in services if each.can_sleep and each.kind == "web"]:
+            inventory = backend_of(ctx).inventory(inspected=apps)
     view = AdviceView(advise(inventory, stack=stack), inventory, stack=stack, is_file=is_file)
     if output_format is Format.NAME:
         output.data("".join(f"{name}\n" for name in view.names()))

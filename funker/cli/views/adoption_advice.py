@@ -128,6 +128,7 @@ class AdviceView:
         yield f"{summary}, which frees {' and '.join(freed)}." if freed else f"{summary}."
         if count:
             yield "Sleep stops a service's processes, so it loses what it has only in memory."
+            yield "Files outside of volumes keep a service awake. Try it with `funker sleep NAME`."
 
     def _several_nodes(self) -> Iterator[str]:
         items = [service.item for service in self._advice.services if service.on_several_nodes]

@@ -52,6 +52,10 @@ MIN_CHECK_INTERVAL_S = 0.5
 REPEAT_INTERVAL_S = 0.5
 #: After this many redirects, a check is left to Docker.
 MAX_REDIRECTS = 5
+#: How long a probe waits for the rest of a response.
+FINISH_TIMEOUT_S = 1.0
+#: Files that are this much older than a task's readiness are certain to count as part of its start.
+_FILE_CLOCK_MARGIN_S = 0.02
 _AWAITS_DOCKER = "its health check in Docker hasn't passed"
 
 _status_line = re.compile(rb"HTTP/1\.[01] (\d{3})").match
@@ -203,8 +207,9 @@ async def _request(
                 await writer.start_tls(_unverified_tls())
             writer.write(_serialize(check, upstream.probe_host or target.address))
             line = await reader.readline()
-            if check.follows_redirects and _is_redirect(line):
-                next_path = await _redirect_path(reader, check)
+        headers = await _finish_response(reader)
+        if check.follows_redirects and _is_redirect(line):
+            next_path = _redirect_path(headers.get("location", ""), check)
     except (OSError, ValueError):
         line = b""
     finally:
@@ -217,15 +222,30 @@ async def _request(
     return int(match[1]), ""
 
 
-async def _redirect_path(reader: asyncio.StreamReader, check: HealthCheck) -> str:
-    """Read a redirect's headers. Return its path and query, or "" if it leaves the origin."""
+async def _finish_response(reader: asyncio.StreamReader) -> dict[str, str]:
+    """Return a response's headers. If it begins a session, wait until the server has stored that.
+
+    PHP writes a session's file last. After the task has become ready, that would count as data.
+    """
+    headers = {}
+    with contextlib.suppress(OSError, ValueError):
+        async with asyncio.timeout(FINISH_TIMEOUT_S):
+            while line := (await reader.readline()).decode("latin-1").strip():
+                name, _, value = line.partition(":")
+                if name.lower() in ("location", "set-cookie"):
+                    headers[name.lower()] = value.strip()
+            if "set-cookie" in headers:
+                while await reader.read(2**16):
+                    pass
+                await asyncio.sleep(_FILE_CLOCK_MARGIN_S)
+    return headers
+
+
+def _redirect_path(location: str, check: HealthCheck) -> str:
+    """Return a redirect's path and query, or "" if it leaves the origin."""
     origin = f"{'https' if check.uses_tls else 'http'}://{check.headers['host']}"
-    while line := (await reader.readline()).decode("latin-1").strip():
-        name, _, value = line.partition(":")
-        if name.lower() == "location":
-            url = urljoin(origin + check.path, value.strip()).partition("#")[0]
-            return url.removeprefix(origin) if url.startswith(f"{origin}/") else ""
-    return ""
+    url = urljoin(origin + check.path, location).partition("#")[0]
+    return url.removeprefix(origin) if url.startswith(f"{origin}/") else ""
 
 
 def _serialize(check: HealthCheck, default_host: str) -> bytes:

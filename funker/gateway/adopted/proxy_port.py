@@ -35,6 +35,7 @@ from funker.protocol.upstreams import (
     ReportedTraefik,
     Upstream,
 )
+from funker.spec.adoption.traefik.loading_page import break_loading_page
 from funker.telemetry.proxy_stats import STALE_ACCESS
 
 #: How long a request waits for a new gateway's first list of services. It outlasts a failover.
@@ -142,9 +143,23 @@ class ProxyPort:
                 lambda cycle: self._proxy_if_admitted(cycle, request),
                 lambda _: self._proxy_handler(incoming, route),
             )
+        if not function.status.replicas:
+            request.avoids_loading_page = self._breaks_loading_page(incoming.head.client, route)
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
         return ProxyRequest(
             incoming, request, self._reservations, self._cache, trace, self._fallback
+        )
+
+    def _breaks_loading_page(self, peer: str, route: Route) -> bool:
+        """Whether one of Traefik's middlewares for a service may do so."""
+        routes = self.directory.upstreams.get(route.service, Upstream()).routes
+        if not routes:
+            return False
+        if (config := self._api.latest(peer)) is not None:
+            return config.breaks_loading_page(routes)
+        return self.directory.traefik_at(peer).has_entry_point_middlewares or any(
+            break_loading_page(router["middlewares"], routes["middlewares"])
+            for router in routes["routers"].values()
         )
 
     async def _proxy_if_admitted(self, cycle: RequestCycle, request: AdoptedRequest) -> None:

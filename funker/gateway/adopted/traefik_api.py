@@ -48,6 +48,10 @@ class TraefikApi:
                     await self._refresh(reading, address, port)
         return reading.config
 
+    def latest(self, address: str) -> RunningConfig | None:
+        """Return the result of the last `read`, whatever its age."""
+        return self._readings[address].config if address in self._readings else None
+
     async def _refresh(self, reading: _Reading, address: str, port: int) -> None:
         started_at = time.monotonic()
         host = self._signer.api_host(address)

@@ -44,6 +44,7 @@ class ColdStartPage(RequestHandler):
         self.request = request
         self._pool = pool
         self._start_s = start_s
+        self._reload_html = html_pages.reload_section(incoming.head.query)
 
     def start(self) -> None:
         waited_s = (time.time_ns() - self.request.started) / 1e9
@@ -65,14 +66,14 @@ class ColdStartPage(RequestHandler):
     def admit(self, reservation: Reservation) -> None:
         # Deferred, because releasing admits the next waiting page, which would recurse.
         asyncio.get_running_loop().call_soon(self._pool.release, reservation, time.monotonic())
-        self._end(html_pages.RELOAD_HTML)
+        self._end(self._reload_html)
 
     def reject(self, error: Error) -> None:
         name = self.request.target.function
         if self.request.function.http.hide_errors:
             error = hidden(error, function=name, call_id=self.request.request_id)
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
-        self._end(html_pages.RELOAD_HTML if error.code in _RELOAD_CODES else error_html.encode())
+        self._end(self._reload_html if error.code in _RELOAD_CODES else error_html.encode())
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
@@ -80,7 +81,7 @@ class ColdStartPage(RequestHandler):
 
     def stop(self) -> None:
         self.on_disconnect()
-        self._end(html_pages.RELOAD_HTML)
+        self._end(self._reload_html)
 
     def _end(self, html: bytes) -> None:
         self.is_waiting = False

@@ -382,6 +382,10 @@ class ProxyRequest(RequestHandler):
         if (
             self.is_waiting
             and now > self._started_at + COLD_START_PAGE_DELAY_S
+            and (
+                not self.request.avoids_loading_page
+                or now > self._deadline - COLD_START_PAGE_DELAY_S
+            )
             and self._show_cold_start_page()
         ):
             return

@@ -56,6 +56,8 @@ class Request:
 
     #: Whether the peer counts as a trusted proxy, whatever its address.
     is_from_traefik: bool = False
+    #: Whether its proxy may break the loading page, so that it gets one only in place of a timeout.
+    avoids_loading_page: bool = False
     #: None if the request's forwarding headers pass unchanged, and so haven't been read.
     forwarding: Forwarding | None = None
     #: With `--login-proxy`, the identity headers. They count only if the token is that key's.

@@ -17,10 +17,8 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 
 HTML = "text/html; charset=utf-8"
-# `<meta http-equiv="refresh">` only scrolls, without reloading, if the URL has a fragment.
-_RELOAD = b"location.reload()"
-#: Ends the cold start page, and makes the browser reload.
-RELOAD_HTML = b"</main><script>%b</script>" % _RELOAD
+#: The template disables the rest of the page, which is for a browser that doesn't run this script.
+_RELOAD = b'location.reload();document.write("<template>")'
 
 
 def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
@@ -71,6 +69,19 @@ def cold_start(name: str, *, waited_s: float, start_s: float | None) -> str:
         f'<div class="track {bar_class}"><i></i></div>'
         '<p class="soft long">This is taking longer than usual. '
         "The page reloads automatically.</p></section>"
+    )
+
+
+def reload_section(query: bytes) -> bytes:
+    """Return the end of the cold start page, which makes the browser repeat its request.
+
+    A proxy's content security policy may block the script. A refresh then does it, but has to drop
+    the URL's fragment, or it would only scroll. It has no path, because the proxy may rewrite that.
+    """
+    url = b"?" + escape(query.decode("latin-1")).encode("latin-1")
+    return (
+        b'<script>%b</script><meta http-equiv="refresh" content="0;url=%b">'
+        b'<a href="%b">Continue</a></main>' % (_RELOAD, url, url)
     )
 
 

@@ -10,14 +10,12 @@ from dataclasses import dataclass, field
 
 from funker.backends.models import AdoptedService, AdoptedTask
 from funker.protocol.upstreams import UNREACHABLE, ProbeResult
+from funker.spec.adoption.record import UNSEEN_START_S
 
 #: A running task whose probe hasn't passed after this long counts as a failed start.
 START_TIMEOUT_S = 120.0
 #: A running task whose address hasn't responded for this long has no network.
 UNREACHABLE_TIMEOUT_S = 30.0
-#: A start whose end no probe has seen is taken to last this long after the task runs. It is short,
-#: because files that are written until then never count as data.
-UNSEEN_START_S = 2.0
 #: Linux stamps files with the time of its last clock tick, which is at most this old.
 _FILE_CLOCK_TICK_S = 0.01
 _NO_RESULT = ProbeResult()
@@ -83,6 +81,12 @@ class Starts:
         if not ended_at:  # it is still starting, and has had no request through the gateway
             ended_at = task.state_since + START_TIMEOUT_S
         return ended_at - _FILE_CLOCK_TICK_S
+
+    def was_missed(self, service: AdoptedService, task: AdoptedTask) -> bool:
+        """Whether the task has a probe, which came too late to see the end of its start."""
+        start = self._starts.get(task.id)
+        is_guess = start is not None and start.ended_at == task.state_since + UNSEEN_START_S
+        return is_guess and service.settings.web is not None
 
     def failure(self, service: AdoptedService, unix: float) -> str:
         """Return why a running task isn't ready, although it was or should be by now, or ""."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from funker.backends.models import AdoptedService, InspectedContainer, Inspection, InspectionRequest
 from funker.reconciler.adopted.drain import tasks_to_stop
+from funker.spec.adoption.cautions import RESTART_ADVICE
 from funker.spec.adoption.labels import DISPOSABLE
 
 #: After a failed inspection, the containers keep running for this many seconds before the next.
@@ -103,6 +104,8 @@ class ContainerData:
                 f"{DISPOSABLE}={','.join(refusal.volumes)}"
             )
         if refusal.files:
+            if any(container.was_start_missed for container in refusal.request.containers):
+                keep = f"{RESTART_ADVICE}. Otherwise, {keep[0].lower()}{keep[1:]}"
             return (
                 f"{effect}: {removal} would delete {', '.join(refusal.files)}, which it has "
                 f"written outside of a volume. {keep}. Or list paths without data in the label "

@@ -50,6 +50,7 @@ from funker.reconciler.adopted.stored_data import ContainerData
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
 from funker.reconciler.commands import ActOnAdopted, Command, LogMessage, SetReplicas
+from funker.spec.adoption.labels import NEEDS
 from funker.spec.adoption.record import AdoptionRecord
 
 #: A service starts without its companions if they aren't running after this many seconds.
@@ -331,6 +332,14 @@ class Supervisor:
             yield state.data.problem
         if policy is not None and not policy.min and state.volume_problem:
             yield f"it stays awake: {state.volume_problem}"
+        # A companion is meant to run for as long as the services that need it.
+        if settings.may_sleep and settings.kind != "companion":
+            for name in filter(self._is_awake, self._dependents[state.name]):
+                if not self._states[name].service.settings.may_sleep:
+                    yield (
+                        f"it stays awake: {name} needs it, and never sleeps. Let {name} connect "
+                        f"through the proxy instead, and remove its label {NEEDS}"
+                    )
         if policy is not None and settings.metric:
             if problem := self._reading(settings.metric.query, now).problem:
                 yield f"its query has no complete value, so it doesn't scale down: {problem}"
@@ -499,7 +508,12 @@ class Supervisor:
         if not all(task.container_id for task in tasks):
             return False
         containers = [
-            InspectedContainer(task.container_id, task.node_id, state.starts.ended_at(task))
+            InspectedContainer(
+                task.container_id,
+                task.node_id,
+                state.starts.ended_at(task),
+                state.starts.was_missed(state.service, task),
+            )
             for task in tasks
         ]
         return state.data.may_remove(state.service, containers, used_at, now)

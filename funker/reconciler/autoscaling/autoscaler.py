@@ -8,7 +8,7 @@ changes (rate-limited), limits that keep calls queued, and manual changes that i
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -50,6 +50,9 @@ FIRST_REPLICA_TIMEOUT_S = 300.0
 STOPPING_REPLICA_TIMEOUT_S = 10.0
 #: CPU seconds to fork and clean up a process with `isolation: process`. No call reports them.
 FORK_CPU_S = 0.002
+#: The idle time during `funker sleep`. It outlasts the reconciler's delay in noticing that the
+#: command has ended, so that the next wake-up gets the usual idle time.
+REQUESTED_IDLE_S = 3.0
 
 
 class Autoscaler:
@@ -101,6 +104,11 @@ class Autoscaler:
     def forget(self, name: str) -> None:
         del self._states[name]
         self._active.pop(name, None)
+
+    def request_sleep(self, names: Container[str]) -> None:
+        """Shorten the idle time of these functions, and restore that of the others."""
+        for name, state in self._active.items():
+            state.is_sleep_requested = name in names
 
     def on_new_router(self, now: float) -> None:
         """Restart the idle timers, since a new router has no record of earlier calls."""
@@ -203,6 +211,7 @@ class _ScaleState:
     target_replicas: int = 0
     decision: ScaleDecision | None = None
     floor: Floor = NO_FLOOR
+    is_sleep_requested: bool = False
     #: Why the replica count last changed.
     reason: str = ""
     changed_at: float = 0.0
@@ -353,9 +362,12 @@ class _ScaleState:
         return function.problem
 
     def decide(self, capacity: int, now: float) -> None:
-        assert self.function.spec.scale is not None
+        policy = self.function.spec.scale
+        assert policy is not None
+        if self.is_sleep_requested:
+            policy = policy.model_copy(update={"idle": min(policy.idle, REQUESTED_IDLE_S)})
         previous = self.decision
-        self.decision = decide(self.stats(capacity), self.function.spec.scale, self.history, now)
+        self.decision = decide(self.stats(capacity), policy, self.history, now)
         self.target_replicas = self.decision.wanted
         if previous is None or (
             previous.cause != self.decision.cause and self.target_replicas == self.applied_replicas
@@ -427,7 +439,15 @@ class _ScaleState:
             "at": round(unix - (now - self.changed_at), 3),
             "saturated": decision.saturated if decision and self.is_autoscaled else "",
             "limit": decision.limit if decision and self.is_autoscaled else "",
+            **({"sleep_waits_for": self._sleep_obstacle()} if self.is_sleep_requested else {}),
         }
+
+    def _sleep_obstacle(self) -> str:
+        if self.floor.replicas:
+            return self.floor.reason
+        if self.stats().updating:
+            return "it is starting, or being updated"
+        return "it has recent calls or open connections" if self.target_replicas else ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,11 @@ from funker.spec.adoption.roles import STORES, Role, background_work, is_backend
 
 #: A health check that adds at most this many seconds to a wake-up isn't worth a caution.
 SHORT_CHECK_DELAY_S = 2.0
+#: For the files of a container whose start Funker hasn't watched.
+RESTART_ADVICE = (
+    "If each start writes these files, replace the adopted service's container once with "
+    "`docker service update --force`, which deletes them"
+)
 
 
 def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
@@ -49,7 +54,12 @@ def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
 
 def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
     service = item.description
-    if stores_uploads(item) and not _has_place_for_data(item):
+    if item.written_files:
+        yield Finding(
+            f"it stays awake while it has {', '.join(item.written_files)} outside of a volume",
+            f"{RESTART_ADVICE}. Otherwise, move them to a volume, or list them in {DISPOSABLE}",
+        )
+    elif stores_uploads(item) and not _has_place_for_data(item):
         problem = "it has no volume for its uploads, which a new container wouldn't have"
         yield Finding(problem, "Mount a named volume first, unless it stores them elsewhere")
     public_networks = [name for name in service.networks if name not in item.private_networks]

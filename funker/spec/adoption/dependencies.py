@@ -130,7 +130,8 @@ class Dependencies:
                 needed = short(name, self._services[caller].stack) or name
                 yield Finding(
                     f"{caller} connects to it directly ({place}), which wouldn't wake it",
-                    f"Give {caller} the labels {ENABLE}=true and {NEEDS}={needed}",
+                    f"Give {caller} the labels {ENABLE}=true and {NEEDS}={needed}, if that service "
+                    "can sleep, too",
                 )
 
     def _with_dns_name(self, host: str, stack: str) -> list[ServiceDescription]:

@@ -40,6 +40,8 @@ class InventoryItem:
     private_networks: tuple[str, ...] = ()
     #: The paths of the image's `VOLUME`s without a mount. Empty if the image isn't available.
     unmounted_volumes: tuple[str, ...] = ()
+    #: Some files that a container has written since its start. Empty if none could be checked.
+    written_files: tuple[str, ...] = ()
     #: False for functions, the controller's components, and stand-ins for other stacks.
     is_adoptable: bool = True
     #: Whether no constraint keeps it from a node that is unknown, or that joins later.

@@ -12,6 +12,9 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 FORMAT = 1
+#: A start whose end no probe has seen is taken to last this long after the task runs. It is short,
+#: because files that are written until then never count as data.
+UNSEEN_START_S = 2.0
 
 
 class AdoptionRecord(NamedTuple):

@@ -20,7 +20,7 @@ import zmq
 import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
-from funker.backends.models import AdoptedObservation
+from funker.backends.models import AdoptedObservation, Holds
 from funker.client.transport.event_loop import LoopTransport
 from funker.protocol.key_files import Keys, enable_curve, make_keys, parse
 from funker.protocol.messages import Call, Ping, Query, decode, encode
@@ -159,7 +159,7 @@ class FakeFleet:
         return []
 
     def holds(self):
-        return {}
+        return Holds()
 
     def nat_networks(self):
         return []

@@ -25,14 +25,14 @@ def test_a_hold_replaces_the_previous_one_of_its_service(items, until, holds):
     store.hold_awake("db", 200)
     store.hold_awake("db", until)
     assert store.held_until("db") == until
-    assert collect_holds(items, now=100) == {**holds, "db2": 400}
+    assert collect_holds(items, now=100).awake == {**holds, "db2": 400}
 
 
 def test_holds_that_have_ended_are_removed(items):
     store = Store(items)
     store.hold_awake("db", 200)
     store.hold_awake("web", 201)
-    assert collect_holds(items, now=200) == {"web": 201}
+    assert collect_holds(items, now=200).awake == {"web": 201}
     assert [item.labels for item in items.items("config", HOLD_LABEL)] == [{HOLD_LABEL: "web"}]
 
 
@@ -40,7 +40,7 @@ def test_of_two_concurrent_holds_the_longer_one_counts(items):
     for until in (200, 300, 250):
         content = b'{"format": 1, "until": %d}' % until
         items.put("config", f"db-{until}", content, {HOLD_LABEL: "db"})
-    assert collect_holds(items, now=100) == {"db": 300}
+    assert collect_holds(items, now=100).awake == {"db": 300}
 
 
 @pytest.mark.parametrize(
@@ -49,5 +49,15 @@ def test_of_two_concurrent_holds_the_longer_one_counts(items):
 )
 def test_a_hold_that_this_release_cannot_read_is_ignored_and_kept(items, content):
     items.put("config", "db-hold", content, {HOLD_LABEL: "db"})
-    assert collect_holds(items, now=100) == {}
+    assert collect_holds(items, now=100).awake == {}
     assert len(items.items("config", HOLD_LABEL)) == 1
+
+
+def test_a_request_to_sleep_leaves_a_hold_alone_and_ends_by_itself(items):
+    store = Store(items)
+    store.hold_awake("db", 300)
+    store.request_sleep("db", 200)
+    assert collect_holds(items, now=100) == ({"db": 300}, {"db": 200})
+    assert collect_holds(items, now=200) == ({"db": 300}, {})
+    store.request_sleep("db", 0)
+    assert store.held_until("db") == 300

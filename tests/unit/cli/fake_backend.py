@@ -180,7 +180,7 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
             labels={**spec.labels, **write_policies(spec)},
         )
 
-    def inventory(self) -> Inventory:
+    def inventory(self, inspected=()) -> Inventory:
         return self.services
 
     def nodes(self) -> list[NodeReport]:

@@ -23,6 +23,7 @@ db        yes      1.0GiB     wakes with web
 
 2 of 2 services can sleep, which frees 512.0MiB of memory limits and 1.0GiB of memory reservations.
 Sleep stops a service's processes, so it loses what it has only in memory.
+Files outside of volumes keep a service awake. Try it with `funker sleep NAME`.
 First keep db with its data, even on one node:
 - add the placement constraint node.hostname==NODE
 - or add the label funker.shared-volumes=true, if all nodes have the data

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import PurePosixPath
 
+from funker.backends.swarm.adopted import container_check
 from funker.backends.swarm.adopted.docker_checks import docker_check
-from funker.backends.swarm.adopted.listing import list_swarm
+from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageConfig, Service
 from funker.backends.swarm.services import placement
+from funker.backends.swarm.services.adoption_records import load_records
 from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.references import image_config
@@ -17,16 +22,59 @@ from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
     desired_replicas,
+    labels_of,
+    unix_time,
 )
+from funker.backends.swarm.services.tasks import state_of
 from funker.spec.adoption.inventory import Inventory, InventoryItem, selects_node
+from funker.spec.adoption.labels import read_labels
+from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
+
+#: The limits of the search for written files. The reconciler repeats it before any sleep.
+CHECK_TIMEOUT_S = 10.0
+MAX_CONCURRENT_CHECKS = 4
 
 
-def list_inventory(engine: Engine) -> Inventory:
-    """Return the services, sorted by name."""
+def list_inventory(engine: Engine, inspected: Collection[str] = ()) -> Inventory:
+    """Return the services, sorted by name. The `inspected` ones have their written files."""
     services, layout = list_swarm(engine)
     with engine.errors():
-        items = tuple(_item(engine, services[name], layout) for name in sorted(services))
+        files = _written_files(
+            engine, [services[name] for name in services.keys() & inspected], layout
+        )
+        items = tuple(
+            replace(_item(engine, services[name], layout), written_files=files.get(name, ()))
+            for name in sorted(services)
+        )
     return Inventory(items, frozenset(layout.gateway_networks(services.values())))
+
+
+def _written_files(
+    engine: Engine, services: Collection[Service], layout: SwarmLayout
+) -> dict[str, tuple[str, ...]]:
+    """Check one container of each service that has one on the engine's own node."""
+    if not services:
+        return {}
+    node_id = engine.api.info()["Swarm"]["NodeID"]
+    tasks = list_tasks(engine, services, layout)
+    records = load_records(engine)
+    checks = {}
+    for service in services:
+        started = records.get(service["ID"], AdoptionRecord()).started
+        for task in tasks[service["ID"]]:
+            if task.get("NodeID") == node_id and state_of(task) == "running":
+                status = task["Status"]
+                checks[service["Spec"]["Name"]] = container_check.Check(
+                    status["ContainerStatus"]["ContainerID"],
+                    started.get(task["ID"], unix_time(status["Timestamp"]) + UNSEEN_START_S),
+                    read_labels(labels_of(service)).disposable_paths,
+                )
+
+    def files_of(check: container_check.Check) -> tuple[str, ...]:
+        return tuple(container_check.run(engine.api, check, timeout_s=CHECK_TIMEOUT_S).files)
+
+    with ThreadPoolExecutor(MAX_CONCURRENT_CHECKS) as threads:
+        return dict(zip(checks, threads.map(files_of, checks.values()), strict=True))
 
 
 def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryItem:

@@ -32,6 +32,7 @@ def reported_traefik(
         has_only_labels=traefik.has_only_labels,
         api_port=traefik.api_port if may_have_api else 0,
         is_api_port_published=traefik.api_port in traefik.published_ports,
+        has_entry_point_middlewares=bool(traefik.entry_point_middlewares),
         unqualified_middlewares=traefik.unqualified_middlewares,
     )
 

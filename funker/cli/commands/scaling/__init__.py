@@ -1,1 +1,1 @@
-"""The commands that change how many replicas run: `scale`, `restart` and `wake`."""
+"""The commands that change how many replicas run: `scale`, `restart`, `wake` and `sleep`."""

@@ -6,5 +6,5 @@ copies routers, which `decoding` validates against `schema`. `obstacles` and `pr
 what prevents that, and `rules` which requests a router matches.
 
 `instances` reads the options of Traefik itself, and `running_config` what its API returns.
-`protections` compares two copies of a service's routes.
+`protections` compares two copies of a service's routes, and `loading_page` judges middlewares.
 """

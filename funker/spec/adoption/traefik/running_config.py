@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER, Original
 from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.traefik.loading_page import break_loading_page, qualified
 from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService, header_middleware
 from funker.spec.adoption.traefik.rules import parse_rule
 
@@ -61,6 +62,7 @@ class RunningConfig:
             for section, objects in rawdata.items():
                 for name, options in objects.items():
                     self._add(section, name, options)
+            self._without_loading_page = {*_without_loading_page(rawdata)}
             for entry_point in entry_points:
                 self._add_references(f"the entry point {entry_point['name']}", entry_point)
         except (LookupError, TypeError, AttributeError, RecursionError) as error:
@@ -125,6 +127,10 @@ class RunningConfig:
                 return Finding(f"has disabled Funker's copy of its router {router}: {error}", fix)
         return None
 
+    def breaks_loading_page(self, routes: Mapping[str, Any]) -> bool:
+        """Whether a middleware of a copy does, including those of its entry points."""
+        return not self._without_loading_page.isdisjoint(routes["routers"])
+
     def _add_copy(self, section: str, name: str, options: Mapping[str, Any]) -> None:
         if section == "routers":
             prefix, _, router = name.rpartition(".")
@@ -165,6 +171,17 @@ class RunningConfig:
 def qualify_middleware(name: str, label_provider: str) -> str:
     """Return the fix for an entry point's middleware that only routers in labels can find."""
     return f"Write {name}@{label_provider} in the middlewares of Traefik's entry point"
+
+
+def _without_loading_page(rawdata: Any) -> Iterator[str]:
+    """Yield the names in labels of the copied routers whose middlewares break that page."""
+    for name, router in rawdata.get("routers", {}).items():
+        own_name, _, provider = name.rpartition("@")
+        references = (qualified(each, name) for each in router.get("middlewares", ()))
+        if provider == _HTTP_PROVIDER and break_loading_page(
+            references, rawdata.get("middlewares", {})
+        ):
+            yield own_name.rpartition(".")[2]
 
 
 def _strings(value: Any) -> Iterator[str]:

@@ -128,7 +128,7 @@ class ColdStartVisitor(User):
             while (
                 page := self.at_gateway(self._site).request("GET", "/", **NAVIGATION)
             ).status != 200:
-                if not page.body.endswith(b"<script>location.reload()</script>"):
+                if b"<script>location.reload();" not in page.body:
                     raise unexpected(page.status, page.body, operation.at)
             assert page.body == b"release 1", page.body[-300:]
 

@@ -115,3 +115,18 @@ def test_the_gateway_makes_the_request_of_docker_s_check(head, follows_redirects
     settings = {"awaits_docker_check": True, "docker_check": check._asdict()}
     assert (not probe_server(respond, STARTING, **settings)[0]) == is_ready
     assert not probe_server(respond, TARGET, **settings)[0]
+
+
+async def test_a_probe_that_begins_a_session_passes_only_after_the_server_has_stored_it():
+    sessions = []
+
+    async def handle(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nSet-Cookie: sid=1\r\n\r\n")
+        await asyncio.sleep(0.05)
+        sessions.append(1)
+        writer.close()
+
+    async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
+        assert not await probe(TARGET, Upstream(port=server.sockets[0].getsockname()[1]), 5)
+        assert sessions

@@ -5,10 +5,9 @@ from dataclasses import replace
 import pytest
 
 from funker.protocol.upstreams import UNREACHABLE, ProbeResult
-from funker.reconciler.adopted.starts import UNSEEN_START_S
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
-from funker.spec.adoption.record import AdoptionRecord
+from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm, scaled_out
 
 NOTES = replace(WEB, has_data=True, has_local_data=True)
@@ -283,3 +282,18 @@ def test_a_task_that_only_the_gateway_would_use_is_replaced_if_it_has_no_network
     swarm.router |= router
     assert swarm.run(25).writes == []
     assert swarm.run(300).writes == writes
+
+
+@pytest.mark.parametrize(
+    ("adoption", "is_watched", "advises_restart"),
+    [(WEB, False, True), (WEB, True, False), (COMPANION, False, False)],
+)
+def test_a_restart_is_advised_only_if_a_probe_missed_the_start(
+    adoption, is_watched, advises_restart
+):
+    swarm = Swarm(web=adoption)
+    swarm.findings = {"files": ("/app/cache",)}
+    swarm.router["gateway_age_s"] = 1 if is_watched else 100
+    swarm.is_probe_passing = False
+    swarm.run(5).is_probe_passing = True
+    assert ("update --force" in swarm.run(30).entries["web"]["problem"]) == advises_restart

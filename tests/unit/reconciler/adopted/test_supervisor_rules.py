@@ -365,3 +365,13 @@ def test_drained_tasks_stay_out_of_service_until_the_swarm_has_marked_them(tasks
 )
 def test_a_slot_without_a_node_or_with_two_tasks_is_stopped_first(tasks, stopped):
     assert tasks_to_stop(tasks, 2) == stopped
+
+
+@pytest.mark.parametrize(
+    ("settings", "scale", "is_named"),
+    [(WEB, None, True), (WEB, SLEEPS, False), (COMPANION, None, False)],
+)
+def test_a_service_that_needs_an_app_and_never_sleeps_is_named(settings, scale, is_named):
+    sidecar = service(Adoption(scale=scale, companions=("web",)), tasks=TASKS)
+    reconciler = Reconciler(1, web=service(settings), cron=sidecar)
+    assert ("cron needs it, and never sleeps" in reconciler.problem_after(15)) == is_named
