@@ -12,10 +12,12 @@ from funker.images.languages.programs import LANGUAGES, PROGRAM
 from funker.images.source.entrypoint import DEFAULT_HANDLER, Entry, find_entry
 from funker.project.detection.app import App
 from funker.project.detection.apps import compiled_app, detect_app
+from funker.project.detection.container import read_container
 from funker.project.detection.directory import detect_in
 from funker.project.detection.python import MKDOCS
 from funker.project.reader import function_settings_file
 from funker.protocol.errors import FunkerError
+from funker.spec.parse.text_files import decoded_leniently, read_bytes
 from funker.spec.reserved_variables import PORT_VARIABLE
 
 #: Directories of dependencies and build results. Hidden directories are skipped, too.
@@ -87,7 +89,9 @@ def _search(root: Path, warn: Callable[[str], object]) -> Iterator[Path]:
         try:
             children = sorted(filter(_is_searched, directory.iterdir()), reverse=True)
             entry = _entry_of(directory)
-            if _has_settings(directory) or (entry and not _is_part(directory, entry, enclosing)):
+            if enclosing and entry and _is_service_of(enclosing, directory, entry):
+                warn(f"{directory} is left out, because its Dockerfile has no command and no port")
+            elif _has_settings(directory) or (entry and not _is_part(directory, entry, enclosing)):
                 yield directory
                 enclosing = _Enclosing(directory, entry)
             elif enclosing is None and _is_app(directory, warn, is_root=directory == root):
@@ -115,6 +119,15 @@ def _is_app(directory: Path, warn: Callable[[str], object], *, is_root: bool) ->
         warn(f"{directory} is left out: {error.message}")
         return False
     return app is not None and (is_root or app.settings.keys() != {"static"})
+
+
+def _is_service_of(enclosing: _Enclosing, directory: Path, entry: Entry) -> bool:
+    """Whether a directory of an app only configures another image, such as nginx or PostgreSQL."""
+    dockerfile = directory / "Dockerfile"
+    if enclosing.entry is not _APP_ENTRY or entry.file or entry.command or _has_settings(directory):
+        return False
+    container = dockerfile.is_file() and read_container(decoded_leniently(read_bytes(dockerfile)))
+    return bool(container and not (container.line or container.exposed_ports))
 
 
 def _is_documentation(directory: Path) -> bool:

@@ -47,7 +47,11 @@ def detect_app(files: Files, *, target: str = "") -> App | None:
     """Return the app, or None. `target` is a Dockerfile's stage. Raises `ProcfileError`."""
     if "Dockerfile" in files:
         app = container_app(files, target=target)
-        return app and app._replace(warnings=(*app.warnings, *_unused_processes(files)))
+        warnings = _unused_processes(files)
+        container = read_container(files["Dockerfile"], target=target)
+        if container and container.is_python:  # a shell script may migrate
+            warnings += python.migration_warnings(files, files["Dockerfile"])
+        return app and app._replace(warnings=(*app.warnings, *warnings))
     return _source_app(files)
 
 
@@ -83,7 +87,9 @@ def app_without_image(files: Files, *, target: str = "") -> App | None:
     # The CMD of a Node.js app often names a file that only the Dockerfile's own steps create.
     app = None if container.is_python else _source_app(files)
     if app is None and (container.is_python or container.program in JAVASCRIPT):
-        app = _with_build(App("a web app", server(container.line_outside_image())), files)
+        line = container.line_outside_image()
+        warnings = python.migration_warnings(files, line, may_release=True)
+        app = _with_build(App("a web app", server(line), warnings=warnings), files)
     if app is None or not app.settings:
         return None
     # A swarm wouldn't run a Procfile's release command and workers either.
@@ -121,9 +127,8 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
     warnings: tuple[str, ...] = ()
     if "web" in processes:
         settings = server(processes["web"])
-        may_migrate = "release" in processes or "migrate" in processes["web"]
-        if python.is_django(files) and not may_migrate:
-            warnings = (f"no migrations run. For those, set `release_command: {python.MIGRATE}`",)
+        if "release" not in processes:
+            warnings = python.migration_warnings(files, processes["web"])
         if "heroku-php-" in processes["web"]:
             warnings = (_PHP_WARNING,)
     # A bot's package.json has a `start` script, too, which must not run a second time.
@@ -144,7 +149,9 @@ def _railway_app(files: Files) -> App | None:
     text = files.get("railway.json", "")
     if not (line := json_text(text, "deploy", "startCommand")):
         return None
-    return App("an app with a railway.json", server(line))
+    return App(
+        "an app with a railway.json", server(line), warnings=python.migration_warnings(files, text)
+    )
 
 
 def _with_build(app: App, files: Files) -> App:

@@ -23,6 +23,7 @@ _ASGI_SERVERS = {
     "daphne": "daphne --port $PORT {}",
     "hypercorn": "hypercorn {} --bind 127.0.0.1:$PORT",
 }
+_FLASK_RUN = "flask run --no-debugger --no-reload --host 127.0.0.1 --port $PORT"
 _MANIFESTS = ("requirements.txt", "pyproject.toml", "Pipfile", "pylock.toml")
 #: The modules that usually define an app.
 _MODULES = ("main", "app", "server", "wsgi", "app/main", "app/__init__", "src/main")
@@ -87,6 +88,26 @@ def static_files_warnings(files: Files, command: str) -> tuple[str, ...]:
     return (warning,)
 
 
+def migration_warnings(
+    files: Files, commands: str, *, may_release: bool = False
+) -> tuple[str, ...]:
+    """Return a warning if none of the commands creates a Django app's tables.
+
+    With `may_release`, the app may have a release command that isn't among them.
+    """
+    if not _is_django(files) or "migrate" in commands:
+        return ()
+    settings = _django_settings(files)
+    if "sqlite3" not in settings or _has_external_database(settings):
+        warning = f"no migrations run. For those, set `release_command: {MIGRATE}`"
+        return () if may_release else (warning,)
+    warning = (  # the files of a release command are discarded
+        "no migrations run, so pages that use its SQLite database will fail. Start its server "
+        f"with `{MIGRATE} && ...`"
+    )
+    return () if "db.sqlite3" in files else (warning,)
+
+
 def build_command(files: Files) -> str:
     """Return the command that collects a Django app's static files, or ""."""
     if re.search(r"(?m)^\s*STATIC_ROOT\b|django_heroku\.settings", _django_settings(files)):
@@ -98,12 +119,12 @@ def has_manifest(files: Files) -> bool:
     return any(name in files for name in _MANIFESTS)
 
 
-def is_django(files: Files) -> bool:
+def _is_django(files: Files) -> bool:
     return bool(_settings_module(files))
 
 
 def _django_app(files: Files) -> App | None:
-    if not is_django(files):
+    if not _is_django(files):
         return None
     package = _settings_module(files).partition(".")[0]
     warnings = []
@@ -135,7 +156,10 @@ def _django_app(files: Files) -> App | None:
 
 def _settings_module(files: Files) -> str:
     pattern = r"""DJANGO_SETTINGS_MODULE["']\s*(?:,|\]\s*=)\s*["'](\w+(?:\.\w+)*)["']"""
-    match = re.search(pattern, files.get("manage.py", ""))
+    script = files.get("manage.py", "")
+    match = re.search(pattern, script)
+    if script and (module := re.search(r"(\w+)\.([aw]sgi)\b", files.get("Procfile", ""))):
+        match = match or re.search(pattern, files.get(f"{module[1]}/{module[2]}.py", ""))
     return match[1] if match else ""
 
 
@@ -180,7 +204,7 @@ def _framework_app(
             line = line.replace(target, f"--call {target.replace('()', '')}")
         warnings: tuple[str, ...] = ()
         if not line and framework == "Flask" and _lists(files, "flask"):
-            line = f"flask --app {target} run --no-debugger --port $PORT"
+            line = f"env FLASK_APP={target} {_FLASK_RUN}"  # `--app` needs Flask 2.2
             warnings = (_NO_SERVER.format("Flask"),)
         if line and is_in_src:
             option = _PATH_OPTIONS.get(line.partition(" ")[0])

@@ -68,6 +68,19 @@ def test_subdirectories_and_dependencies_of_a_function_are_not_functions(tmp_pat
     assert {entry["source"] for entry in functions.values()} == sources
 
 
+@pytest.mark.parametrize(
+    ("line", "is_function"), [("COPY a b", False), ("CMD a", True), ("EXPOSE 80", True)]
+)
+def test_an_app_s_directory_that_only_configures_an_image_is_left_out(tmp_path, line, is_function):
+    write(tmp_path, ["nginx/Dockerfile"])
+    (tmp_path / "nginx/Dockerfile").write_text(f"FROM nginx\n{line}")
+    (tmp_path / "Procfile").write_text("web: serve")
+    warnings: list[str] = []
+    functions = scaffold_project(tmp_path, {}, warn=warnings.append)["functions"]
+    assert ("nginx" in functions) == is_function
+    assert any("nginx is left out" in warning for warning in warnings) != is_function
+
+
 def test_links_are_followed_once(tmp_path):
     write(tmp_path, ["shop/b/handler.py", "elsewhere/handler.py"])
     for name, target in {"a": "b", "c": "../elsewhere", "loop": ".", "up": ".."}.items():

@@ -16,6 +16,7 @@ from funker.protocol.errors import FunkerError
 MIGRATE = "python3 manage.py migrate --noinput"
 COLLECT = "python3 manage.py collectstatic --noinput"
 GUNICORN = "gunicorn shop.wsgi:application --bind 127.0.0.1:$PORT"
+GUNICORN_IMAGE = "FROM python\nCMD gunicorn shop.wsgi"
 NPM_BUILD = {"build_command": "npm run build"}
 SINGLE_PAGE = {**NPM_BUILD, "static": "dist", "static_fallback": "index.html"}
 
@@ -85,6 +86,22 @@ APPS = {
     "Django's Procfile": (
         django("STATIC_ROOT = 'a'") | {"Procfile": "web: a"},
         web("a", build_command=COLLECT),
+    ),
+    "settings that only wsgi.py names": (
+        django("STATIC_ROOT = 'a'")
+        | {
+            "manage.py": "main()",
+            "shop/wsgi.py": django()["manage.py"],
+            "Procfile": "web: a shop.wsgi",
+        },
+        web("a shop.wsgi", build_command=COLLECT),
+    ),
+    "Flask without a server": (
+        {"app.py": "app = Flask(__name__)", "requirements.txt": "flask==2.1.3"},
+        web(
+            "env FLASK_APP=app:app flask run --no-debugger --no-reload "
+            "--host 127.0.0.1 --port $PORT"
+        ),
     ),
     "database server": (django("dj_database_url.config()"), web(GUNICORN, release_command=MIGRATE)),
     "SQLite in a volume": (
@@ -165,6 +182,10 @@ def test_other_directories_are_not_apps(files):
         (django("dj_database_url.config(default='sqlite:///db')"), "rows are lost"),
         (django("", "Django"), "development server"),
         (django() | {"Procfile": "web: a"}, "no migrations run"),
+        (django() | {"Dockerfile": GUNICORN_IMAGE}, "set `release_command"),
+        (django() | {"railway.json": '{"deploy": {"startCommand": "a"}}'}, "set `release_command"),
+        (django("sqlite3") | {"Procfile": "web: a"}, "Start its server with"),
+        (django("sqlite3") | {"Dockerfile": GUNICORN_IMAGE}, "Start its server with"),
     ],
 )
 def test_a_risky_setup_gets_a_warning(files, warning):
@@ -258,3 +279,16 @@ def test_static_files_are_collected_by_the_build_unless_the_server_does_it(line,
         "settings.py": "STATIC_ROOT = 'static'",
     }
     assert ("build_command" in detect_app(files).settings) == is_built
+
+
+@pytest.mark.parametrize(
+    ("files", "warns"),
+    [
+        (django("sqlite3"), True),
+        (django("sqlite3") | {"db.sqlite3": ""}, False),
+        (django("sqlite3") | {"Dockerfile": f"FROM python\nCMD {MIGRATE} && {GUNICORN}"}, False),
+        (django("dj_database_url.config()"), False),
+    ],
+)
+def test_a_dockerfile_s_server_gets_a_warning_if_its_database_must_be_empty(files, warns):
+    assert bool(app_without_image({"Dockerfile": GUNICORN_IMAGE} | files).warnings) == warns
