@@ -323,13 +323,14 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
 
     Raises `NoController`.
     """
+    reported = 0
     for status in _status_updates(state):
         remaining = status["functions"].get(name, {}).get("replicas", [])
         if not remaining or state.record(name) is not None:
             return
-        report_progress(
-            f"{name}: {len(remaining)} replica{'' if len(remaining) == 1 else 's'} left"
-        )
+        if len(remaining) != reported:
+            reported = len(remaining)
+            report_progress(f"{name}: {reported} replica{'' if reported == 1 else 's'} left")
 
 
 def _require_unchanged(state: StateDirectory, record: Record) -> Record:
