@@ -17,6 +17,7 @@ from funker.spec.labels import read_http
 from funker.spec.policies.http_settings import HttpSettings
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
+    from funker.backends.errors import UrlCheckFailed
     from funker.spec.adoption.settings import Adoption
 
 
@@ -389,11 +390,17 @@ class Deployment:
     warnings: tuple[str, ...] = ()
     #: False if a warning says that the router may not apply the new settings yet.
     is_confirmed: bool = True
+    #: Set if the function is deployed, but its URL doesn't work.
+    url_error: UrlCheckFailed | None = None
 
     def to_json(self) -> dict[str, object]:
         """Return the public fields. Up to release 0.2.0-5, `deploy --key` fails on any other."""
-        names = ("name", "outcome", "image", "replicas", "network", "restarted", "warnings")
-        return {name: getattr(self, name) for name in names}
+        names = ("name", "outcome", "image", "replicas", "network", "restarted")
+        return {name: getattr(self, name) for name in names} | {"warnings": self.problems}
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        return (*self.warnings, self.url_error.message) if self.url_error else self.warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,9 +2,9 @@
 
 - A preflight replica sends the request to its own server, before it replaces anything. Where no
   preflight does, the request goes through the router once the new replicas are up.
-- The deploy fails only if the new version responds with 500 twice, while the old one is awake and
-  responds with a status below 400. Any other problem is a warning, including a redirect to the URL
-  itself and a body that breaks off.
+- A version is broken if two requests end in `FAILURES`. Any other problem is a warning.
+- A broken version is refused if the old one is awake and works. Otherwise it stays, so that it can
+  be repaired, but its deploy reports an error.
 - Restarts and new secret values are checked in the same way, with new replicas as the new version.
 - Redirects aren't followed, and no request wakes an app.
 """
@@ -34,8 +34,10 @@ from funker.spec.function_url import urls_of
 from funker.spec.labels import LAST_APPLIED_LABEL
 from funker.telemetry.proxy_stats import ASLEEP
 from funker.util.url_statuses import (
+    BAD_REQUEST,
     BODY_TIMEOUT_S,
-    INTERNAL_ERROR,
+    FAILURES,
+    HTTPS_REDIRECT,
     NO_RESPONSE,
     SELF_REDIRECT,
     TIMEOUT_S,
@@ -58,6 +60,14 @@ _PROBLEMS = {
     NO_RESPONSE: "no response",
     TRUNCATED: "a response that breaks off",
     SELF_REDIRECT: "a redirect to itself",
+    HTTPS_REDIRECT: "a redirect to HTTPS, which that port doesn't serve",
+}
+_REMEDIES = {
+    BAD_REQUEST: (
+        "The app probably refuses the host name {host}. Allow it, in Django with ALLOWED_HOSTS, or "
+        "choose a name that the app allows with `--http-host`."
+    ),
+    HTTPS_REDIRECT: "Turn the app's redirect off, or use `funker up --https` and `--http-host`.",
 }
 _DEPLOY_COMPARISON = "in the new version, but works in the old one"
 _RESTART_COMPARISON = "in the new replicas, but works in the old ones"
@@ -80,12 +90,25 @@ class _Asleep(FunkerError):
 
 
 def verdict(
-    statuses: Sequence[int], old_works: Callable[[], bool]
-) -> Literal["ok", "warn", "fail"]:
-    """Judge the new version's statuses. `old_works` is called only if its result matters."""
-    if all(status < 400 and status not in _PROBLEMS for status in statuses):
+    statuses: Sequence[int], *, has_domain: bool = False
+) -> Literal["ok", "warn", "broken"]:
+    """Judge the result of `statuses_of`."""
+    if all(status < 400 and status not in FAILURES for status in statuses):
         return "ok"
-    return "fail" if [*statuses] == [INTERNAL_ERROR] * 2 and old_works() else "warn"
+    if has_domain and HTTPS_REDIRECT in statuses:  # the user's own proxy may serve HTTPS
+        return "warn"
+    return "broken" if sum(status in FAILURES for status in statuses) > 1 else "warn"
+
+
+def _remedy(statuses: Sequence[int], url: str) -> str:
+    """Return the usual remedy if both requests have failed in the same way, or else ""."""
+    if statuses.count(statuses[0]) < 2:
+        return ""
+    host = urlsplit(url).hostname or ""
+    remedy = _REMEDIES.get(statuses[0], "").format(host=host)
+    if statuses[0] == BAD_REQUEST and "_" in host:
+        return f"{remedy} Django allows no name with an underscore."
+    return remedy
 
 
 def _is_truncated(body: StreamReader) -> bool:
@@ -129,7 +152,7 @@ def request_for(url: str, *, keeps_prefix: bool) -> HttpRequest:
 
 
 class UrlCheck:
-    """The check of one deploy. The methods that judge raise `UrlCheckFailed`, or add a warning."""
+    """The check of one deploy. The methods that judge raise `UrlCheckFailed`, or note a problem."""
 
     def __init__(
         self,
@@ -147,12 +170,15 @@ class UrlCheck:
         self._hosts = {address.host for each in deployed for address in each.addresses}
         self._comparison = _RESTART_COMPARISON if is_restart else _DEPLOY_COMPARISON
         self._hint = _RESTART_HINT if is_restart else _DEPLOY_HINT
+        self._is_restart = is_restart
         self._is_judged = False
         #: Whether the old version worked before it was replaced. False if it wasn't asked.
         self._old_worked = False
         #: Empty if there is no gateway, and so nothing to check.
         self.url = self._url_of(spec)
         self.warnings: list[str] = []
+        #: Set if a deploy's version is broken, but isn't refused.
+        self.error: UrlCheckFailed | None = None
 
     @property
     def preflight_variables(self) -> dict[str, str]:
@@ -186,8 +212,11 @@ class UrlCheck:
             return
         report_progress(f"{self._spec.name}: requesting {self.url}")
         wait_s = 0.0 if may_sleep else _JOIN_TIMEOUT_S
+        sent = self._request_to(self._spec)
         try:
-            statuses = statuses_of(lambda: self._get(name, self._spec, wait_s=wait_s))
+            statuses = statuses_of(
+                lambda path: self._get(name, {**sent, "path": path}, wait_s=wait_s), sent["path"]
+            )
         except FunkerError as error:
             if not (may_sleep and isinstance(error, _Asleep)):
                 self.warnings.append(f"{self.url} can't be checked: {error.message}")
@@ -205,38 +234,41 @@ class UrlCheck:
         self, statuses: Sequence[int], old_works: Callable[[], bool], output: Callable[[], str]
     ) -> None:
         self._is_judged = True
-        result = verdict(statuses, old_works)
+        result = verdict(statuses, has_domain=self._spec.address is not None)
         if result == "ok":
             return
         time.sleep(_LOG_DELAY_S)
         last_output = ""
         with contextlib.suppress(BackendError):  # some log drivers can't be read
             last_output = output()
-        responses = (_PROBLEMS.get(status, f"status {status}") for status in statuses)
+        of_url = statuses[:1] if statuses[0] == BAD_REQUEST else statuses
+        responses = (_PROBLEMS.get(status, f"status {status}") for status in of_url)
         problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
-        if result == "fail":
-            raise UrlCheckFailed(
-                f"{self._spec.name}: {problem} {self._comparison}",
-                hint=self._hint,
-                output_tail=last_output,
-            )
+        hint = f"{_remedy(statuses, self.url)} {self._hint}".lstrip()
+        if result == "broken" and old_works():
+            message = f"{self._spec.name}: {problem} {self._comparison}"
+            raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
+        if result == "broken" and not self._is_restart:
+            message = f"{self._spec.name} is deployed, but {problem}"
+            self.error = UrlCheckFailed(message, hint=hint, output_tail=last_output)
+            return
         if {*statuses} == {HTTPStatus.NOT_FOUND}:  # usual for an API, and no log explains it
             last_output = ""
         lines = ["The app's last output:", *last_output.splitlines()] if last_output else []
-        self.warnings.append((f"{problem}. {self._hint} " + "\n  ".join(lines)).rstrip())
+        self.warnings.append((f"{problem}. {hint} " + "\n  ".join(lines)).rstrip())
 
     def _old_works(self) -> bool:
         if self._old is None:
             return False
         try:
-            return NO_RESPONSE < self._get(self._old.name, self._old, wait_s=0.0) < 400
+            status = self._get(self._old.name, self._request_to(self._old), wait_s=0.0)
         except FunkerError:
             return False
+        return verdict([status]) == "ok" or (status == HTTPS_REDIRECT and bool(self._old.address))
 
-    def _get(self, name: str, spec: FunctionSpec, *, wait_s: float) -> int:
+    def _get(self, name: str, sent: HttpRequest, *, wait_s: float) -> int:
         """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""
         deadline = time.monotonic() + wait_s
-        sent = self._request_to(spec)
         is_truncated = False
         fields = {"http": sent, "probe": True, "stream": WINDOW_BYTES}
         with self._backend.controller() as controller:

@@ -203,6 +203,10 @@ def _deploy_each(
             else:
                 deployed.append((function, result))
     _report(deployed, output_format)
+    for _, deployment in deployed:
+        if deployment.url_error:
+            output.fail(deployment.url_error)
+            code = code or deployment.url_error.exit_code
     changed = [deployment.name for _, deployment in deployed if deployment.outcome != "unchanged"]
     for name in changed:
         on_change(name)
@@ -311,7 +315,7 @@ def describe_deployment(deployment: Deployment, function: FunctionSettings) -> s
 
 def deployment_fields(deployment: Deployment) -> dict[str, Any]:
     """Return the result of a deploy for `-o`."""
-    return deployment.to_json() | {"warnings": [*map(output.without_hidden, deployment.warnings)]}
+    return deployment.to_json() | {"warnings": [*map(output.without_hidden, deployment.problems)]}
 
 
 def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_format: Format) -> None:

@@ -153,7 +153,7 @@ UrlCheck = Annotated[
     typer.Option(
         "--url-check/--no-url-check",
         help="Request a public web app's URL from a new replica, and keep the old ones if only the "
-        "new one gives status 500. This is the default for apps whose deploys do so.",
+        "new one is broken. This is the default for apps whose deploys do so.",
         show_default=False,
     ),
 ]

@@ -271,7 +271,9 @@ class Deployer:
                 deployment = self._change(spec, config, url_check, about or self.about)
         elif url_check:  # the command prints the URL all the same
             url_check.judge_replicas(spec.name, may_sleep=True)
-        warnings += tuple(url_check.warnings) if url_check else ()
+        if url_check:
+            warnings += tuple(url_check.warnings)
+            deployment = replace(deployment, url_error=url_check.error)
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
         if not deployment.is_confirmed:

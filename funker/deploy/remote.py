@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple, TypeVar, cast
 
 from funker.admin import fleet_api
-from funker.backends.errors import DeployFailed
+from funker.backends.errors import DeployFailed, UrlCheckFailed
 from funker.backends.interfaces.images import ImageBuilder
 from funker.backends.models import Deployment
 from funker.client.builtin_request import BuiltinRequest
@@ -185,7 +185,9 @@ class KeyDeployer:
                 if not optional.pop(refused, None):
                     raise
             else:
-                return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
+                url_error = UrlCheckFailed(**result["url_error"]) if "url_error" in result else None
+                warnings = (*result["warnings"], *plan.warnings)
+                return Deployment(**{**result, "warnings": warnings, "url_error": url_error})
 
     def other_workers(self, names: Sequence[str]) -> Workers:
         """See `procfile_workers.other_workers`. Raises `FunkerError`, also if unsupported."""

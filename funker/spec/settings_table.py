@@ -205,8 +205,8 @@ _ROWS = (
         "(default). With `error`, keep the old version unless all of the sample replay.",
         group="Rollout", choices=get_args(ReplayCheck), deployers="set"),
     Setting("url_check", "switch",
-        "Request a public web app's URL from the new version, and keep the old one if only the "
-        "new one gives status 500. This is the default without --health-path.",
+        "Request a public web app's URL from the new version, and fail if it is broken. An old "
+        "version that works then stays. This is the default without --health-path.",
         group="Rollout", deployers="set"),
 
     Setting("retries", "count",

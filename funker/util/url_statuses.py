@@ -10,13 +10,17 @@ from typing import Any
 VARIABLE = "FUNKER_URL_CHECK"
 #: Takes the place of the status if there is no response.
 NO_RESPONSE = 0
-#: These two take the place of a status below 400 if a visitor gets no page all the same.
+#: These take the place of a status below 400 if a visitor gets no page all the same.
 TRUNCATED = 1
 SELF_REDIRECT = 2
+#: A redirect to HTTPS on the port that serves plain HTTP.
+HTTPS_REDIRECT = 3
 #: A response may be an endless stream, so its body is read only for this long.
 BODY_TIMEOUT_S = 2.0
-#: The only status that can fail a deploy. Others may be intended, like 503 during maintenance.
-INTERNAL_ERROR = 500
+BAD_REQUEST = 400
+#: Two of these show that a site is broken. Others may be intended, like 503 during maintenance.
+FAILURES = (NO_RESPONSE, TRUNCATED, SELF_REDIRECT, HTTPS_REDIRECT, BAD_REQUEST, 500, 502, 504)
+_UNKNOWN_PAGE = "funker-url-check"
 #: Timeout of one request.
 TIMEOUT_S = 15.0
 #: Delay before the second request, in which an app may finish its start.
@@ -31,13 +35,13 @@ def effective_status(
     """Return a response's status, or what takes its place. `request` is an `HttpRequest`."""
     if status >= 400:
         return status
-    if status >= 300 and _is_self_redirect(request, location):
-        return SELF_REDIRECT
+    if status >= 300 and (failure := _redirect_failure(request, location)):
+        return failure
     return TRUNCATED if is_truncated else status
 
 
-def _is_self_redirect(request: Mapping[str, Any], location: str) -> bool:
-    """Whether a visitor who follows the location would send the app the same request again."""
+def _redirect_failure(request: Mapping[str, Any], location: str) -> int | None:
+    """Return why a visitor who follows the location gets no page, if the location shows that."""
     from urllib.parse import urljoin, urlsplit  # most replicas never need this slow import
 
     headers = dict(request["headers"])
@@ -45,16 +49,20 @@ def _is_self_redirect(request: Mapping[str, Any], location: str) -> bool:
     try:
         target = urlsplit(urljoin(f"{scheme}://{host}{path}", location))
     except ValueError:
-        return False
+        return None
     target_host = target.netloc.lower().removesuffix(":443" if scheme == "https" else ":80")
+    if (scheme, target.scheme, target_host) == ("http", "https", host) and ":" in host:
+        return HTTPS_REDIRECT
     target_path = target.path.removeprefix(headers.get("x-forwarded-prefix", "")) or "/"
     is_same = (target.scheme, target_host, target_path) == (scheme, host, path)
-    return bool(location) and is_same and not target.query
+    return SELF_REDIRECT if location and is_same and not target.query else None
 
 
-def statuses_of(get: Callable[[], int]) -> tuple[int, ...]:
-    """Return the status from `get`, and that of a second request if the first one got 500."""
-    if (first := get()) != INTERNAL_ERROR:
+def statuses_of(get: Callable[[str], int], path: str) -> tuple[int, ...]:
+    """Return the status that `get` returns for a path, and after a failure, a second status."""
+    if (first := get(path)) not in FAILURES:
         return (first,)
+    if first == BAD_REQUEST:  # an API may only lack a parameter, but a refused host fails anywhere
+        return first, get(f"{path.rstrip('/')}/{_UNKNOWN_PAGE}")
     time.sleep(RETRY_DELAY_S)
-    return first, get()
+    return first, get(path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -31,6 +32,11 @@ def requests_to(app: EchoApp, version: int) -> list[dict[str, str]]:
     """Return the headers of each request for the front page."""
     path = app.data / f"front-page-{version}"
     return [*map(json.loads, path.read_text().splitlines())] if path.exists() else []
+
+
+def assert_broken(finished, problem: str = "status 500") -> None:
+    assert finished.code == 1, finished
+    assert re.search(f"error: .* is deployed, but .* gives {problem}", finished.stderr), finished
 
 
 def assert_refused(app: EchoApp, finished, *, has_output: bool = True) -> None:
@@ -90,7 +96,6 @@ def test_a_new_version_gets_one_anonymous_request_whose_redirect_is_not_followed
         ("", "400", "status 400"),
         ("200", "503", "status 503"),
         ("200", "500 200", "status 500, and then status 200"),
-        ("500", "500", "status 500"),
     ],
 )
 def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning):
@@ -99,6 +104,14 @@ def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning
     finished = app.deploy("--public", "-e", "VERSION=2", "-e", f"FRONT_PAGE={new}")
     assert f" gives {warning}. " in finished.stderr
     assert OUTPUT in finished.stderr
+
+
+@on_both_backends
+def test_a_broken_app_that_replaces_no_working_one_stays_but_its_deploy_fails(app):
+    for version in ("1", "1", "2"):  # new, unchanged and updated
+        options = ("--public", "-e", f"VERSION={version}", "-e", "FRONT_PAGE=500")
+        assert_broken(app.try_deploy(*options))
+        until(lambda version=version: app.echo()["version"] == version)
 
 
 @pytest.mark.parametrize(
@@ -113,10 +126,12 @@ def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning
         ("endless", ""),
     ],
 )
-def test_a_page_that_no_visitor_can_read_is_a_warning(app, page, warning):
+def test_a_page_that_no_visitor_can_read_is_an_error(app, page, warning):
     options = ("--public", "-e", "FRONT_PAGE=200", "-e", f"RAW_PAGE={page}")
     for version in (1, 2):  # through the router, and in a preflight
-        messages = app.deploy(*options, "-e", f"VERSION={version}").stderr
+        finished = app.try_deploy(*options, "-e", f"VERSION={version}")
+        messages = finished.stderr
+        assert finished.code == (1 if warning else 0), finished
         # A replica reads a small body whole, before it sends the router anything.
         expected = "no response" if (page, version) == ("short", 1) else warning
         assert (f" gives {expected}" in messages) == bool(warning), messages
@@ -127,7 +142,7 @@ def test_a_sleeping_version_is_not_woken_and_does_not_stay(platform, app):
     options = ("--min", "0", "--idle", "1s")
     app.deploy("--public", *options, "-e", "FRONT_PAGE=200")
     until(lambda: not router_status(platform.backend).functions[app.name].replicas)
-    assert " gives status 500. " in app.deploy(*BROKEN, *options).stderr
+    assert_broken(app.try_deploy(*BROKEN, *options))
     assert len(requests_to(app, 1)) == 1
 
 
@@ -158,6 +173,7 @@ def test_a_deploy_with_a_key_is_checked_by_the_controller(platform, app):
     warned = deploy("--public", "-e", "VERSION=2", "-e", "FRONT_PAGE=400")
     assert (warned.code, " gives status 400. " in warned.stderr) == (0, True), warned
     assert OUTPUT in warned.stderr
+    assert_broken(deploy(*BROKEN))
     unchecked = deploy(*BROKEN, "--no-url-check")
     assert (unchecked.code, "status 500" in unchecked.stderr) == (0, False), unchecked
     spec = platform.backend.deployed()[app.name]
@@ -182,6 +198,7 @@ def test_a_project_is_checked_and_warns_again_if_nothing_has_changed(platform, a
     for _ in range(2):
         finished = deploy(2, 404)
         assert (finished.code, " gives status 404. " in finished.stderr) == (0, True), finished
+    assert_broken(deploy(2, 500))
     assert deploy(2, 500, url_check=False).code == 0
 
 
@@ -197,7 +214,7 @@ def with_secret(app: EchoApp) -> tuple[str, ...]:
 @on_both_backends
 def test_quoted_output_has_no_secret_and_the_log_is_whole(platform, app):
     set_secret(app, "wrong")
-    warned = app.deploy(*with_secret(app), "--release-command", "python3 app.py migrate").stderr
+    warned = app.try_deploy(*with_secret(app), "--release-command", "python3 app.py migrate").stderr
     assert "connected to (hidden)" in warned
     assert "login failed for (hidden)" in warned
     refused = set_secret(app, "crash").stderr

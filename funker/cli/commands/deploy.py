@@ -262,6 +262,9 @@ def deploy(
         output.data(render_one(deployment_fields(deployment), output_format, key="name"))
     if deployer.canaries and (code := watch_canaries(backend, deployer.canaries, weight)):
         raise typer.Exit(code)
+    if deployment.url_error:
+        output.fail(deployment.url_error)
+        raise typer.Exit(deployment.url_error.exit_code)
     is_autoscaled = desired.config.scale is not None
     if deployment.is_confirmed and (deployment.replicas or is_autoscaled):
         _print_summary(deployment, desired.config, source, _endpoints(backend, [desired]))

@@ -64,9 +64,18 @@ class Deploy(DeployOptions, FleetRequest):
         created = all(function.name != name for function in deployed)
         check_function_name(name, exists=not created)
         deploy = fleet.deploys.begin(self, config)
-        if self.wait:
-            return deploy.replicas.result().to_json()
-        return {"name": name, "created": created}
+        if not self.wait:
+            return {"name": name, "created": created}
+        deployment = deploy.replicas.result()
+        # Commands up to release 0.3.0 fail on an unknown field. They send no `deploy_id`.
+        if (error := deployment.url_error) and self.deploy_id:
+            fields = {
+                "message": error.message,
+                "hint": error.hint,
+                "output_tail": error.output_tail,
+            }
+            return deployment.to_json() | {"warnings": deployment.warnings, "url_error": fields}
+        return deployment.to_json()
 
 
 class DeployPreview(Deploy):

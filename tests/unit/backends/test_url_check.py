@@ -57,21 +57,39 @@ def _without_delays(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("statuses", "if_old_works", "otherwise"),
+    ("statuses", "expected"),
     [
-        ([200], "ok", "ok"),
-        ([399], "ok", "ok"),
-        ([500, 500], "fail", "warn"),
-        ([url_statuses.TRUNCATED], "warn", "warn"),
-        ([url_statuses.SELF_REDIRECT], "warn", "warn"),
-        ([500, 200], "warn", "warn"),
-        ([500, 503], "warn", "warn"),
-        *(([status], "warn", "warn") for status in (0, 400, 401, 404, 501, 502, 503)),
+        ([200], "ok"),
+        ([399], "ok"),
+        *(([status, status], "broken") for status in (0, 1, 2, 3, 400, 500, 502, 504)),
+        ([500, 0], "broken"),
+        ([500, 200], "warn"),
+        ([500, 503], "warn"),
+        ([400, 404], "warn"),
+        *(([status], "warn") for status in (0, 1, 2, 400, 401, 404, 501, 502, 503)),
     ],
 )
-def test_only_two_500s_beside_a_working_version_fail(statuses, if_old_works, otherwise):
-    assert verdict(statuses, lambda: True) == if_old_works
-    assert verdict(statuses, lambda: False) == otherwise
+def test_only_two_failures_show_that_a_site_is_broken(statuses, expected):
+    assert verdict(statuses) == expected
+
+
+def test_a_redirect_to_https_on_the_same_port_may_work_only_with_a_domain():
+    request = request_for("http://shop.test:8080", keeps_prefix=False)
+    status = url_statuses.effective_status(
+        request, 301, "https://shop.test:8080/", is_truncated=False
+    )
+    assert verdict([status] * 2) == "broken"
+    assert verdict([status] * 2, has_domain=True) == "warn"
+
+
+@pytest.mark.parametrize("name", ["app", "my_app"])
+def test_400_for_an_unknown_page_too_gets_a_hint_about_the_host_name(name):
+    backend = Gateway(400, 400)
+    check = UrlCheck(backend, APP.changed(name=name), [])
+    check.judge_replicas(name)
+    assert [call.http["path"] for call in backend.calls] == ["/", "/funker-url-check"]
+    assert f"refuses the host name {name}.localhost" in check.error.hint
+    assert ("underscore" in check.error.hint) == ("_" in name)
 
 
 @pytest.mark.parametrize(
@@ -127,9 +145,8 @@ def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():
 def test_a_version_replaces_one_that_is_not_known_to_work(old):
     check = UrlCheck(Gateway(old), APP, [APP])
     check.judge_preflight(lambda: [500, 500], lambda: "Traceback\nKeyError")
-    (warning,) = check.warnings
-    assert warning.startswith("http://app.localhost:8080 gives status 500. ")
-    assert warning.endswith("The app's last output:\n  Traceback\n  KeyError")
+    assert check.error.message == "app is deployed, but http://app.localhost:8080 gives status 500"
+    assert (check.error.output_tail, check.warnings) == ("Traceback\nKeyError", [])
 
 
 def test_the_old_version_is_asked_for_its_own_url_and_only_after_two_500s():
@@ -166,9 +183,9 @@ def test_without_a_preflight_the_old_version_is_asked_beforehand(new, old):
     [
         ([200], ""),
         ([ASLEEP], ""),
-        ([500, 500], "gives status 500. "),
+        ([400, 404], "gives status 400. "),
         ([500, 200], "gives status 500, and then status 200. "),
-        ([TIMEOUT], "gives no response. "),
+        ([TIMEOUT, 200], "gives no response, and then status 200. "),
         ([NO_ROUTER], "can't be checked: no router"),
     ],
 )

@@ -181,10 +181,10 @@ class Server(ContinuousProgram):
             return
         http = fast_json.loads(self._settings.url_check.encode())
 
-        def get_status() -> int:
+        def get_status(path: str) -> int:
             result = get(
                 self._port,
-                http["path"],
+                path,
                 dict(http["headers"]),
                 timeout_s=url_statuses.TIMEOUT_S,
                 body_s=url_statuses.BODY_TIMEOUT_S,
@@ -194,7 +194,9 @@ class Server(ContinuousProgram):
             )
 
         threading.Thread(
-            target=lambda: report(url_statuses.statuses_of(get_status)), name="url", daemon=True
+            target=lambda: report(url_statuses.statuses_of(get_status, http["path"])),
+            name="url",
+            daemon=True,
         ).start()
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
@@ -367,7 +369,7 @@ def _claim_port(preferred: int) -> tuple[int, socket.socket]:
             port = candidate or _ephemeral_port()
             # Lock first: the check occupies the port, so another replica's server couldn't bind it.
             claim.bind(f"\0funker-port-{port}")
-            socket.create_server((HOST, port)).close()
+            socket.create_server(("", port)).close()  # many servers listen on all addresses
             return port, claim
         claim.close()
     return preferred, claim

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 
+import pytest
+
 from funker_runtime.handlers.web.server_handler import _claim_port
 from tests.ports import free_port
 
@@ -25,9 +27,10 @@ def test_a_replica_never_listens_on_a_port_that_another_has_reserved(monkeypatch
         assert checked_ports == [port]
 
 
-def test_a_port_that_another_program_uses_can_be_reserved_once_it_is_free():
+@pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.2"])
+def test_a_port_that_another_program_uses_can_be_reserved_once_it_is_free(address):
     preferred = free_port()
-    with socket.create_server(("127.0.0.1", preferred)):
+    with socket.create_server((address, preferred)):
         other_port, first_lock = _claim_port(preferred)
     port, second_lock = _claim_port(preferred)
     with first_lock, second_lock:
