@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -48,7 +49,7 @@ _EQUIVALENTS = {
         "`allow_ips`": "ipAllowList",
         "`replicas` or `scale`": "numInstances scaling",
         "`triggers.schedule`": "schedule",
-        "`worker: true`": "type=worker",
+        "another function, with its `command` and `worker: true`": "type=worker",
         "a database that you run yourself": "databases type=redis type=keyvalue",
     },
 }
@@ -67,17 +68,11 @@ _PLATFORM_KEYS = ("app", "name", "plan", "primary_region", "region", "runtime", 
 
 
 def ignored_settings(directory: Path) -> Iterator[str]:
-    """Yield a warning for each platform's file in the directory. None quotes a value."""
+    """Yield a warning for each platform's file in the directory. It quotes only names."""
     for name, table in _EQUIVALENTS.items():
         if not (file := directory / name).is_file():
             continue
-        try:
-            text = read_text(file, limit=MAX_SETTINGS_BYTES)
-            is_toml = file.suffix == ".toml"
-            keys = dict.fromkeys(
-                _keys(tomllib.loads(text) if is_toml else Document(file, text=text).content)
-            )
-        except (FunkerError, ValueError, RecursionError):
+        if (keys := _keys_of(file)) is None:
             yield f"{file} can't be read, and none of its settings apply"
             continue
         if (directory / "Dockerfile").is_file():  # detection reads the port
@@ -91,16 +86,47 @@ def ignored_settings(directory: Path) -> Iterator[str]:
         ]
         if others:
             lines.append(f"no setting for: {', '.join(others)}")
+        services = [str(name) for key in keys if key.startswith("type=") for name in keys[key]]
+        if len(services) > 1:
+            lines.append(f"check that each of its services runs: {', '.join(services)}")
         if lines:
             yield "\n  ".join([f"these settings of {file} don't apply. In funker.yaml:", *lines])
 
 
-def _keys(content: Any) -> Iterator[str]:
-    """Yield the keys that have a value, also those in sections."""
+def files_with_workers(directory: Path) -> Iterator[Path]:
+    """Yield the platforms' files that run a process beside the web server."""
+    for file in filter(os.path.isfile, (directory / name for name in _EQUIVALENTS)):
+        keys = _keys_of(file) or {}
+        groups = keys.get("processes", ())
+        if "type=worker" in keys or any(
+            isinstance(table, Mapping) and len(table) > 1 for table in groups
+        ):
+            yield file
+
+
+def _keys_of(file: Path) -> dict[str, list[Any]] | None:
+    """Return the values of each key, or None if the file can't be read."""
+    keys: dict[str, list[Any]] = {}
+    try:
+        text = read_text(file, limit=MAX_SETTINGS_BYTES)
+        is_toml = file.suffix == ".toml"
+        for key, value in _items(
+            tomllib.loads(text) if is_toml else Document(file, text=text).content
+        ):
+            keys.setdefault(key, []).append(value)
+    except (FunkerError, ValueError, RecursionError):
+        return None
+    return keys
+
+
+def _items(content: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the keys that have a value, also those in sections. A `type` has its service's name."""
     for table in content if isinstance(content, list) else [content]:
         for key, value in table.items() if isinstance(table, Mapping) else ():
             is_reference = key == "processes" and isinstance(value, list)
             if key in _SECTIONS:
-                yield from _keys(value)
+                yield from _items(value)
+            elif key == "type":
+                yield f"type={value}", table.get("name", value)
             elif value and not is_reference:
-                yield f"type={value}" if key == "type" else str(key)
+                yield str(key), value

@@ -362,6 +362,30 @@ def test_init_names_what_it_ignores_of_another_platform(run_cli, file, text):
     assert "zq7" not in err
 
 
+RENDER_SERVICES = "services:\n- {type: web, name: site}\n- {type: worker, name: mails}"
+
+
+def test_init_names_the_services_of_another_platform(run_cli):
+    write({"Procfile": "web: a", "render.yaml": RENDER_SERVICES})
+    assert "services runs: site, mails" in run_cli("init")[2]
+
+
+@pytest.mark.parametrize(
+    ("files", "warns"),
+    [
+        ({"render.yaml": RENDER_SERVICES}, True),
+        ({"render.yaml": RENDER_SERVICES, "Procfile": "web: a\nworker: b"}, False),
+        ({"render.yaml": "["}, False),
+        ({"fly.toml": '[processes]\napp = "a"\nmails = "b"'}, True),
+        ({"fly.toml": '[processes]\napp = "a"'}, False),
+    ],
+)
+def test_a_deploy_without_another_platform_s_worker_warns(run_cli, files, warns):
+    write({"Procfile": "web: a"} | files)
+    run_cli("init")
+    assert ("the worker in " in run_cli("deploy")[2]) == warns
+
+
 def test_a_deploy_names_the_ignored_files_that_it_ships(run_cli):
     ignored = dict.fromkeys(("local.py", "media/a", "media/b", "kept", "excluded"), "")
     write(ignored | {"handler.py": "", ".dockerignore": "!kept\nexcluded"})
