@@ -260,8 +260,10 @@ class UrlCheck:
     def _old_works(self) -> bool:
         if self._old is None:
             return False
+        # A replica that serves one call may just be restarting, which looks like sleep.
+        wait_s = _JOIN_TIMEOUT_S if self._old.port and self._old.isolation == "container" else 0.0
         try:
-            status = self._get(self._old.name, self._request_to(self._old), wait_s=0.0)
+            status = self._get(self._old.name, self._request_to(self._old), wait_s=wait_s)
         except FunkerError:
             return False
         return verdict([status]) == "ok" or (status == HTTPS_REDIRECT and bool(self._old.address))

@@ -34,9 +34,9 @@ def requests_to(app: EchoApp, version: int) -> list[dict[str, str]]:
     return [*map(json.loads, path.read_text().splitlines())] if path.exists() else []
 
 
-def assert_broken(finished, problem: str = "status 500") -> None:
+def assert_broken(finished) -> None:
     assert finished.code == 1, finished
-    assert re.search(f"error: .* is deployed, but .* gives {problem}", finished.stderr), finished
+    assert re.search(r"error: .* is deployed, but .* gives status 500", finished.stderr), finished
 
 
 def assert_refused(app: EchoApp, finished, *, has_output: bool = True) -> None:
@@ -111,7 +111,7 @@ def test_a_broken_app_that_replaces_no_working_one_stays_but_its_deploy_fails(ap
     for version in ("1", "1", "2"):  # new, unchanged and updated
         options = ("--public", "-e", f"VERSION={version}", "-e", "FRONT_PAGE=500")
         assert_broken(app.try_deploy(*options))
-        until(lambda version=version: app.echo()["version"] == version)
+        until(lambda version=version: app.echo("/other")["version"] == version)
 
 
 @pytest.mark.parametrize(

@@ -149,6 +149,14 @@ def test_a_version_replaces_one_that_is_not_known_to_work(old):
     assert (check.error.output_tail, check.warnings) == ("Traceback\nKeyError", [])
 
 
+def test_an_old_version_between_two_containers_is_awaited():
+    app = APP.changed(isolation="container")
+    check = UrlCheck(Gateway(ASLEEP, 200, 500, 500), app, [app])
+    check.prepare()
+    with pytest.raises(UrlCheckFailed, match="works in the old one"):
+        check.judge_replicas("app")
+
+
 def test_the_old_version_is_asked_for_its_own_url_and_only_after_two_500s():
     backend = Gateway(302)
     check = UrlCheck(backend, APP, [APP.changed(http_host="old.test")])
