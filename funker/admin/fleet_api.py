@@ -96,6 +96,8 @@ class Endpoint(TypedDict):
     access: dict[str, Any]
     #: Empty for no schedule.
     schedule: str
+    #: Set if an HTTPS URL has failed its check.
+    warning: NotRequired[str]
 
 
 class Restarted(TypedDict):

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import logging
 import socket
-import ssl
 import time
 
+from funker.certificates import probe
 from funker.certificates.replication import Replicator
 from funker.util import direct_http
 
@@ -21,8 +21,6 @@ log = logging.getLogger(__name__)
 
 #: For this long after the start, an order needs all nodes: after a restore, one has everything.
 STARTUP_S = 60.0
-#: How long a visitor waits for an order. The order itself continues.
-_ORDER_TIMEOUT_S = 20.0
 _CONNECT_TIMEOUT_S = 2.0
 #: The issuer checks each certificate hourly, and short-lived ones this often in their lifetime.
 _CHECKS_PER_LIFETIME = 50
@@ -42,10 +40,6 @@ class Orders:
         self._gateway = gateway
         self._issuer = issuer
         self._needs_all_until = time.monotonic() + STARTUP_S
-        # No data is exchanged with the issuer, so its certificate needs no verification.
-        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._tls.check_hostname = False
-        self._tls.verify_mode = ssl.CERT_NONE
 
     def may_order(self, name: str, *, now: float) -> bool:
         """Answer the issuer, which asks before it loads, orders or renews a certificate."""
@@ -86,7 +80,6 @@ class Orders:
     def _handshake(self, name: str) -> None:
         try:
             with socket.create_connection(self._issuer, _CONNECT_TIMEOUT_S) as connection:
-                connection.settimeout(_ORDER_TIMEOUT_S)
-                self._tls.wrap_socket(connection, server_hostname=name).close()
+                probe.handshake(connection, name, probe.ORDER_TIMEOUT_S).close()
         except OSError as error:
             log.warning("the issuer doesn't provide a certificate for %s: %s", name, error)

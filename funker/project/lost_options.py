@@ -9,6 +9,7 @@ from funker.project.reader import DesiredFunction
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import leaves
+from funker.spec.settings_table import SETTINGS
 
 
 class Losses(NamedTuple):
@@ -37,3 +38,16 @@ def losses_of(
     )
     config = desired.config
     return Losses(options, deployed.public and not (config.public or config.worker or is_asked_for))
+
+
+def hint_despite_keep(losses: Losses) -> str:
+    """Explain why a deploy with `--keep` loses these options."""
+    lost = {option.partition(" ")[0] for option in losses.options}
+    replaced = lost & {row.flag for row in SETTINGS.values() if row.is_replaced_by_keep}
+    hints = [
+        f"`{flag}` replaces the earlier values even with `--keep`, so repeat it for each value"
+        for flag in sorted(replaced)
+    ]
+    if lost - replaced:
+        hints.append(f"This deploy's options exclude {'the others' if replaced else 'them'}")
+    return ". ".join(hints)

@@ -95,13 +95,13 @@ def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_s
     name = names("shop")
     (tmp_path / name).mkdir()
     (tmp_path / name / "handler.py").write_text("def handle(request): return dict(request.headers)")
-    funker.ok("deploy", tmp_path / name, "--public", "--http-host", "shop.example")
     hosts = dict.fromkeys(("shop.example", "funker.example"), address)
     container_options = {"extra_hosts": hosts, "init": True}
     serve = ["caddy", "run", "--adapter", "caddyfile", "--config", "/acme.caddyfile"]
     server = engine.containers.create(caddy, serve, name=names("acme"), **container_options)
     engine.networks.get("funker").connect(server, aliases=["acme"])
     server.start()
+    funker.ok("deploy", tmp_path / name, "--public", "--http-host", "shop.example")
     sleep = ["sleep", "infinity"]
     client = engine.containers.run(
         caddy, sleep, name=names("client"), detach=True, **container_options

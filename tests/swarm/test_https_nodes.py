@@ -74,8 +74,10 @@ class Site:
         (directory / "shop").mkdir()
         (directory / "shop/handler.py").write_text(HANDLER)
         words = ["--public", "--isolation", "none", "--replicas", "2", "--slots", "8"]
-        self.funker.ok("deploy", directory / "shop", *words, *(f"--http-host={n}" for n in NAMES))
+        words += [f"--http-host={name}" for name in NAMES]
         self.point_dns_at(self.nodes_of("caddy"))
+        assert "warning: https:" not in self.funker.ok("deploy", directory / "shop", *words).stderr
+        assert self.acme.issued().keys() == {"shop.test"}
         assert self.serial(*self.nodes_of("caddy"), "shop.test")
         return output
 
@@ -230,14 +232,16 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
                 is_back.set()
             list(clients)
     assert direct_http.request(f"{site.addresses[gateway]}:8080", "/healthz")
-    until(lambda: site.status(caddy, "shop.test") == 200, "Caddy's return")
     until(lambda: "address" not in site.warnings(), "the end of the warnings")
+    assert site.status(caddy, "shop.test") == 200
     assert site.funker.ok("up").stdout == UNCHANGED
 
     site.funker.ok("up", env={"FUNKER_CADDY_PLACEMENT": f"node.hostname=={other}"})
     released = site.funker.ok("up", env={"FUNKER_CADDY_PLACEMENT": ""})
     assert f"Caddy stays on {other}" in released.stdout
     assert site.nodes_of("caddy") == [other]
+    moved = site.funker.ok("deploy", tmp_path / "shop", "--keep")  # DNS still has the former node
+    assert "https://shop.test doesn't work yet: Caddy has no certificate" in moved.stderr
 
 
 def test_certificates_are_ordered_once_and_served_and_renewed_without_any_one_node(

@@ -12,10 +12,13 @@ class Addresses(Protocol):
         """Return the `HOST:PORT` in function URLs, or an empty string."""
 
     def gateways(self) -> list[str]:
-        """Return the `HOST:PORT` of each gateway, beginning with that of `gateway`."""
+        """Return the `HOST:PORT` of each gateway. Unlike `gateway`, a failover changes none."""
 
     def https(self) -> int:
         """Return the HTTPS port for functions with a host name, or 0 if HTTPS is off."""
+
+    def https_problem(self, host: str) -> str:
+        """Return why a host name has no HTTPS, or "". This orders a missing certificate."""
 
     def dashboard_host(self) -> str:
         """Return the host name set by `up --dashboard-host`, or an empty string."""

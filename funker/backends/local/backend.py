@@ -535,6 +535,11 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         caddy = self._status().get("https") or {"running": False}
         return int(caddy["port"]) if caddy["running"] else 0
 
+    def https_problem(self, host: str) -> str:
+        from funker.certificates import probe
+
+        return probe.problem_after_deploy("127.0.0.1", self.https(), host)
+
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Start the controller in the background, and wait until the router responds.
 

@@ -500,7 +500,9 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         return components.address(self._engine, "gateway")
 
     def gateways(self) -> list[str]:
-        return components.addresses(self._engine, "gateway")
+        from funker.backends.swarm.control_plane.address import keeper
+
+        return keeper.gateway_addresses(self._engine)
 
     def has_gateway(self) -> bool:
         return True
@@ -513,6 +515,11 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
 
     def https(self) -> int:
         return components.https_port(self._engine)
+
+    def https_problem(self, host: str) -> str:
+        from funker.backends.swarm.control_plane.address import serving
+
+        return serving.https_problem(self._engine, host)
 
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         from funker.backends.swarm.backup import records

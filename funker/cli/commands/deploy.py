@@ -450,7 +450,7 @@ def _warn_of_lost_options(
     deployer: Deployer, desired: DesiredFunction, project: Project | None, *, keep: bool
 ) -> None:
     from funker.project import origins
-    from funker.project.lost_options import losses_of
+    from funker.project.lost_options import hint_despite_keep, losses_of
 
     deployed = deployer.before.get(desired.name)
     if deployed is None or not any(losses := losses_of(deployed, desired)):
@@ -458,7 +458,7 @@ def _warn_of_lost_options(
     if not keep:
         hint = "`--keep` keeps them"
     elif _last_settings(deployer.backend, desired.name) == origins.last_settings(deployed):
-        hint = "This deploy's options exclude them"
+        hint = hint_despite_keep(losses)
     else:
         hint = "A canary or an unfinished deploy has narrowed its access, and `--keep` keeps that"
     _warn_of_losses(desired, losses, project=project, hint=hint)
@@ -519,7 +519,7 @@ def _endpoints(backend: FunctionLocator, functions: Sequence[DesiredFunction]) -
     from funker.deploy.endpoints import endpoints_of
 
     try:
-        return endpoints_of(backend, [function.name for function in functions])
+        return endpoints_of(backend, [function.name for function in functions], checks_https=True)
     except FunkerError as error:  # the deploy has succeeded all the same
         output.warn(f"can't read the URLs: {error.message}")
         return []
@@ -539,8 +539,16 @@ def _print_project_summary(
         output.note(f"{label.environment} is up{expiry}.")
     elif endpoints and not output.is_terminal():
         output.note("URLs:")
-    for line in (*url_lines(endpoints, with_names=True), *schedule_lines(endpoints, time.time())):
+    _print_endpoints(endpoints, with_names=True)
+
+
+def _print_endpoints(endpoints: Sequence[Endpoint], *, with_names: bool) -> None:
+    urls = url_lines(endpoints, with_names=with_names)
+    for line in (*urls, *schedule_lines(endpoints, time.time())):
         output.note(line)
+    for endpoint in endpoints:
+        if warning := endpoint.get("warning"):
+            output.warn(warning)
 
 
 def _print_summary(
@@ -565,5 +573,4 @@ def _print_summary(
         output.note(f"  {example_call.python}   # in Python, {place}")
         if config.command and not config.is_server:
             output.note("Its command runs once for each call. `--worker` would keep it running.")
-    for line in (*url_lines(endpoints, with_names=False), *schedule_lines(endpoints, time.time())):
-        output.note(line)
+    _print_endpoints(endpoints, with_names=False)

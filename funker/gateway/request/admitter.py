@@ -19,7 +19,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.admission import BUDGETS_BYTES, Budgets, Client, admit
 from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.errors import Denial
-from funker.gateway.request.forwarded import ClientAddress, ClientAddresses
+from funker.gateway.request.forwarded import ClientAddress, ClientAddresses, identity_headers
 from funker.gateway.request.function_cache import CachedFunction
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.headers import USER_HEADER
@@ -72,7 +72,7 @@ class Admitter:
     def client(self, peer: str, headers: Sequence[Header], credential: str) -> Client:
         """Return the sender of a request with these headers, whose connection is from `peer`."""
         forwarding = self._addresses.forwarding(peer, headers)
-        return self._client(credential, forwarding.client(), forwarding.identity(headers))
+        return self._client(credential, forwarding.client(), identity_headers(headers))
 
     def known_address(self, peer: str, headers: Sequence[Header]) -> str:
         """Return the client's address as allow lists see it, or "" if it is unknown."""

@@ -112,18 +112,9 @@ class Forwarding:
             return [*self._headers, (_PREFIX, self._outer_prefix + prefix)]
         return list(self._headers)
 
-    def identity(self, headers: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Return a trusted proxy's other `X-Forwarded-*` headers, such as `X-Forwarded-User`.
-
-        Omits names with an underscore, which evade a proxy's rule for the name with a hyphen.
-        """
-        if not self._chain[-1].is_trusted:
-            return []
-        return [
-            (name, value)
-            for name, value in headers
-            if name.startswith(b"x-forwarded-") and name not in _PARSED_HEADERS and b"_" not in name
-        ]
+    @property
+    def is_peer_trusted(self) -> bool:
+        return self._chain[-1].is_trusted
 
     def client(self) -> ClientAddress:
         """Return the address of the client, as in `X-Real-IP`."""
@@ -152,6 +143,18 @@ class Forwarding:
 
 #: The placeholder for a client address that can't be parsed.
 _UNKNOWN = _Address(b"unknown", b"unknown", is_trusted=False)
+
+
+def identity_headers(headers: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    """Return the `X-Forwarded-*` headers about a user. The caller has to verify their sender.
+
+    Omits names with an underscore, which evade a proxy's rule for the name with a hyphen.
+    """
+    return [
+        (name, value)
+        for name, value in headers
+        if name.startswith(b"x-forwarded-") and name not in _PARSED_HEADERS and b"_" not in name
+    ]
 
 
 def trusted_proxies(text: str) -> list[IPv4Network | IPv6Network]:

@@ -15,7 +15,7 @@ from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request import user_agents
 from funker.gateway.request.errors import HeadersTooLarge
-from funker.gateway.request.forwarded import ClientAddresses, Forwarding
+from funker.gateway.request.forwarded import ClientAddresses, Forwarding, identity_headers
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
 from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
 from funker.gateway.request.public_paths import is_below
@@ -112,7 +112,7 @@ class Request:
             token = ""
             self.credential = PUBLIC_PATH_CREDENTIAL
         if token and http.login_proxy and not is_anonymous:
-            self.identity = forwarding.identity(headers)
+            self.identity = identity_headers(headers)
         self.has_session = bool(session) and not token
         #: The W3C trace context for the calls that the function makes.
         self.traceparent = self._header(b"traceparent")

@@ -209,7 +209,7 @@ class Endpoints(FleetRequest):
     by: str = ""
 
     def handle(self, fleet: FleetContext) -> object:
-        return endpoints_of(fleet.backend, self.names)
+        return endpoints_of(fleet.backend, self.names, checks_https=True)
 
 
 class PreviewEndpoints(Endpoints):

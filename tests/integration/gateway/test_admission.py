@@ -25,6 +25,7 @@ from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Error
 from funker.protocol.upstreams import Upstream, UpstreamReport, UpstreamTask
+from funker.service.caddy_secret import caddy_secret, make_caddy_key
 from funker.spec.policies.http_settings import HttpSettings
 from funker.telemetry.admission import DENIED, NOT_ADMITTED, AdmissionRequest, AdmissionRequired
 from tests.integration.gateway.conftest import WEB_SERVER, send_catalogue
@@ -192,14 +193,20 @@ def token_key(name):
     )
 
 
-def test_only_the_login_proxy_names_users_and_each_has_a_budget(start_web_app, report, start):
+@pytest.mark.parametrize("proxy", ["127.0.0.1", OUTSIDE], ids=["trusted", "untrusted"])
+def test_only_the_login_proxy_names_users_and_each_has_a_budget(
+    start_web_app, report, start, tmp_path, proxy
+):
     start_web_app()
     sso, guest = token_key("sso"), token_key("guest")
     settings = {"port": 1, "login_proxy": "sso", "forward_identity": True, "public_paths": "/hook"}
     report(sso, guest, web=settings)
-    gateway = start()
+    (key_file := tmp_path / "caddy-key").write_text(make_caddy_key())
+    gateway = start(FUNKER_CADDY_KEY_FILE=str(key_file))
+    through_caddy = {"funker_proxy": caddy_secret(str(key_file)).decode(), "x_forwarded_for": proxy}
 
     def send(key, user="boss", path="/", **headers):
+        headers |= through_caddy
         headers |= {"funker_authorization": f"Bearer funker_{key}"} if key else {}
         return gateway(
             f"/function/web{path}", x_forwarded_user=user, x_forwarded_groups="admins", **headers

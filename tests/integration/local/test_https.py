@@ -271,7 +271,6 @@ def test_an_own_wildcard_certificate_is_served_until_it_is_removed(
     https: Https, tmp_path: Path
 ) -> None:
     cert, key = make_certificate(tmp_path, "*.own.test")
-    https.machine.deploy(SHOP, "own", public=True, http_host="shop.own.test")
 
     def is_served() -> bool:
         resolve = ("--resolve", f"shop.own.test:{https.port}:127.0.0.1")
@@ -282,8 +281,21 @@ def test_an_own_wildcard_certificate_is_served_until_it_is_removed(
     # With a CA that can't be reached, no request leaves this machine.
     acme = ("--acme", f"https://127.0.0.1:{free_port()}/")
     https.up("--tls-cert", str(cert), "--tls-key", str(key), *acme)
+    https.machine.deploy(SHOP, "own", public=True, http_host="shop.own.test")
     until(is_served)
     https.until_served("shop.localhost")
     assert https.up() == []
     https.up("--tls-cert", "off")
     assert not [*https.machine.state.certificates.iterdir()]
+
+
+def test_a_deploy_warns_if_its_host_name_gets_no_certificate(https: Https) -> None:
+    def deploy(host: str) -> str:
+        words = ("deploy", source, "--http-host", host)
+        return https.machine.funker.ok(*words, env={"FUNKER_BACKEND": "local"}).stderr
+
+    source = https.machine.write(SHOP, "new")
+    https.up("--acme", f"https://127.0.0.1:{free_port()}/")
+    assert "warning" not in deploy("new.localhost")
+    url = f"https://new.test:{https.port}"
+    assert f"{url} doesn't work yet: Caddy has no certificate for this name" in deploy("new.test")

@@ -273,6 +273,9 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
     def https(self) -> int:
         return self.https_port
 
+    def https_problem(self, host: str) -> str:
+        return ""
+
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         was_up, self._is_up = self._is_up, True
         return [] if was_up else ["the controller is up"]

@@ -132,8 +132,9 @@ def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, op
     shop.deploy(second if row.is_replaced_by_keep else f"{first} {second}")
     expected = shop.spec
     shop.deploy(first)
-    shop.deploy(f"--keep {second}")
+    warnings = shop.deploy(f"--keep {second}")
     assert shop.spec == expected
+    assert (f"`{row.flag}` replaces the earlier values" in warnings) == (option == "http_host")
 
 
 def test_keep_adds_to_the_settings_that_a_file_has_written_differently(shop: Function) -> None:

@@ -20,7 +20,12 @@ from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.placement import (
+    eligible_nodes,
+    hostname,
+    matching_nodes,
+    node_state,
+)
 from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
@@ -32,7 +37,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.temporary_service import poll_tasks
 from funker.client.jobs import build_jobs_call
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import ROUTER_PORT
 from funker.protocol.messages import Result
@@ -133,7 +138,7 @@ def is_ready(engine: Engine, service: Service, *, since: float) -> bool:
 
 
 def wait_for_gateways(engine: Engine) -> None:
-    """Wait until the desired numbers of gateway and router replicas are running."""
+    """Wait until the desired gateways and routers run, except those whose node is unavailable."""
     for service in components.services(engine):
         is_replicated = components.component_of(service) in ("gateway", "router")
         if is_replicated and (desired := desired_replicas(service["Spec"]) or 0):
@@ -168,7 +173,15 @@ def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:
             report_progress(f"{name}: {min(running, desired)} of {desired} replicas up")
         if running >= desired:
             return
-        if stuck := [task for task in wanted if state_of(task) == "pending" and error_of(task)]:
+        stuck = [task for task in wanted if state_of(task) == "pending" and error_of(task)]
+        absent = _unavailable_nodes(engine, service) if stuck else []
+        if running and len(absent) >= len(stuck) >= desired - running:
+            report_warning(
+                f"{running} of {desired} replicas of {name} run. "
+                f"The rest wait for {', '.join(absent)}"
+            )
+            return
+        if len(stuck) > len(absent):
             raise ControllerFailed(
                 f"{running} of {desired} replicas of {name} run: {error_of(stuck[0])}",
                 hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
@@ -186,6 +199,11 @@ def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:
             error.add_hint("The swarm keeps trying, and `funker up` can be repeated.")
             raise error
         time.sleep(POLL_INTERVAL_S)
+
+
+def _unavailable_nodes(engine: Engine, service: Service) -> list[str]:
+    nodes = matching_nodes(service["Spec"]["TaskTemplate"], engine.api.nodes())
+    return sorted(hostname(node) for node in nodes if node_state(node) != "ready")
 
 
 def job_service_responds(engine: Engine, timeout_s: float) -> bool:

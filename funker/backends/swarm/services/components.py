@@ -79,7 +79,11 @@ def published_port(service: Service) -> int:
 def https_port(engine: Engine) -> int:
     """Return Caddy's HTTPS port, or 0 if Caddy isn't deployed."""
     caddy = services_by_component(engine).get("caddy")
-    return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
+    return https_port_of(caddy) if caddy else 0
+
+
+def https_port_of(caddy: Service) -> int:
+    return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"])
 
 
 def variable(engine: Engine, component: str, name: str) -> str:
@@ -104,15 +108,14 @@ def addresses(engine: Engine, name: str) -> list[str]:
     with engine.errors():
         nodes = {node["ID"]: node for node in engine.api.nodes()}
         node_ids = serving_nodes(engine.api.tasks(filters={"service": service["ID"]}), nodes)
-        hosts = [_host(engine, nodes[node_id]) for node_id in node_ids]
-    return [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host in hosts]
+        return [node_address(engine, nodes[node_id], port) for node_id in node_ids]
 
 
-def _host(engine: Engine, node: Node) -> str:
+def node_address(engine: Engine, node: Node, port: int) -> str:
     host = str(node["Status"].get("Addr") or "")
     if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node reports no usable address
-        return str(engine.api.info()["Swarm"]["NodeAddr"])
-    return host
+        host = str(engine.api.info()["Swarm"]["NodeAddr"])
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def anchors(engine: Engine) -> list[dict[str, Any]]:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import node_affinity
-from funker.backends.swarm.control_plane.address import homes, task_request
+from funker.backends.swarm.control_plane.address import homes, serving
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
@@ -108,7 +108,7 @@ def _wait_for_response(
 
     def responds(tasks: Sequence[Task]) -> bool:
         task = homes.running_tasks(tasks).get(home["ID"])
-        return bool(task and task_request.get(task, 8080, "/healthz"))
+        return bool(task and serving.responds(gateway, task))
 
     def failure(tasks: Sequence[Task]) -> str:
         ended = (task for task in tasks if task["ID"] not in known and not is_wanted(task))

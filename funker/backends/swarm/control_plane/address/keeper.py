@@ -10,7 +10,12 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 
 from funker.backends.errors import ControllerFailed
-from funker.backends.swarm.control_plane.address import certificate_copies, gateway_return, homes
+from funker.backends.swarm.control_plane.address import (
+    certificate_copies,
+    gateway_return,
+    homes,
+    serving,
+)
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
 from funker.backends.swarm.services import components, node_labels
@@ -20,6 +25,7 @@ from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import constraints_of, is_updating
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.protocol.status import HealthReport
+from funker.telemetry.function_conditions import DOWN_THRESHOLD_S
 
 CHECK_INTERVAL_S = 5.0
 #: Delay after a gateway has failed to start on its home node.
@@ -49,10 +55,24 @@ def record(engine: Engine, service: Service) -> bool:
     return pinned != current
 
 
+def gateway_addresses(engine: Engine) -> list[str]:
+    """Return the `HOST:PORT` of each home of the gateway. Those where it runs are first."""
+    if not (current := components.addresses(engine, "gateway")):
+        return []
+    gateway = components.services_by_component(engine)["gateway"]
+    gateway = {**gateway, "Spec": gateway_return.usual_spec(gateway["Spec"])}
+    port = components.published_port(gateway)
+    with engine.errors():
+        running = homes.running_tasks(Services(engine).tasks(gateway))
+        chosen = homes.choose(gateway, running, engine.api.nodes())
+        addresses = [components.node_address(engine, node, port) for node in chosen]
+    return sorted(addresses, key=[*current, *addresses].index) or current
+
+
 def outages(
     service: Service, running_on: Collection[str], nodes: Sequence[Node]
 ) -> Iterator[HealthReport]:
-    """Yield a report for each home node without a running replica. Pure."""
+    """Yield a report for each home node that isn't in `running_on`. Pure."""
     label = homes.label_of(service)
     is_gateway = components.component_of(service) == "gateway"
     if not (is_gateway or homes.allowed_nodes(service["Spec"], nodes)):
@@ -72,7 +92,9 @@ def outages(
         else:
             hint = "bring the node back, and keep it out of DNS until then"
         address = "the gateway's address" if is_gateway else "the HTTPS address"
-        yield HealthReport("address", why=f"{address} on {name} is down", hint=hint)
+        # Only a restart needs the delay of the warning, which begins again with each reconciler.
+        age_s = DOWN_THRESHOLD_S if node_state(node) in ("down", "drain") else 0.0
+        yield HealthReport("address", why=f"{address} on {name} is down", hint=hint, age_s=age_s)
 
 
 def _tasks_hint(service: Service) -> str:
@@ -89,6 +111,8 @@ class AddressKeeper:
         #: Each current problem, and the monotonic time at which it began.
         self._problems: dict[HealthReport, float] = {}
         self._next_return_at = 0.0
+        #: The tasks that have responded, by service ID. More probes would fill the access log.
+        self._responded: dict[str, set[str]] = {}
 
     def health_reports(self) -> list[HealthReport]:
         now = time.monotonic()
@@ -101,6 +125,16 @@ class AddressKeeper:
         while not self._closing.wait(CHECK_INTERVAL_S):
             with self._errors.attempt("keep the public addresses"):
                 self._check()
+
+    def _serving_nodes(self, service: Service) -> Collection[str]:
+        responded = self._responded.get(service["ID"], ())
+        task_ids = {
+            node_id: task["ID"]
+            for node_id, task in homes.running_tasks(Services(self._engine).tasks(service)).items()
+            if task["ID"] in responded or serving.responds(service, task)
+        }
+        self._responded[service["ID"]] = {*task_ids.values()}
+        return task_ids.keys()
 
     def _check(self) -> None:
         engine = self._engine
@@ -118,8 +152,7 @@ class AddressKeeper:
         reports: list[HealthReport] = []
         for service in published.values():
             record(engine, service)
-            running = homes.running_tasks(Services(engine).tasks(service))
-            reports += outages(service, running, engine.api.nodes())
+            reports += outages(service, self._serving_nodes(service), engine.api.nodes())
         if sync := controller.get(components.CADDY_SYNC):
             reports += certificate_copies.health_reports(engine, sync)
         issuer = controller.get("caddy-issuer")
@@ -128,7 +161,10 @@ class AddressKeeper:
             reports.append(HealthReport("certificates", why=why, hint=_tasks_hint(issuer)))
         now = time.monotonic()
         began_at = {report.why: since for report, since in self._problems.items()}
-        self._problems = {report: began_at.get(report.why, now) for report in reports}
+        self._problems = {
+            report._replace(age_s=0.0): min(began_at.get(report.why, now), now - report.age_s)
+            for report in reports
+        }
 
         gateway = published.get("gateway")
         if gateway and gateway_return.is_unfinished(gateway):

@@ -35,5 +35,9 @@ def get_through_anchor(engine: Engine, task: Task, port: int, path: str) -> byte
         return b""
 
 
+def host(task: Task) -> str:
+    return next(iter(addresses_of(task, [NETWORK])), "")
+
+
 def _address(task: Task, port: int) -> str:
-    return f"{next(iter(addresses_of(task, [NETWORK])), '')}:{port}"
+    return f"{host(task)}:{port}"

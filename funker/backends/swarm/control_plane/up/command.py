@@ -39,8 +39,6 @@ from funker.backends.swarm.control_plane.up import (
 from funker.backends.swarm.control_plane.up.plan import SwarmState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
-from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.store import SwarmStore
 from funker.progress_log import report_progress, report_warning
 
@@ -75,6 +73,7 @@ def up(
         desired = plan.plan_stack(options, state, images.for_stack())
         lines += apply.apply(engine, desired)
         _record_homes(engine)
+        _warn_of_displaced_gateways(engine)
         if lines or is_newly_pinned:
             lines += _describe_addresses(engine, desired)
     return [*lines, desired.warning] if lines and desired.warning else lines
@@ -89,15 +88,19 @@ def _record_homes(engine: Engine) -> bool:
     return is_newly_pinned
 
 
+def _warn_of_displaced_gateways(engine: Engine) -> None:
+    current = components.addresses(engine, "gateway")
+    for address in keeper.gateway_addresses(engine):
+        if current and address not in current:
+            report_warning(
+                f"http://{address} is down until the gateway can return to its node. Meanwhile, "
+                f"use http://{current[0]}"
+            )
+
+
 def _describe_addresses(engine: Engine, desired: plan.Plan) -> Iterator[str]:
     nodes = engine.api.nodes()
-    if addresses := components.addresses(engine, "gateway"):
-        gateway = components.services_by_component(engine)["gateway"]
-        running = homes.running_tasks(Services(engine).tasks(gateway))
-        for node in homes.label_of(gateway).nodes(nodes):
-            if node["ID"] not in running:
-                yield f"the gateway moves back to {hostname(node)} as soon as it can"
-    for address in addresses:
+    for address in keeper.gateway_addresses(engine):
         yield f"functions have URLs: http://{address}/function/NAME"
     hosts = sorted(address.rpartition(":")[0] for address in components.addresses(engine, "caddy"))
     if hosts and len(nodes) > 1 and not desired.shares_certificates:

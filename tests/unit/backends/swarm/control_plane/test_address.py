@@ -136,3 +136,28 @@ def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm):
     spec = services.existing("funker_gateway")["Spec"]
     assert (spec["Mode"], spec["Labels"]) == (usual["Mode"], usual["Labels"])
     assert matching_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
+
+
+def test_a_displaced_gateway_keeps_the_address_of_its_home(swarm):
+    Services(swarm.engine).create(service("gateway")["Spec"])
+    assert keeper.gateway_addresses(swarm.engine) == ["192.0.2.1:8080"]
+    swarm.nodes[1]["Spec"]["Labels"] = dict([GATEWAY])
+    assert keeper.gateway_addresses(swarm.engine) == ["192.0.2.2:8080"]
+
+
+@pytest.mark.parametrize("component", homes.COMPONENTS)
+def test_an_address_is_down_from_the_loss_of_its_node_until_it_responds(
+    swarm, monkeypatch, component
+):
+    def ages(*, node, responds):
+        swarm.nodes[0]["Status"]["State"] = node
+        monkeypatch.setattr(keeper.serving, "responds", lambda *_: responds)
+        addresses._check()
+        return [report.age_s for report in addresses.health_reports()]
+
+    Services(swarm.engine).create(service(component)["Spec"])
+    swarm.nodes[0]["Spec"]["Labels"] = dict([homes.label_of(service(component))])
+    addresses = keeper.AddressKeeper(swarm.engine)
+    for node in ("down", "ready"):
+        assert min(ages(node=node, responds=False)) >= keeper.DOWN_THRESHOLD_S
+    assert ages(node="ready", responds=True) == []

@@ -73,3 +73,15 @@ def test_an_error_quotes_the_failed_task_and_not_the_healthy_one(swarm):
     with pytest.raises(ControllerFailed, match="non-zero exit") as caught:
         readiness.wait_for_gateways(swarm.engine)
     assert caught.value.output_tail == "ImportError"
+
+
+@pytest.mark.parametrize(
+    "change", [{"Status": {"State": "down"}}, {"Spec": {"Availability": "drain"}}]
+)
+def test_a_replica_may_wait_for_an_unavailable_node(swarm, change):
+    swarm.task_overrides = {"node-2": ("pending", "no suitable node")}
+    swarm.nodes[1] |= {"ID": "absent", **change}  # a pending task has no node
+    lines = []
+    with progress_handler(lines.append):
+        readiness.wait_for_gateways(swarm.engine)
+    assert "1 of 2 replicas of funker_gateway run. The rest wait for two" in lines[-1]
