@@ -203,7 +203,10 @@ def test_one_of_two_gateways_always_responds_during_updates(
     assert state(manager)["nodes"] == before["nodes"]
     unchanged = run.ok("up", "--image", slow).stdout
     assert unchanged == "The controller is up already; nothing was changed.\n"
-    run.ok("up", "--gateways", "1", timeout=300)
+    tasks = task_ids(manager, "router", "gateway")
+    run.ok("up", "--gateways", "1", "--image", slow, timeout=300)
+    assert task_ids(manager, "router", "gateway") < tasks
+    assert run.ok("up", "--image", slow).stdout == unchanged
 
 
 def test_a_rollback_stops_at_a_migrated_job_store(

@@ -23,11 +23,13 @@ from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
     desired_replicas,
+    labels_of,
     variables_of,
 )
 from funker.images.controller_image import NAME
 
 #: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
+#: The router has it while its variable is out of date.
 GATEWAYS_LABEL = "funker.gateways"
 #: The default placement constraints in compose.yaml, across all releases.
 _DEFAULT_CONSTRAINTS = ("node.platform.os==linux", "node.role==manager")
@@ -56,7 +58,8 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
     if "router" in by_component:
         router = by_component["router"]
         settings["FUNKER_PUBLISH"] = _port(router)
-        settings["FUNKER_GATEWAYS"] = variables_of(router["Spec"]).get("FUNKER_ROUTERS", "")
+        started_with = variables_of(router["Spec"]).get("FUNKER_ROUTERS", "")
+        settings["FUNKER_GATEWAYS"] = labels_of(router).get(GATEWAYS_LABEL, started_with)
         settings["FUNKER_PLACEMENT"] = _placement(router)
     if "jobs" in by_component:
         settings["FUNKER_JOBS_PLACEMENT"] = _jobs_placement(by_component["jobs"])

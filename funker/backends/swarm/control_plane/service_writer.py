@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Collection, Iterable, Sequence
 
 from funker.backends.errors import ControllerFailed, NameTaken
@@ -11,7 +12,7 @@ from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
-from funker.backends.swarm.services.service_reader import networks_of, stack_of
+from funker.backends.swarm.services.service_reader import networks_of, stack_of, variables_of
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, error_of, is_port_in_use, state_of
 from funker.backends.swarm.temporary_service import (
@@ -31,6 +32,8 @@ _PORT_HINTS = {
 }
 #: Timeout for the nodes to bind the port.
 _PORT_CHECK_TIMEOUT_S = 30.0
+#: The variable that tells a component's replicas how many they are.
+_COUNT_VARIABLES = {"router": "FUNKER_ROUTERS", "gateway": "FUNKER_GATEWAYS"}
 
 
 def plan_change(service: Service, desired_spec: ServiceSpec) -> tuple[ServiceSpec, str]:
@@ -38,9 +41,29 @@ def plan_change(service: Service, desired_spec: ServiceSpec) -> tuple[ServiceSpe
     current = service["Spec"]
     if components.component_of(service) == "gateway":
         desired_spec = current_settings.with_operator_changes(desired_spec, current)
+    if variable := _COUNT_VARIABLES.get(components.component_of(service)):
+        desired_spec = _scaled_without_restart(desired_spec, current, variable)
     return desired_spec, "" if specs_equal(desired_spec, current) else _difference(
         desired_spec, current
     )
+
+
+def _scaled_without_restart(
+    desired_spec: ServiceSpec, current: ServiceSpec, variable: str
+) -> ServiceSpec:
+    """Keep the count in `variable`, unless the replicas have to restart anyway.
+
+    Replicas that expect others work with any number of them. With a new value, the swarm would
+    restart the remaining replica while it removes the others, and none would serve.
+    """
+    old, new = (variables_of(spec).get(variable) or "1" for spec in (current, desired_spec))
+    if old in ("1", new):
+        return desired_spec
+    spec = copy.deepcopy(desired_spec)
+    spec["Labels"] = {**spec["Labels"], current_settings.GATEWAYS_LABEL: new}
+    variables = {**variables_of(spec), variable: old}
+    spec["TaskTemplate"]["ContainerSpec"]["Env"] = [*map("=".join, variables.items())]
+    return spec if specs_equal(spec["TaskTemplate"], current["TaskTemplate"]) else desired_spec
 
 
 def check_owners(services: Iterable[Service]) -> None:
