@@ -204,6 +204,11 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
             until(lambda text=text: text in str(server.messages), text, within=180)
     assert site.nodes_of("caddy") == []
     assert site.nodes_of("gateway") not in ([], [gateway])
+    # After any write, the swarm itself no longer schedules the pending task.
+    waiting = site.manager.api.inspect_service("funker_caddy")
+    url = f"{site.manager.api.base_url}/services/{waiting['ID']}/update"
+    version = {"version": waiting["Version"]["Index"]}
+    site.manager.api.post(url, params=version, json=waiting["Spec"]).raise_for_status()
 
     # From inside the network, as Caddy and other proxies reach the gateway.
     with contextlib.closing(DockerClient(site.cluster.hosts[NODES.index(other)])) as engine:

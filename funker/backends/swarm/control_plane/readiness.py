@@ -174,14 +174,16 @@ def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:
         if running >= desired:
             return
         stuck = [task for task in wanted if state_of(task) == "pending" and error_of(task)]
-        absent = _unavailable_nodes(engine, service) if stuck else []
+        nodes = matching_nodes(service["Spec"]["TaskTemplate"], engine.api.nodes())
+        absent = sorted(hostname(node) for node in nodes if node_state(node) != "ready")
         if running and len(absent) >= len(stuck) >= desired - running:
             report_warning(
                 f"{running} of {desired} replicas of {name} run. "
                 f"The rest wait for {', '.join(absent)}"
             )
             return
-        if len(stuck) > len(absent):
+        # A task stays pending for a while after its node has returned.
+        if stuck and (len(nodes) < desired or time.monotonic() > deadline):
             raise ControllerFailed(
                 f"{running} of {desired} replicas of {name} run: {error_of(stuck[0])}",
                 hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
@@ -199,11 +201,6 @@ def _wait_for_replicas(engine: Engine, service: Service, desired: int) -> None:
             error.add_hint("The swarm keeps trying, and `funker up` can be repeated.")
             raise error
         time.sleep(POLL_INTERVAL_S)
-
-
-def _unavailable_nodes(engine: Engine, service: Service) -> list[str]:
-    nodes = matching_nodes(service["Spec"]["TaskTemplate"], engine.api.nodes())
-    return sorted(hostname(node) for node in nodes if node_state(node) != "ready")
 
 
 def job_service_responds(engine: Engine, timeout_s: float) -> bool:

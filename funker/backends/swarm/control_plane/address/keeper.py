@@ -15,9 +15,10 @@ from funker.backends.swarm.control_plane.address import (
     gateway_return,
     homes,
     serving,
+    stranded_tasks,
 )
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
+from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
@@ -44,14 +45,8 @@ def record(engine: Engine, service: Service) -> bool:
         return False
     current = constraints_of(service["Spec"])
     pinned = homes.pinned_constraints(service["Spec"], chosen[0], nodes)
-
-    def pin(spec: ServiceSpec) -> ServiceSpec:
-        if constraints_of(spec) == current:  # otherwise `funker up` has just changed them
-            spec["TaskTemplate"]["Placement"]["Constraints"] = pinned
-        return spec
-
     if pinned != current:
-        Services(engine).change_spec(service, pin)
+        stranded_tasks.swap_constraints(engine, service, current, pinned)
     return pinned != current
 
 
@@ -111,6 +106,8 @@ class AddressKeeper:
         #: Each current problem, and the monotonic time at which it began.
         self._problems: dict[HealthReport, float] = {}
         self._next_return_at = 0.0
+        #: The tasks that seemed stranded in the previous check, by service ID.
+        self._stranded: dict[str, set[str]] = {}
         #: The tasks that have responded, by service ID. More probes would fill the access log.
         self._responded: dict[str, set[str]] = {}
 
@@ -135,6 +132,13 @@ class AddressKeeper:
         }
         self._responded[service["ID"]] = {*task_ids.values()}
         return task_ids.keys()
+
+    def _replace_stranded_tasks(self, service: Service) -> None:
+        tasks = Services(self._engine).tasks(service)
+        stranded = stranded_tasks.find(service, tasks, self._engine.api.nodes())
+        if stranded & self._stranded.get(service["ID"], set()):
+            stranded_tasks.replace(self._engine, service)
+        self._stranded[service["ID"]] = stranded
 
     def _check(self) -> None:
         engine = self._engine
@@ -166,6 +170,9 @@ class AddressKeeper:
             for report in reports
         }
 
+        for component in stranded_tasks.COMPONENTS:
+            if component in controller:
+                self._replace_stranded_tasks(controller[component])
         gateway = published.get("gateway")
         if gateway and gateway_return.is_unfinished(gateway):
             gateway_return.finish(engine, gateway)

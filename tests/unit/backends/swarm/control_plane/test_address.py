@@ -7,7 +7,12 @@ import pytest
 from funker import packaged
 from funker.backends.errors import NoNodeFits
 from funker.backends.swarm.control_plane import compose, current_settings, node_affinity
-from funker.backends.swarm.control_plane.address import gateway_return, homes, keeper
+from funker.backends.swarm.control_plane.address import (
+    gateway_return,
+    homes,
+    keeper,
+    stranded_tasks,
+)
 from funker.backends.swarm.control_plane.up import https_nodes
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import matching_nodes
@@ -161,3 +166,16 @@ def test_an_address_is_down_from_the_loss_of_its_node_until_it_responds(
     for node in ("down", "ready"):
         assert min(ages(node=node, responds=False)) >= keeper.DOWN_THRESHOLD_S
     assert ages(node="ready", responds=True) == []
+
+
+@pytest.mark.parametrize(
+    ("created", "down", "expected"),
+    [("2026-01-01", "cd", {"2"}), ("2026-01-01", "bcd", set()), ("2026-01-03", "cd", set())],
+)
+def test_a_task_is_stranded_if_it_predates_a_write_and_ignores_a_free_node(created, down, expected):
+    tasks = [
+        {"ID": "1", "NodeID": "a", "Status": {"State": "running"}},
+        {"ID": "2", "CreatedAt": created, "Status": {"State": "pending", "Err": "no node"}},
+    ]
+    gateway = {**service("gateway"), "UpdatedAt": "2026-01-02"}
+    assert stranded_tasks.find(gateway, tasks, nodes(GATEWAY, "ab", down)) == expected
