@@ -2,7 +2,7 @@
 
 A hold is the time until which `funker wake` keeps a function or an adopted service awake. Each is
 an item with a name of its own, so the removal of an expired hold can't remove a newer one.
-A request of `funker sleep` is such an item with another field, which earlier releases ignore.
+A request of `funker sleep` is such an item with another field.
 """
 
 from __future__ import annotations

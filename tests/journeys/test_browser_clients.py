@@ -87,12 +87,12 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     expect(page.get_by_role("status")).to_be_hidden()
 
 
-@pytest.mark.parametrize("query", ["", "?a=b&copy=%22"])
+@pytest.mark.parametrize(("name", "query"), [("bare", ""), ("search", "?a=b&copy=%22")])
 def test_the_loading_page_leads_to_the_app_without_its_script(
-    local_platform, deploy, go, chromium, query
+    local_platform, deploy, go, chromium, name, query
 ):
-    url = deploy("strict", "--min", "0", "--idle", "1s")
-    until_status(local_platform, "strict", lambda app: not app.replicas and not app.wanted)
+    url = deploy(name, "--min", "0", "--idle", "1s")
+    until_status(local_platform, name, lambda app: not app.replicas and not app.wanted)
     go.unlink()
     with chromium.new_context(java_script_enabled=False) as context:
         page = context.new_page()

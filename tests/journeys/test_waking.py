@@ -133,18 +133,20 @@ def test_wake_returns_when_a_function_is_ready_and_its_hold_ends_by_itself(platf
 
 def test_sleep_skips_only_the_idle_time(platform, tmp_path):
     busy = tmp_path / "busy"
-    handler = f"""
+    handler = """
 import os, time
-def handle():
-    open("{busy}", "w").close()
-    while os.path.exists("{busy}"):
+def handle(path):
+    open(path, "w").close()
+    while os.path.exists(path):
         time.sleep(0.1)
 """
     funker = platform.funker
-    funker.ok("deploy", platform.write(handler, "doze"), "--min", "0", "--isolation", "none")
+    funker.ok(
+        "deploy", platform.write(handler, "doze"), "--min", "0", "--max", "1", "--isolation", "none"
+    )
     assert funker.ok("sleep", "doze").stdout == "doze\n"
     assert wanted(platform, "doze") == 0
-    with funker.started("call", "doze"):
+    with funker.started("call", "doze", f"path={busy}"):
         until(busy.exists, "the call")
         refused = funker("sleep", "doze", "--timeout", "8s")
         busy.unlink()

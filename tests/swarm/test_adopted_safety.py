@@ -301,7 +301,7 @@ MIDDLEWARES = {
 
 def test_a_visitor_gets_a_sleeping_app_behind_traefik_s_usual_middlewares(swarm, page):
     stack = unique("visit")
-    address = ":".join(map(str, swarm.traefik))
+    address, _ = swarm.traefik
     services = {}
     for name, (middlewares, _) in MIDDLEWARES.items():
         router = f"{stack}_{name}"
@@ -309,8 +309,9 @@ def test_a_visitor_gets_a_sleeping_app_behind_traefik_s_usual_middlewares(swarm,
         chain = {router: {"chain": {"middlewares": [*members]}}}
         write_routes(swarm, router, middlewares=members | chain)
         labels = {
-            f"traefik.http.routers.{router}.rule": f"Host(`{swarm.traefik[0]}`) && Path(`/{name}`)",
+            f"traefik.http.routers.{router}.rule": f"Host(`{address}`) && Path(`/{name}`)",
             f"traefik.http.routers.{router}.middlewares": f"{router}@file",
+            "funker.disposable": "/",
         }
         services[name] = site(router, labels, environment={"START_DELAY_S": "3", "VERSION": name})
     page.set_extra_http_headers(LOGIN)

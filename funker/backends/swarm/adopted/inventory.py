@@ -30,8 +30,7 @@ from funker.spec.adoption.inventory import Inventory, InventoryItem, selects_nod
 from funker.spec.adoption.labels import read_labels
 from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
 
-#: The limits of the search for written files. The reconciler repeats it before any sleep.
-CHECK_TIMEOUT_S = 10.0
+#: The containers that are searched for written files at a time.
 MAX_CONCURRENT_CHECKS = 4
 
 
@@ -71,7 +70,7 @@ def _written_files(
                 )
 
     def files_of(check: container_check.Check) -> tuple[str, ...]:
-        return tuple(container_check.run(engine.api, check, timeout_s=CHECK_TIMEOUT_S).files)
+        return tuple(container_check.run(engine.api, check).files)
 
     with ThreadPoolExecutor(MAX_CONCURRENT_CHECKS) as threads:
         return dict(zip(checks, threads.map(files_of, checks.values()), strict=True))
