@@ -21,6 +21,7 @@ from funker.images.buildx_log import BUILDX_HINT, BuildxLog
 from funker.images.errors import BuildError
 from funker.images.files.selection import SourceFile
 from funker.images.files.temporary_directory import temporary_directory
+from funker.images.languages.failure_hints import hint_for
 from funker.images.source.build_inputs import read_secret
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
@@ -103,7 +104,7 @@ class Buildx:
         if exit_code and not log.has_begun:
             raise BuildxUnusable(log.failure(), hint=BUILDX_HINT)
         if exit_code:
-            raise BuildError(log.failure())
+            raise BuildError(log.failure(), hint=hint_for(log.failure()))
 
     def _build(
         self,

@@ -12,7 +12,7 @@ _HINTS = {
         "`--base python:3.12-slim`, or for a web app, your own Dockerfile."
     ),
     r"pg_config executable not found|libpq-fe\.h": (
-        "psycopg2 is compiled during its installation. Require psycopg2-binary instead, or list "
+        "psycopg2 is compiled during its installation. Require a recent psycopg2-binary, or list "
         f"build-essential and libpq-dev in packages.txt. {_ON_THIS_MACHINE}"
     ),
     r"MYSQLCLIENT_CFLAGS|mysql_config:? not found": (

@@ -10,6 +10,8 @@ import pytest
 
 from funker.backends.errors import ReleaseCommandFailed
 from funker.images.build_log import BuildLog
+from funker.images.buildx import Buildx
+from funker.images.errors import BuildError
 from funker.images.source.reader import read_source
 from funker.project.deploy_order import prerequisites
 from funker.project.reader import DesiredFunction
@@ -412,6 +414,12 @@ def test_a_known_failure_of_a_build_gets_its_remedy(output, remedy):
     log = BuildLog()
     list(log.feed({"stream": output}))
     assert remedy in log.hint()
+    lines = f"#5 [2/2] RUN a\n#5 0.1 {output}\n#5 ERROR: exit code: 1\nERROR: exit code: 1"
+    command = ("/bin/sh", "-c", 'echo "$LOG"; exit 1')
+    buildx = Buildx(command, {"DOCKER_CONTEXT": "unused", "LOG": lines})
+    with pytest.raises(BuildError) as caught:
+        buildx.build_generated("", [], args={}, tag="a", platform="linux/amd64")
+    assert remedy in caught.value.hint
 
 
 @pytest.mark.parametrize("is_terminal", [True, False])
