@@ -274,7 +274,8 @@ services:
   # permanent container, a node tears down the network after each call and recreates it for the next,
   # so a fresh replica starts in 0.90 s instead of 0.58 s. The volume is a tmpfs, and would be lost
   # with its last container. Anchors also serve the dispatch logs in the volume to routers on other
-  # nodes, and the CLI connects to the router through an anchor.
+  # nodes, and the CLI connects to the router through an anchor. They measure the CPU time and the
+  # memory of the node's containers for the reconciler.
   anchor:
     <<: *service
     entrypoint: [python3, -m, funker.router.anchor]
@@ -282,6 +283,8 @@ services:
       <<: *log
       FUNKER_HANDOUTS: /run/funker-handouts
       FUNKER_LISTEN: tcp://*:5573
+      # `funker up` places the anchors by this constraint, instead of the one below.
+      FUNKER_ANCHOR_PLACEMENT: ${FUNKER_ANCHOR_PLACEMENT:-}
     user: "10001:10001"
     labels:
       funker.control: anchor
@@ -289,7 +292,13 @@ services:
       funker:
         aliases: [funker-anchor]
     secrets: [funker-client-key]
-    volumes: [*handouts]
+    volumes:
+      - *handouts
+      # Before Linux 5.12, the mounts below it stay writable, so the anchor must not be root.
+      - type: bind
+        source: /sys/fs/cgroup
+        target: /host/cgroup
+        read_only: true
     stop_grace_period: 1s
     deploy:
       <<: *deploy

@@ -59,6 +59,10 @@ UNLISTED_TASK = (
     "unit/jobs/dashboard/test_replica_list.py",
     "a_task_that_the_router_lacks_is_running_only_if_it_needs_no_router",
 )
+UNMEASURED = (
+    "swarm/test_cpu_scaling.py",
+    "a_service_with_a_published_port_follows_its_load_unless_a_node_is_unmeasured",
+)
 NODE_REPORT = (
     "unit/backends/swarm/services/test_node_status.py",
     "a_report_lists_what_runs_on_a_node_and_what_the_node_lacks",
@@ -311,6 +315,7 @@ COMMANDS: Table = {
             "a_failed_move_leaves_the_home_and_can_be_repeated",
         ),
     },
+    "top": {"a sum has all nodes": UNMEASURED},
     "nodes": {
         "a node has the images that it needs": NODE_REPORT,
         "`ready`": STALLED_AGENT,
@@ -437,6 +442,13 @@ FUNCTION_CONDITIONS: Table = {
     "jobs": {"it has failed jobs": OWN_FUNCTION},
     "waiting": {"calls have waited for a second": SENTENCE},
     "backlog": {"so many jobs are due": BACKLOG},
+    "saturated": {
+        "nothing adds replicas": (
+            "unit/reconciler/autoscaling/test_saturation.py",
+            "replicas_that_suffice_or_are_being_scaled_are_not_saturated",
+        )
+    },
+    "unmeasured": {"it doesn't scale down": UNMEASURED},
     "held": {"so many jobs wait for a concurrency key": BACKLOG},
     "throttled": {
         "so many jobs exceed the job rate": (

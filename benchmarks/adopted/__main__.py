@@ -14,7 +14,7 @@ from benchmarks.adopted.rig import ProxiedSwarm, proxied_swarm, two_node_lab
 from benchmarks.report import Report, main
 from benchmarks.rig import publishing
 
-GROUPS = ("wake-up", "idle", "stops")
+GROUPS = ("wake-up", "idle", "cpu", "stops")
 
 
 def measure(report: Report, *, only: str, turns: int, window: float) -> None:
@@ -22,6 +22,7 @@ def measure(report: Report, *, only: str, turns: int, window: float) -> None:
     groups: dict[str, Callable[[Report, ProxiedSwarm], None]] = {
         "wake-up": partial(wake_up.measure, turns=turns),
         "idle": partial(idle.measure, window_s=window),
+        "cpu": partial(idle.measure_cpu_scaling, window_s=window),
         "stops": stops.measure,
     }
     with two_node_lab() as cluster, proxied_swarm(cluster) as swarm:

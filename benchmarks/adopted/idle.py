@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from benchmarks.adopted.rig import SLEEPING, ProxiedSwarm, Service
-from benchmarks.report import Report, at_most_times
+from benchmarks.report import Report, at_most, at_most_times
 from benchmarks.rig.processes import cpu_seconds
 
 SLEEPING_SERVICES = 50
@@ -20,6 +20,8 @@ AWAKE_SERVICES = 20
 #: Targets: the controller's CPU time with these services, as a ratio to that without services.
 MAX_SLEEPING_RATIO = 1.2
 MAX_AWAKE_RATIO = 1.8
+#: Target: the CPU time that scaling 100 containers by CPU adds to the controller's.
+MAX_MEASURING_MS_PER_S = 5.0
 #: A multiple of the intervals at which the controller and Traefik list all services.
 WINDOW_S = 30.0
 #: The time for the work that a change causes, as a fraction of a window.
@@ -59,6 +61,31 @@ def measure(report: Report, swarm: ProxiedSwarm, *, window_s: float) -> None:
     name = f"{AWAKE_SERVICES} awake and idle services"
     _report_controller(report, name, usage, empty, MAX_AWAKE_RATIO)
     _report_others(report, name, usage, unlabelled, "the same services without Funker's labels")
+
+
+def measure_cpu_scaling(report: Report, swarm: ProxiedSwarm, *, window_s: float) -> None:
+    """Compare 100 idle containers with and without a CPU target, which gets them measured."""
+    plain = [
+        Service(f"cpu-{n}", command=("sleep", "infinity"), replicas=20, has_router=False)
+        for n in range(5)
+    ]
+    for service in plain:
+        swarm.create(service)
+    unlabelled = _usage(swarm, window_s)
+    for service in plain:
+        swarm.update(replace(service, labels={"funker.scale.cpu": "70%", "funker.scale.min": "20"}))
+    usage = _usage(swarm, window_s)
+    name = "100 measured containers"
+    floor_is = "the same services without Funker's labels"
+    report.add(
+        f"{name}: CPU time of the controller",
+        usage.controller,
+        "ms/s",
+        floor=unlabelled.controller,
+        floor_is=floor_is,
+        target=at_most(unlabelled.controller + MAX_MEASURING_MS_PER_S, "the floor + 5 ms/s"),
+    )
+    _report_others(report, name, usage, unlabelled, floor_is)
 
 
 def _usage(swarm: ProxiedSwarm, window_s: float) -> Usage:

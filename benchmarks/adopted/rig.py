@@ -77,6 +77,7 @@ class Service:
     update_order: str = "stop-first"
     health_interval_s: int = 0
     has_volume: bool = False
+    has_router: bool = True
 
     @property
     def is_adopted(self) -> bool:
@@ -196,7 +197,7 @@ class ProxiedSwarm:
             },
             "labels": {
                 _OWN_LABEL: "",
-                "traefik.enable": "true",
+                "traefik.enable": str(service.has_router).lower(),
                 f"traefik.http.routers.{name}.rule": f"Host(`{name}`)",
                 f"traefik.http.services.{name}.loadbalancer.server.port": str(PORT),
                 **service.labels,

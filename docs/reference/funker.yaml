@@ -42,6 +42,7 @@ functions:
       max: 20
       idle: 5m                    # with min 0: idle time before scaling to zero
       headroom: 1                 # spare capacity for bursts; with 0, calls often queue; with 2, rarely
+      # cpu: 70%                  # for a web app or a worker on a swarm: the CPU use per replica
     # replicas: 3                 # or a fixed number
     # awake_hours: TZ=Europe/Berlin Mon-Fri 08:00-18:00   # with min 0: when it stays awake
 

@@ -55,11 +55,14 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, ReconcilerBackend]:
             from funker.backends.swarm.engine.client import Engine
             from funker.backends.swarm.engine.docker_context import endpoint
             from funker.backends.swarm.fleet import SwarmFleet
+            from funker.protocol.key_files import ROUTER_FILE, router_keys
 
             # Fleet and backend need separate connections to the engine.
             engine_endpoint = endpoint(None, environ)
             traefiks = split_names(environ.get("FUNKER_TRAEFIK", ""))
-            return SwarmFleet(Engine(engine_endpoint), traefiks), Swarm(Engine(engine_endpoint))
+            key_file = environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE
+            fleet = SwarmFleet(Engine(engine_endpoint), traefiks, lambda: router_keys(key_file))
+            return fleet, Swarm(Engine(engine_endpoint))
         case "local":
             from funker.backends.local.backend import Local
             from funker.backends.local.fleet import LocalFleet

@@ -260,6 +260,7 @@ _ROWS = (
     ControllerSetting("FUNKER_BACKUP_LOGIN_FILE", only="local", read_by="nobody"),
     ControllerSetting("FUNKER_BACKUP_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
+    ControllerSetting("FUNKER_ANCHOR_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_REPLICAS", only="swarm"),
     ControllerSetting("FUNKER_STORE", only="local", process="jobs", is_hidden=True,

@@ -18,6 +18,7 @@ from funker.spec.policies.http_settings import HttpSettings
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
     from funker.backends.errors import UrlCheckFailed
+    from funker.protocol.anchors.usage import Sample
     from funker.spec.adoption.settings import Adoption
 
 
@@ -283,6 +284,19 @@ class DeployedFunction:
         return self.spec.name
 
     @property
+    def is_asleep(self) -> bool:
+        """Whether the autoscaler has scaled it to zero."""
+        policy = self.spec.scale
+        return policy is not None and not (policy.min or self.pinned or self.wanted)
+
+    @property
+    def has_local_data(self) -> bool:
+        """Whether it has data that further replicas might lack, or corrupt."""
+        if self.adopted:
+            return self.adopted.settings.has_local_data
+        return self.spec.stops_first or any(mount.holds_local_data for mount in self.spec.mounts)
+
+    @property
     def records_payloads(self) -> bool:
         """Whether payload samples (the first bytes of inputs and results) are recorded."""
         configured = self.spec.calls.record
@@ -333,6 +347,28 @@ class Holds(NamedTuple):
 
     awake: Mapping[str, float] = {}
     sleep: Mapping[str, float] = {}
+
+
+class ReplicaReading(NamedTuple):
+    """What is known of a replica that has a node."""
+
+    task: str
+    node: str
+    #: It has been running for at least this many seconds. None while it is starting.
+    age_s: float | None
+    sample: Sample | None
+    #: Why its node has given no sample, with the remedy.
+    problem: str = ""
+
+
+class Measurement(NamedTuple):
+    """The CPU time and the memory of functions and adopted services, by name."""
+
+    #: On the monotonic clock.
+    at: float = -math.inf
+    replicas: Mapping[str, Sequence[ReplicaReading]] = {}
+    #: The bytes that one replica of each sleeping service has used.
+    sleep_memory: Mapping[str, int] = {}
 
 
 class AdoptedObservation(NamedTuple):

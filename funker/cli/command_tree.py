@@ -55,6 +55,7 @@ COMMAND_GROUPS = {
     },
     "Troubleshooting": {
         "inspect": "functions:inspect",
+        "top": "scaling.top:top",
         "exec": "exec_command:execute",
         "calls": "calls:calls",
         "replay": "replay:replay",

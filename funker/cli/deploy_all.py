@@ -306,7 +306,8 @@ def describe_deployment(deployment: Deployment, function: FunctionSettings) -> s
     """Describe the result of a deploy in one line."""
     count = deployment.replicas
     scale = function.scale
-    scaling = f" (scales from {scale.min} to {scale.max})" if scale else ""
+    cpu = f", at {cores:.3g} cores per replica" if (cores := function.cpu_target) else ""
+    scaling = f" (scales from {scale.min} to {scale.max}{cpu})" if scale else ""
     return (
         f"{deployment.name} {deployment.outcome}: {count} replica{'' if count == 1 else 's'}"
         f" of {deployment.image}{scaling}"

@@ -93,7 +93,8 @@ class FunctionOptions:
                 policy, _, field = field_of(name).rpartition(".")
                 (fields.setdefault(policy, {}) if policy else fields)[field] = value
         if "replicas" in fields and "scale" in fields:
-            flags = " and ".join(f"--{name}" for name in fields["scale"])
+            given = (name for name in self.values if field_of(name).startswith("scale."))
+            flags = " and ".join(SETTINGS[name].flag for name in given)
             hint = (
                 f"Leave --replicas out, or use --min {fields['replicas']} to keep at "
                 "least that many."

@@ -40,7 +40,12 @@ export function percent(fraction) {
   return fraction < 0.01 ? "< 1 %" : `${Math.floor(fraction * 100 + 1e-9)} %`;
 }
 
-export const bytes = (n) => (n == null ? "–" : n < 1e6 ? `${Math.ceil(n / 1000)} kB` : `${Math.round(n / 1e6)} MB`);
+export const bytes = (n) => (n == null ? "–" : n < 1e6 ? `${Math.ceil(n / 1000)} kB` : n < 1e9 ? `${Math.round(n / 1e6)} MB` : `${(n / 1e9).toFixed(1)} GB`);
+
+// A sum that lacks the replicas of a node gets a plus sign.
+const mark = (usage) => (usage.is_partial ? "+" : "");
+export const usedCores = (usage) => (usage?.cores == null ? "–" : usage.cores.toFixed(2) + mark(usage));
+export const usedMemory = (usage) => (usage?.memory ? bytes(usage.memory) + mark(usage) : "–");
 
 export const count = (n, singular, plural = `${singular}s`) => `${n.toLocaleString()} ${n === 1 ? singular : plural}`;
 

@@ -119,10 +119,17 @@ def build_spec(
 
 
 def _without_calls(config: FunctionConfig) -> FunctionConfig:
-    """Return a worker's config without the autoscaling and the MCP tool of a project's defaults."""
-    if config.scale is not None:
+    """Return a worker's config without scaling by calls, and without an MCP tool."""
+    if config.scale is not None and config.scale.cpu:  # nothing would wake it
+        config = config.changed(
+            scale=config.scale.model_copy(update={"min": config.scale.min or 1})
+        )
+    elif config.scale is not None:
         replicas = max(1, config.scale.min)
-        report_warning(f"a worker gets no calls to scale by, so it runs as `--replicas {replicas}`")
+        report_warning(
+            f"a worker gets no calls to scale by, so it runs as `--replicas {replicas}`. "
+            "On a swarm, `--scale-cpu` scales it"
+        )
         config = config.changed(scale=None, replicas=replicas)
     return config.changed(tool="off")
 

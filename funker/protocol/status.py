@@ -265,6 +265,13 @@ class FunctionStatus:
     nodes_without_data: Sequence[str] | None = _reported([])
     #: Advice on how to serve the calls better. Empty if there is none.
     hint: str | None = _reported("")
+    #: What all replicas use: `cores`, and `memory` in bytes, each null if unknown. `unmeasured` has
+    #: the reason for each node that the sums lack. Empty without replicas, and outside of a swarm.
+    usage: Mapping[str, Any] | None = _reported({})
+    #: The bytes that one replica used before the function fell asleep. 0 if unknown or awake.
+    sleep_memory: int | None = _reported(0)
+    #: How the replicas are saturated although no calls are queued, and a sentence of advice.
+    saturation: str | None = _reported("")
     #: Whether `problem` is only a warning about settings, which doesn't keep replicas from
     #: starting.
     warned: bool | None = _reported(False)
@@ -296,6 +303,16 @@ class FunctionStatus:
     def saturated(self) -> str:
         """Why required replicas can't start, and what to do about it. Empty if they can."""
         return str((self.scaling or {}).get("saturated") or "")
+
+    @property
+    def cpu_target(self) -> float | None:
+        """The cores per replica by which it is scaled, if any."""
+        return (self.scaling or {}).get("cpu")
+
+    @property
+    def unmeasured_nodes(self) -> Mapping[str, str]:
+        """Why `usage` lacks the replicas of these nodes."""
+        return (self.usage or {}).get("unmeasured") or {}
 
     @property
     def awaits_replacement(self) -> bool:

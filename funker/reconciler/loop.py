@@ -32,6 +32,7 @@ from funker.protocol.status import HealthReport
 from funker.reconciler import backups, notifications
 from funker.reconciler.adopted.prometheus import Prometheus
 from funker.reconciler.api import fleet_function
+from funker.reconciler.autoscaling.usage import DEFAULT_WINDOWS, Windows
 from funker.reconciler.commands import (
     ActOnAdopted,
     Command,
@@ -94,6 +95,7 @@ class Reconciler:
         prometheus_url: str = "",
         on_unhealthy: Callable[[Sequence[str], float], None] = lambda *_: None,
         recover: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
+        cpu_windows: Windows = DEFAULT_WINDOWS,
     ) -> None:
         self._recover = recover
         self._on_unhealthy = on_unhealthy
@@ -107,7 +109,7 @@ class Reconciler:
         self._rollouts = rollouts
         self._pending_functions = pending_functions
         self._link = link
-        self._planner = Planner()
+        self._planner = Planner(cpu_windows)
         self._engine = _Reachability("the engine")
         self._router = _Reachability("the router")
         # A fleet isn't thread-safe, so one thread uses it. A second one only waits for changes.
@@ -227,6 +229,7 @@ class Reconciler:
         self._planner.fleet_reports = self._fleet.health_reports()
         await self._run_in(self._fleet_thread, self._recover, observed)
         await self._observe_adopted()
+        self._planner.measurement = self._fleet.measurement()
         self._engine.record_success()
         self._on_observed(observed)
         now = time.monotonic()
@@ -413,6 +416,7 @@ async def _serve() -> None:
             os.environ.get("FUNKER_PROMETHEUS", ""),
             UnhealthyRestarts(backend).observe,
             Recovery(backend).observe,
+            Windows(*map(float, os.environ.get("FUNKER_TEST_CPU_WINDOWS", "").split())),
         )
         server = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

@@ -5,6 +5,7 @@
   Repairs that don't help are retried with exponential backoff.
 - `adopted.supervisor` adds the rules for adopted services, which get no repairs and no rollouts.
 - `autoscaling.keep_awake` adds floors for awake hours and for the holds of `funker wake`.
+- `autoscaling.cpu_scaler` adds floors for CPU use.
 - `rollout.tracker` follows new versions and canaries.
 - Each change and each problem is logged once. A flapping problem is logged again only after it has
   been absent for `RESOLVED_AFTER_S` seconds.
@@ -21,7 +22,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.models import DeployedFunction, Holds
+from funker.backends.models import DeployedFunction, Holds, Measurement
 from funker.names.canaries import canary_of, function_of_canary
 from funker.names.environments import Environments
 from funker.protocol.errors import FunkerError
@@ -36,7 +37,10 @@ from funker.protocol.status import (
 from funker.protocol.upstreams import ReportedTraefik
 from funker.reconciler.adopted.supervisor import Supervisor
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
+from funker.reconciler.autoscaling.cpu_scaler import CpuScaler
+from funker.reconciler.autoscaling.floors import FloorCombiner
 from funker.reconciler.autoscaling.keep_awake import KeepAwake
+from funker.reconciler.autoscaling.usage import DEFAULT_WINDOWS, Windows
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas, SetReplicas
 from funker.reconciler.key_grace_period import KeyGracePeriod, RetainedKey
 from funker.reconciler.listing import Differences, Listing
@@ -69,7 +73,7 @@ _MAX_LOGGED_NAMES = 8
 
 
 class Planner:
-    def __init__(self) -> None:
+    def __init__(self, cpu_windows: Windows = DEFAULT_WINDOWS) -> None:
         self._listing = Listing()
         self._adopted_listing = Listing()
         self._functions: dict[str, _FunctionState] = {}
@@ -84,6 +88,9 @@ class Planner:
         self._autoscaler = Autoscaler()
         self.adopted = Supervisor(self._autoscaler)
         self.awake = KeepAwake()
+        self._cpu = CpuScaler(cpu_windows)
+        self.measurement = Measurement()
+        self._floors = FloorCombiner()
         #: The wall-clock time of the router's latest status.
         self._unix = 0.0
         self.rollouts = RolloutTracker()
@@ -146,9 +153,12 @@ class Planner:
             self._active.pop(name, None)
             self._autoscaler.forget(name)
             self.awake.forget(name)
+            self._cpu.forget(name)
+            self._floors.forget(name)
             commands.append(LogMessage(f"{name} is gone", name))
         for name in differences.changed:
             self.awake.observe(functions[name])
+            self._cpu.observe(functions[name])
             if name not in states:
                 states[name] = _FunctionState(functions[name])
                 if self._started:
@@ -188,8 +198,10 @@ class Planner:
                 self._activate(name)
         for name in self.adopted.on_status(router, now, unix) if status else ():
             self._activate(name)
+        for name in self._cpu.on_measurement(self.measurement, now):
+            self._activate(name)
         for name, state in self._active.items():
-            function_status = router.functions.get(name, FunctionStatus())
+            function_status = state.status = router.functions.get(name, FunctionStatus())
             scaling_problem = self._autoscaler.problem(name) or self.adopted.problem(name)
             scaling_problem = scaling_problem or self.adopted.blocker(name)
             commands += state.log_problems(function_status, scaling_problem, now)
@@ -211,7 +223,11 @@ class Planner:
     def _scale(
         self, statuses: Mapping[str, FunctionStatus], now: float, *, is_fresh: bool
     ) -> list[Command]:
-        floors = self.awake.floors(self.adopted.floors(now), self._unix)
+        floors = self._floors.combine(
+            self.adopted.floors(now),
+            self.awake.floors(self._unix),
+            self._cpu.floors(self._autoscaler.expected_replicas, now),
+        )
         commands = self._autoscaler.on_status(statuses, now, floors)
         for command in commands:
             if isinstance(command, SetReplicas):  # a floor may wake an inactive service
@@ -327,6 +343,7 @@ class Planner:
                 "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
                 **_rollout_entry(self.rollouts.records(name)),
                 "scaling": self._scaling_report(name, now, unix),
+                **self._cpu.snapshot_fields(state.function, state.status),
                 **self.adopted.snapshot_fields(name),
             }
             for name, state in self._active.items()
@@ -442,6 +459,8 @@ class _FunctionState:
     """The planner's state for one function."""
 
     function: DeployedFunction
+    #: The latest status from the router.
+    status: FunctionStatus = field(default_factory=FunctionStatus)
     repair: _RepairBackoff = field(default_factory=_RepairBackoff)
     was_repaired: bool = False
     #: The problems that have already been logged.
@@ -604,10 +623,11 @@ def _describe_scaling(function: DeployedFunction) -> str:
         return "it has a fixed number of replicas"
     if function.pinned:
         return f"it is pinned at {function.wanted}"
+    cpu = f" and a CPU target of {policy.cpu}" if policy.cpu else ""
     idle = f", to zero after {policy.idle:g} s" if not policy.min else ""
     return (
         f"it is scaled automatically, from {policy.min} to {policy.max}{idle}, with a headroom of "
-        f"{policy.headroom:g}"
+        f"{policy.headroom:g}{cpu}"
     )
 
 

@@ -8,4 +8,5 @@ descriptors  finds the descriptors that libzmq holds for a socket
 auth         authenticates connections by key
 settings     the router's environment variables
 anchor       the per-node agent that serves dispatch logs to routers on other nodes
+cgroups      reads the CPU time and the memory of containers, for the anchor
 """

@@ -1,6 +1,7 @@
 """The anchor: a per-node agent that keeps the overlay network and the dispatch log volume alive.
 
-Routers on other nodes fetch this node's dispatch logs (`failover.dispatch_log_file`) from it.
+Routers on other nodes fetch this node's dispatch logs (`failover.dispatch_log_file`) from it, and
+the reconciler the CPU time and the memory of its containers (`cgroups`).
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ from pathlib import Path
 
 import zmq
 
+from funker.protocol.anchors.usage import USAGE_QUERY, usage_reply
 from funker.protocol.connection import new_context
 from funker.protocol.errors import FunkerError, ProtocolError
 from funker.protocol.key_files import RouterKeys, client_keys
 from funker.protocol.messages import Query, Reply, decode, encode
 from funker.router.auth import PUBLIC_DOMAIN, Authenticator
+from funker.router.cgroups import Cgroups
 from funker.router.failover.dispatch_log_file import read_log
 from funker.router.failover.dispatch_log_remote import CLOCK, DISPATCH_LOG_QUERY
 from funker.router.sockets import Listener
@@ -27,9 +30,15 @@ from funker.util import process_log
 
 log = logging.getLogger("funker.router.anchor")  # not `__name__`, which is `__main__`
 
+#: Where compose.yaml mounts the node's /sys/fs/cgroup.
+CGROUP_ROOT = Path("/host/cgroup")
 
-def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
-    """Serve routers forever. `keys` holds the anchor's key pair and the router's public key."""
+
+def serve(
+    endpoint: str, directory: Path, keys: RouterKeys | None, cgroup_root: Path = CGROUP_ROOT
+) -> None:
+    """Serve forever. `keys` holds the anchor's key pair and the router's public key."""
+    cgroups = Cgroups(cgroup_root)
     context = new_context()
     listener = Listener(context, endpoint, keys=keys, domain=PUBLIC_DOMAIN, max_body=0)
     poller = zmq.Poller()
@@ -47,13 +56,18 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
         if listener.socket in ready:
             with suppress(ProtocolError, zmq.Again):
                 peer, frames = listener.receive()
-                listener.send(peer, encode(_handle_query(decode(frames), directory)))
+                listener.send(peer, encode(_handle_query(decode(frames), directory, cgroups)))
         listener.close_leaked_connections(time.monotonic())
 
 
-def _handle_query(message: object, directory: Path) -> Reply:
-    if not isinstance(message, Query) or message.what != DISPATCH_LOG_QUERY:
-        raise ProtocolError("an anchor only accepts queries for dispatch logs")
+def _handle_query(message: object, directory: Path, cgroups: Cgroups) -> Reply:
+    if not isinstance(message, Query) or message.what not in (DISPATCH_LOG_QUERY, USAGE_QUERY):
+        raise ProtocolError("an anchor only accepts queries for dispatch logs and usage")
+    if message.what == USAGE_QUERY:
+        try:
+            return usage_reply(message, cgroups.sample(message.id.split()))
+        except OSError as error:
+            return Reply(number=message.number, error=f"its anchor can't read cgroups: {error}")
     clock = CLOCK.pack(time.monotonic())  # must be read before the log
     entries = read_log(directory, message.id)
     return Reply(number=message.number, body=entries and clock + entries)

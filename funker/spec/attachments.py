@@ -233,6 +233,13 @@ class Mount(Attachment):
         return self.type == "volume" and bool(self.source)
 
     @property
+    def holds_local_data(self) -> bool:
+        """Whether it has data that only one node has."""
+        if self.type == "bind":
+            return bind_holds_data(self.source, read_only=self.read_only)
+        return self.is_named and not is_shared_volume(self.volume_driver, self.volume_options)
+
+    @property
     def has_plain_name(self) -> bool:
         """Whether this is a volume whose name is no template, and can be that of a directory."""
         return self.type == "volume" and bool(_is_volume_name(self.source))

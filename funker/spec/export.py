@@ -44,13 +44,14 @@ def with_implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Add the defaults that depend on other fields, for use in a `FunctionConfig`.
 
     A function without `replicas` autoscales, though only up to one replica with `stop-first`, and
-    not if it is a worker. Workers and functions with a `port` get the defaults of web servers.
+    a worker only by CPU. Workers and functions with a `port` get the defaults of web servers.
     Raises `SpecError` for a reserved label.
     """
     if isinstance(labels := fields.get("labels"), Mapping):
         check_user_labels(labels)
     scale = fields.get("scale")
-    if fields.get("replicas") is None and not is_background_worker(fields):
+    has_cpu_target = isinstance(scale, Mapping) and scale.get("cpu")
+    if fields.get("replicas") is None and (has_cpu_target or not is_background_worker(fields)):
         scale = scale or {}
         if fields.get("update_order") == "stop-first" and isinstance(scale, Mapping):
             scale = {"max": 1, **scale}

@@ -51,6 +51,7 @@ from funker.spec.parse.values import (
 )
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.cpu_target import target_cores
 from funker.spec.policies.http_settings import HttpSettings
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.schedule import Schedule
@@ -220,6 +221,22 @@ class FunctionSettings(HttpSettings):
         return self.limit_cpu is not None
 
     @property
+    def cpu_target(self) -> float | None:
+        """The cores per replica by which it is scaled. None if it has no target that can work."""
+        with contextlib.suppress(SpecError):
+            return self.check_cpu_target()
+        return None
+
+    def check_cpu_target(self) -> float | None:
+        """Return `cpu_target`. Raises `SpecError` for one that can't work."""
+        if not (self.scale and self.scale.cpu):
+            return None
+        if self.isolation == "container":
+            problem = "with isolation `container` a replica ends before it is measured"
+            raise SpecError("scale-cpu", problem, hint="Leave it out: its calls scale it.")
+        return target_cores(self.scale.cpu, self.limit_cpu)
+
+    @property
     def aliases(self) -> tuple[str, ...]:
         """The function's DNS aliases on all of its networks, sorted."""
         return tuple(sorted({alias for network in self.networks for alias in network.aliases}))
@@ -276,7 +293,7 @@ class FunctionSettings(HttpSettings):
         """Return the values that aren't defaults, and all of `scale`, by their `Setting.field`."""
         values = self.non_defaults()
         policies = {
-            "scale": dict(self.scale or ()),
+            "scale": self.scale.model_dump() if self.scale else {},
             "calls": self.calls.non_defaults(),
             "triggers": self.triggers.non_defaults(),
         }
@@ -542,6 +559,14 @@ class FunctionConfig(FunctionSettings):
                     "it only applies to requests that the gateway proxies directly",
                     hint="Leave out `--retries`, `--idempotent`, `--max-calls` and `--isolation`.",
                 )
+        return self
+
+    @model_validator(mode="after")
+    def _check_scaling_by_cpu(self) -> Self:
+        if self.scale and self.scale.cpu and not (self.is_server or self.worker):
+            hint = "Add `--port` or `--worker`, or leave it out: its calls scale a function."
+            raise SpecError("scale-cpu", "it only applies to web apps and workers", hint=hint)
+        self.check_cpu_target()
         return self
 
     @model_validator(mode="after")

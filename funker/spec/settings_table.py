@@ -171,6 +171,12 @@ _ROWS = (
         "Spare capacity for bursts (default: 1). With 0, calls often queue; with 2, rarely.",
         group="Scaling", metavar="K", minimum=0, field="scale.headroom",
         label="funker.scale.headroom", deployers="set"),
+    Setting("scale_cpu", "text",
+        "Scale a web app or a worker so that each replica uses this much CPU: 70% of its limit or "
+        "else of a core, a number of cores, or off.",
+        group="Scaling", metavar="TARGET", field="scale.cpu", label="funker.scale.cpu",
+        deployers="set", foreign_names="cpu_percent cpu_target target_cpu cpu_utilization",
+        swarm_only_hint="Leave it out: only a swarm measures CPU use."),
     Setting("awake_hours", "text",
         "With --min 0: stay awake in these hours, such as 'TZ=Europe/Berlin Mon-Fri 08:00-18:00'.",
         group="Scaling", metavar="HOURS", label="funker.awake-hours", deployers="set",

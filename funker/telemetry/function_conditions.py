@@ -69,6 +69,8 @@ Kind = Literal[
     "due",
     "jobs",
     "waiting",  # calls
+    "saturated",  # its replicas are too few, although no calls are queued
+    "unmeasured",  # its CPU use on a node is unknown
     "backlog",  # due jobs
     "held",  # jobs behind a concurrency key
     "uncounted",  # the number of waiting jobs is unknown
@@ -161,6 +163,7 @@ def diagnose_functions(
             *_check_push(unpushed.get(name)),
             *_check_blocked_schedule(blocked.get(name, "")),
             *_check_queue(state),
+            *_check_usage(state),
             *(
                 _check_recovery(latency, recovered[name])
                 if name in recovered
@@ -375,6 +378,16 @@ def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
         backlogs.append(Condition("slow", "held", f"{waiting} ({_oldest(jobs.held_age_s)})"))
     # The larger one first, because `funker ls` cuts long lines off.
     yield from reversed(backlogs) if jobs and jobs.held > jobs.due else backlogs
+
+
+def _check_usage(state: FunctionStatus) -> Iterator[Condition]:
+    if state.saturation:
+        yield Condition("slow", "saturated", f"Saturated: {state.saturation}")
+    if state.cpu_target and state.unmeasured_nodes:
+        nodes = one_line(", ".join(state.unmeasured_nodes))
+        yield Condition(
+            "slow", "unmeasured", f"CPU use unknown on {nodes}, so it doesn't scale down"
+        )
 
 
 def _check_job_rate(state: FunctionStatus) -> Iterator[Condition]:

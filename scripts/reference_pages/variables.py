@@ -31,6 +31,7 @@ Line = tuple[str, str, str]
 
 #: Variables that the modules in `sources.VARIABLES` don't describe.
 _OTHERS: list[Line] = [
+    ("FUNKER_ANCHOR_PLACEMENT", "For `funker up`: a constraint for anchors.", "`FUNKER_PLACEMENT`"),
     ("FUNKER_BACKUP_LOGIN", "For `funker up`, `restore` and `backup`: a bucket's `ID:SECRET`.", ""),
     ("FUNKER_BACKUP_PLACEMENT", "For `funker up`: a constraint for the node of backups.", ""),
     ("FUNKER_BUILDER", "What builds images: `buildkit` or `classic`.", "`buildkit` with buildx"),

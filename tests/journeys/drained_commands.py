@@ -37,6 +37,7 @@ REFUSING = {
     "exec": "exec echo true",
     "wake": "wake echo",
     "sleep": "sleep echo",
+    "top": "top",
     "call": "call echo key=1",
     "calls": "calls",
     "replay": "replay 0123456789abcdef0123456789abcdef",

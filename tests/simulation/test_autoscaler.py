@@ -477,6 +477,12 @@ def test_a_handler_that_waits_gets_slots_for_most_callers_within_seconds(
     assert pool.run(1, connections=16) >= 0.8 * 16 / WAITING.wait_s
 
 
+def test_the_last_of_many_waiting_callers_get_replicas_too() -> None:
+    pool = Pool(Handler(wait_s=0.02), PLAIN)
+    pool.run(3, connections=16)
+    assert pool.peak >= 15
+
+
 @every_runtime
 @pytest.mark.parametrize("was_called", [False, True])
 def test_short_calls_to_a_sleeping_function_load_it_once(

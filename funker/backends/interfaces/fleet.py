@@ -10,6 +10,7 @@ from funker.backends.models import (
     AdoptedObservation,
     DeployedFunction,
     Holds,
+    Measurement,
 )
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
@@ -31,6 +32,9 @@ class Fleet(Protocol):
 
     def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
         """Store a record, start an inspection, or roll back. Later observations show the result."""
+
+    def measurement(self) -> Measurement:
+        """Return the latest measurement of the observed services, without waiting for one."""
 
     def lost_nodes(self) -> list[str]:
         """Return the names of the nodes that were down at the last `observe`."""

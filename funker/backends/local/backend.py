@@ -694,7 +694,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     def _require_supported(self, spec: FunctionSpec) -> None:
         from funker.backends.local.builder import volumes
 
-        non_default_fields = spec.non_defaults()
+        non_default_fields = spec.given_values()
         for setting in SETTINGS.values():
             if setting.swarm_only_hint and setting.field in non_default_fields:
                 _raise_unsupported(setting.option, setting.swarm_only_hint)

@@ -21,6 +21,7 @@ from funker.backends.models import (
     AdoptedObservation,
     DeployedFunction,
     Holds,
+    Measurement,
     OldReplicas,
 )
 from funker.protocol.errors import FunkerError, Unauthorized
@@ -107,6 +108,9 @@ class LocalFleet:
 
     def nat_networks(self) -> list[str]:
         return []
+
+    def measurement(self) -> Measurement:
+        return Measurement()
 
     def health_reports(self) -> list[HealthReport]:
         return []

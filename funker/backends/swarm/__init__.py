@@ -6,6 +6,7 @@ stack_versions      remembers the versions of a stack's function, for the fleet
 engine              the connection to a Docker engine
 services            translates between function specs and Docker services
 adopted             reads and scales adopted services, and hands them back
+usage               measures the CPU and the memory that replicas use
 rollout             rolling updates of functions: preflight, update, readiness, rollback
 control_plane       runs the router, gateway, reconciler and job service as a stack
 volumes             the homes of local volumes

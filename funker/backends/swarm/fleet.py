@@ -10,7 +10,7 @@ import contextlib
 import functools
 import threading
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -21,7 +21,13 @@ import docker.errors
 from funker.backends.errors import BackendError
 from funker.backends.hold_store import collect_holds
 from funker.backends.labelled_store import KeyStore
-from funker.backends.models import AdoptedAction, AdoptedObservation, DeployedFunction, Holds
+from funker.backends.models import (
+    AdoptedAction,
+    AdoptedObservation,
+    DeployedFunction,
+    Holds,
+    Measurement,
+)
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node, saved_settings
@@ -41,7 +47,6 @@ from funker.backends.swarm.services.service_reader import (
     is_updating,
     labels_of,
     networks_of,
-    policies_of,
 )
 from funker.backends.swarm.services.service_status import deployed_function
 from funker.backends.swarm.services.store import SwarmStore
@@ -54,11 +59,13 @@ from funker.backends.swarm.stack_versions import StackVersions, template_of, ver
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.backends.swarm.temporary_service import remove_ended_commands
+from funker.backends.swarm.usage.meter import Meter
 from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes import survey
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper
 from funker.backends.swarm.volumes.rule import Homes, local_mounts
 from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import RouterKeys
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import HealthReport
 from funker.spec.access import Exposure
@@ -89,8 +96,16 @@ _POLICY_LABELS = {row.label for row in POLICY_SETTINGS}
 class SwarmFleet:
     """Implements `Fleet`."""
 
-    def __init__(self, engine: Engine, trusted_traefiks: Collection[str] = ()) -> None:
-        """`trusted_traefiks` get the routes of adopted services without a token."""
+    def __init__(
+        self,
+        engine: Engine,
+        trusted_traefiks: Collection[str] = (),
+        read_keys: Callable[[], RouterKeys | None] = lambda: None,
+    ) -> None:
+        """`trusted_traefiks` get the routes of adopted services without a token.
+
+        `read_keys` returns the keys that anchors accept.
+        """
         self._engine = engine
         self._services = Services(engine)
         self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
@@ -106,6 +121,10 @@ class SwarmFleet:
         self._addresses = AddressKeeper(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
+        self._meter = Meter(engine, read_keys)
+        self._meter_thread = threading.Thread(
+            target=self._meter.run, name="funker-meter", daemon=True
+        )
         self._rejections = Rejections(engine)
         self._errors = ErrorLog(engine)
         self._missing: dict[str, _MissingReplicas] = {}
@@ -136,7 +155,7 @@ class SwarmFleet:
         self._observe_volumes()
         self._clean_up()
         self._read_networks(list(services.values()))
-        if any(policies_of(service).active_scale for service in services.values()):
+        if services:
             self._read_nodes()
         self._missing = {
             name: missing for name, missing in self._missing.items() if name in services
@@ -185,6 +204,14 @@ class SwarmFleet:
 
     def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
         self._adopted.act(name, action)
+
+    def measurement(self) -> Measurement:
+        """The first call starts the meter's thread."""
+        functions = {each.service["ID"]: each.function for each in self._observations.values()}
+        self._meter.services = functions | self._adopted.by_service_id()
+        if self._meter_thread.ident is None:
+            self._meter_thread.start()
+        return self._meter.latest
 
     def lost_nodes(self) -> list[str]:
         return sorted(
@@ -267,6 +294,7 @@ class SwarmFleet:
     def close(self) -> None:
         self._keeper_thread.shutdown(wait=False, cancel_futures=True)
         self._adopted.close()
+        self._meter.close()
         self._storage.close()
         self._addresses.close()
         if self._image_events is not None:

@@ -333,6 +333,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
         status.rolled_back,
         _failed_calls_warning(state),
         state.saturated,
+        *state.usage_warnings,
         _deadlock_warning(state),
         status.hint,
         status.database_warning,
@@ -344,7 +345,12 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
     warnings += filter(None, live_warnings)
     live = state.status and state.status.to_json()
     signature = read_signature(state.function.labels).to_json()
-    live_fields = {"signature": signature, "outdated": state.outdated, "live": live}
+    live_fields = {
+        "replicas_reason": state.replicas_reason,
+        "signature": signature,
+        "outdated": state.outdated,
+        "live": live,
+    }
     return {**item, **live_fields, "operation": _operation(state), "warnings": warnings}
 
 
@@ -393,6 +399,7 @@ def _warnings(states: Sequence[LiveStatus]) -> list[str]:
             status.rolled_back,
             _failed_calls_warning(state),
             state.saturated,
+            *state.usage_warnings,
         )
         lines += [f"{name}: {text}" for text in (*state.function.warnings, *live_warnings) if text]
         if deadlock := _deadlock_warning(state):

@@ -38,7 +38,7 @@ _OPTIONS = {
     Decision.OFF: "watch replay_check url_check",
     Decision.SWARM_ONLY: """
         constraint limit_cpu limit_memory reserve_cpu reserve_memory generic_resource limit_pids
-        user cap_add
+        user cap_add scale_cpu
     """,
     Decision.KEEP: """
         min max idle headroom awake_hours no_wake_path no_wake_agent
@@ -55,6 +55,5 @@ DECISIONS = {option: decision for decision, text in _OPTIONS.items() for option 
 
 
 def fields_with(decision: Decision) -> list[str]:
-    """Return the top-level fields of the settings with this decision."""
-    rows = (row for row in SETTINGS.values() if decision in DECISIONS[row.option])
-    return [*dict.fromkeys(row.field.partition(".")[0] for row in rows)]
+    """Return the fields of the settings with this decision, such as `scale.min`."""
+    return [row.field for row in SETTINGS.values() if decision in DECISIONS[row.option]]

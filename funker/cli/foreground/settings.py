@@ -56,6 +56,10 @@ def _without_swarm_settings(
     if dropped := [mount for mount in config.mounts if not mount.works_without_docker]:
         named.append(f"the mounts at {', '.join(mount.target for mount in dropped)}")
         config = config.changed(mounts=[mount for mount in config.mounts if mount not in dropped])
+    if config.scale and config.scale.cpu:
+        named.append("scale.cpu")
+        scale = None if config.worker else config.scale.model_copy(update={"cpu": ""})
+        config = config.changed(scale=scale)
     if named:
         warn(
             f"{config.name} runs without {', '.join(named)}, which the local backend doesn't "
@@ -72,7 +76,8 @@ def beside_production(
     The settings that only production should have are dropped, unless they are in `flags`.
     """
     given = function.config.non_defaults().keys() - flags
-    dropped = [field for field in fields_with(Decision.PRODUCTION) if field in given]
+    sections = dict.fromkeys(path.partition(".")[0] for path in fields_with(Decision.PRODUCTION))
+    dropped = [field for field in sections if field in given]
     config = _with_defaults(function.config, dropped)
     # Docker's DNS, or a proxy that reads labels, would send the copy a share of the requests.
     if "networks" in given and any(network.aliases for network in config.networks):

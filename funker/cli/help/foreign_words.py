@@ -56,7 +56,8 @@ DESTRUCTIVE = (
 #: By parent command. A bare hint is a command line without `funker`.
 COMMANDS = {
     "": (
-        Equivalent("ps list status stats top apps services functions get", "ls"),
+        Equivalent("ps list status apps services functions get", "ls"),
+        Equivalent("stats", "top"),
         Equivalent("invoke curl request", "call"),
         Equivalent("describe info show explain", "inspect"),
         Equivalent("delete destroy remove del undeploy kill", "rm"),

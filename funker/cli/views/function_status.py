@@ -110,6 +110,22 @@ class LiveStatus(NamedTuple):
         """Why needed replicas can't start, with a hint. Empty if they can, or in a deadlock."""
         return self.status.saturated if self.status and not self.status.circle else ""
 
+    @property
+    def usage_warnings(self) -> list[str]:
+        """That it is saturated, and the nodes that keep it from scaling by CPU, with remedies."""
+        status = self.status or FunctionStatus()
+        nodes = status.unmeasured_nodes.items() if status.cpu_target else ()
+        unmeasured = (f"{node} isn't measured: {why}" for node, why in nodes)
+        return [*filter(None, [status.saturation]), *unmeasured]
+
+    @property
+    def replicas_reason(self) -> str:
+        """Why it has its present number of replicas."""
+        if self.function.spec.scale is None:
+            return "it isn't autoscaled"
+        scaling = (self.status and self.status.scaling) or {}
+        return scaling.get("reason") or "the autoscaler hasn't reported on it"
+
     def status_text(self) -> str:
         """Return the STATUS column, most severe first, since the end may be truncated."""
         from funker.spec.canary import weight_of

@@ -83,6 +83,8 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   if (kind === "jobs") return ["Failed jobs are kept with their input until they are retried or removed."];
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];
   if (kind === "schedule") return [fn.is_stopped ? "The function was stopped manually. Scheduled runs wait until it has a replica." : "`funker inspect` has details."];
+  if (kind === "saturated") return ["`funker top` shows what its replicas use."];
+  if (kind === "unmeasured") return ["`funker ls` names the cause and the remedy."];
   if (kind === "due") return ["Jobs stay queued until others finish."];
   if (kind === "held") return ["These jobs are due, but others with the same concurrency key are running or queued."];
   if (kind === "waiting" || kind === "backlog") return [fn.is_stopped ? `The ${fn.adopted ? "service" : "function"} was stopped manually.` : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];

@@ -3,7 +3,7 @@ import { useQuery } from "../api.js";
 import { accessText, isApp, PublicTag, Url } from "../components/address.js";
 import { CallForm } from "../components/call-form.js";
 import { CallList } from "../components/call-list.js";
-import { count, duration } from "../format.js";
+import { bytes, count, duration, usedCores, usedMemory } from "../format.js";
 import { Graphs, MINUTES } from "../components/graphs.js";
 import { html } from "../html.js";
 import { Placeholder } from "../components/loading.js";
@@ -96,8 +96,15 @@ function functionRows(fn, me) {
   return rows;
 }
 
+function usageRows({ usage }) {
+  if (!usage) return [];
+  if (usage.sleep_memory) return [["Sleep saves", `about ${bytes(usage.sleep_memory)}`]];
+  const target = usage.target ? `, with a target of ${Number(usage.target.toPrecision(3))} per replica` : "";
+  return [["Cores in use", usedCores(usage) + target], ["Memory in use", usedMemory(usage)]];
+}
+
 function Settings({ fn, me }) {
-  const rows = (fn.adopted ? adoptedRows(fn) : functionRows(fn, me)).filter(Boolean);
+  const rows = [...(fn.adopted ? adoptedRows(fn) : functionRows(fn, me)), ...usageRows(fn)].filter(Boolean);
   if (!rows.length && !fn.scaling) return null;
   return html`
     <section>

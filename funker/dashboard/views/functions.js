@@ -4,7 +4,7 @@ import { useQuery } from "../api.js";
 import { isApp, PublicTag, Url } from "../components/address.js";
 import { ToggleGroup } from "../components/toggle-group.js";
 import { localMessage } from "../clock.js";
-import { count, duration, percent, rate, until } from "../format.js";
+import { bytes, count, duration, percent, rate, until, usedCores, usedMemory } from "../format.js";
 import { html } from "../html.js";
 import { Placeholder } from "../components/loading.js";
 import { setParams } from "../router.js";
@@ -28,11 +28,15 @@ const ORDERS = {
   errors: (a, b) => errorRate(b) - errorRate(a),
   median: (a, b) => (b.median_ms ?? -1) - (a.median_ms ?? -1),
   p95: (a, b) => (b.p95_ms ?? -1) - (a.p95_ms ?? -1),
+  cores: (a, b) => (b.usage?.cores ?? -1) - (a.usage?.cores ?? -1),
+  memory: (a, b) => (b.usage?.memory ?? -1) - (a.usage?.memory ?? -1),
 };
 const COLUMNS = [
   ["name", "Name"], ["state", "Status"], ["rate", "Calls/s"], ["errors", "Errors"],
   ["median", "p50"], ["p95", "p95"],
 ];
+// Only a swarm is measured.
+const USAGE_COLUMNS = [["cores", "Cores"], ["memory", "Memory"]];
 
 export const FUNCTION_LIST_QUERY = ["page", { do: "functions" }];
 
@@ -72,7 +76,7 @@ export function FunctionsPage({ query, me }) {
     <div class="head">
       <div>
         <h1>${headline(all)}</h1>
-        <p class="soft">${totals(all)}</p>
+        <p class="soft">${totals(all)}${savings(all)}</p>
       </div>
       ${all.length > 1 && html`<input ref=${field} type="search" placeholder="Filter" aria-label="Filter functions" aria-keyshortcuts="/"
         value=${filter} onInput=${(event) => setFilter(event.target.value)} onKeyDown=${open} />`}
@@ -80,7 +84,7 @@ export function FunctionsPage({ query, me }) {
     ${(all.length >= MIN_FUNCTIONS_FOR_GROUPS || group) && html`<${ToggleGroup} label="Function groups" value=${group} onChange=${(show) => setParams({ show })}
       choices=${GROUPS.map(([id, text, isIn]) => [id, `${text} ${all.filter(isIn).length.toLocaleString()}`])} />`}
     ${visible.length
-      ? html`<${Table} visible=${visible} order=${order} setOrder=${setOrder} me=${me} />`
+      ? html`<${Table} visible=${visible} order=${order} setOrder=${setOrder} hasUsage=${all.some((fn) => fn.usage)} me=${me} />`
       : html`<p class="empty">${filter ? `No function has “${filter}” in its name, host name or status.` : "No functions."}</p>`}`;
 }
 
@@ -120,26 +124,33 @@ function totals(all) {
   return `${rate(sum("rate"))} calls per second. In the last 5 minutes ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} failed`;
 }
 
-function Table({ visible, order, setOrder, me }) {
+function savings(all) {
+  const saved = all.reduce((total, fn) => total + (fn.usage?.sleep_memory ?? 0), 0);
+  return saved ? `. Sleep saves about ${bytes(saved)} of memory now` : "";
+}
+
+function Table({ visible, order, setOrder, hasUsage, me }) {
+  const heading = ([id, text]) => html`
+    <span role="columnheader" class=${id} aria-sort=${order === id ? (id === "name" || id === "state" ? "ascending" : "descending") : undefined}>
+      <button class="plain" onClick=${() => setOrder(id)}>${text}</button></span>`;
   const { ref, first, last, before, after } = useVirtualList(visible.length);
   return html`
-    <div class="functions" role="table" aria-label="Functions" aria-rowcount=${visible.length + 1}>
+    <div class="functions ${hasUsage ? "has-usage" : ""}" role="table" aria-label="Functions" aria-rowcount=${visible.length + 1}>
       <div role="rowgroup">
         <div role="row" class="heads" aria-rowindex="1">
-          ${COLUMNS.map(([id, text]) => html`
-            <span role="columnheader" class=${id} aria-sort=${order === id ? (id === "name" || id === "state" ? "ascending" : "descending") : undefined}>
-              <button class="plain" onClick=${() => setOrder(id)}>${text}</button></span>`)}
+          ${COLUMNS.map(heading)}
           <span role="columnheader" class="line">p50, 15 min</span>
           <span role="columnheader" class="replicas">Replicas</span>
+          ${hasUsage && USAGE_COLUMNS.map(heading)}
         </div>
       </div>
       <div role="rowgroup" ref=${ref} style=${{ paddingTop: before, paddingBottom: after }}>
-        ${visible.slice(first, last).map((fn, n) => html`<${Row} key=${fn.name} fn=${fn} rowIndex=${first + n + 2} me=${me} />`)}
+        ${visible.slice(first, last).map((fn, n) => html`<${Row} key=${fn.name} fn=${fn} rowIndex=${first + n + 2} hasUsage=${hasUsage} me=${me} />`)}
       </div>
     </div>`;
 }
 
-function Row({ fn, rowIndex, me }) {
+function Row({ fn, rowIndex, hasUsage, me }) {
   const isSlow = has(fn, "slow");
   return html`
     <div role="row" aria-rowindex=${rowIndex} class="row is-${fn.level}">
@@ -154,6 +165,7 @@ function Row({ fn, rowIndex, me }) {
       <span role="cell" class="p95">${duration(fn.p95_ms)}</span>
       <span role="cell" class="line"><${Sparkline} values=${fn.line} isSlow=${isSlow} /></span>
       <span role="cell" class="replicas">${fn.running === fn.wanted ? fn.running : `${fn.running} of ${fn.wanted}`}</span>
+      ${hasUsage && html`<span role="cell" class="cores">${usedCores(fn.usage)}</span><span role="cell" class="memory">${usedMemory(fn.usage)}</span>`}
     </div>`;
 }
 

@@ -70,6 +70,7 @@ class Snapshot(NamedTuple):
             **preview,
             **({"adopted": status.adopted} if status.adopted else {}),
             **({"http": http} if (http := _exposure(status)) else {}),
+            **({"usage": _usage(status)} if status.usage or status.sleep_memory else {}),
             "name": name,
             "level": level(conditions),
             "troubles": [self._redacted(name, condition, can_see) for condition in conditions],
@@ -97,6 +98,17 @@ class Snapshot(NamedTuple):
         return [
             caller for caller, latency in sorted(self.latencies.items()) if name in latency.spent
         ]
+
+
+def _usage(status: FunctionStatus) -> dict[str, Any]:
+    usage = status.usage or {}
+    return {
+        "cores": usage.get("cores"),
+        "memory": usage.get("memory"),
+        "target": status.cpu_target,
+        "is_partial": bool(status.unmeasured_nodes),
+        "sleep_memory": status.sleep_memory,
+    }
 
 
 def _exposure(status: FunctionStatus) -> dict[str, Any]:

@@ -111,7 +111,7 @@ class Routes:
     def floors(self, service: AdoptedService, current: int) -> Iterator[Floor]:
         settings = service.settings
         if not self.lead_to_gateway(service):
-            replicas = min(current, 1) if settings.metric else current
+            replicas = min(current, 1) if settings.has_own_signal else current
             reason = "its requests may bypass the gateway"
             yield Floor(replicas if self._may_be_unknown(service) else max(replicas, 1), reason)
         elif self.has_failed_over:

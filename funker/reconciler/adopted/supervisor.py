@@ -340,11 +340,11 @@ class Supervisor:
                         f"it stays awake: {name} needs it, and never sleeps. Let {name} connect "
                         f"through the proxy instead, and remove its label {NEEDS}"
                     )
-        if policy is not None and settings.metric:
-            if problem := self._reading(settings.metric.query, now).problem:
-                yield f"its query has no complete value, so it doesn't scale down: {problem}"
-            if policy.min:
-                return
+        metric = policy and settings.metric
+        if metric and (problem := self._reading(metric.query, now).problem):
+            yield f"its query has no complete value, so it doesn't scale down: {problem}"
+        if policy is not None and policy.min and settings.has_own_signal:
+            return
         yield from state.routes.problems(state.service)
 
     # Floors
@@ -367,9 +367,7 @@ class Supervisor:
         if current and state.volume_problem:
             yield Floor(1, "its volumes aren't safe during sleep")
         if dependent := next(filter(self._is_awake, self._dependents[state.name]), ""):
-            assert settings.scale is not None
-            replicas = settings.scale.max if settings.kind == "companion" else 1
-            yield Floor(replicas, f"{dependent} needs it")
+            yield Floor(settings.awake_replicas, f"{dependent} needs it")
         yield from state.routes.floors(state.service, current)
         if (metric := settings.metric) is not None:
             value, problem, _ = self._reading(metric.query, now)

@@ -53,6 +53,8 @@ FORK_CPU_S = 0.002
 #: The idle time during `funker sleep`. It outlasts the reconciler's delay in noticing that the
 #: command has ended, so that the next wake-up gets the usual idle time.
 REQUESTED_IDLE_S = 3.0
+#: With fewer occupied replicas on average, more slots would save too little to advise them.
+MIN_LOAD_FOR_SLOTS_ADVICE = 4
 
 
 class Autoscaler:
@@ -171,7 +173,8 @@ class Autoscaler:
         """Return a performance hint, or "" if a saturation message already gives one."""
         state = self._states[name]
         is_limited = state.decision is not None and state.decision.limit
-        return "" if is_limited else churn_hint(state.stats())
+        stats = state.stats()
+        return "" if is_limited else churn_hint(stats) or slots_hint(stats)
 
     def report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
         """Return the `scaling` field of the function's status. None if it has no scaling policy.
@@ -340,6 +343,7 @@ class _ScaleState:
             one_shot=function.spec.isolation == "container",
             uses_reservations=status.visits,
             adopted=function.adopted is not None,
+            has_local_data=function.has_local_data,
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
             # An adopted service's own restart policy has the delay between attempts.
@@ -369,9 +373,11 @@ class _ScaleState:
         previous = self.decision
         self.decision = decide(self.stats(capacity), policy, self.history, now)
         self.target_replicas = self.decision.wanted
-        if previous is None or (
-            previous.cause != self.decision.cause and self.target_replicas == self.applied_replicas
-        ):
+        # One floor may have replaced another.
+        has_new_reason = previous is not None and (
+            previous.cause != self.decision.cause or previous.cause == "floor"
+        )
+        if previous is None or (has_new_reason and self.target_replicas == self.applied_replicas):
             self.reason = self.decision.reason
 
     def next_commands(self, now: float) -> list[Command]:
@@ -433,6 +439,7 @@ class _ScaleState:
         return {
             "min": policy.min,
             "max": policy.max,
+            **({"cpu": target} if (target := self.function.spec.cpu_target) else {}),
             "pinned": self.function.pinned,
             "wanted": self.target_replicas if self.is_autoscaled else self.function.wanted,
             "reason": f"pinned at {self.function.wanted}" if self.function.pinned else self.reason,
@@ -512,6 +519,12 @@ def churn_hint(stats: Stats) -> str:
         f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; "
         "`funker deploy --isolation process` starts only a process for each call"
     )
+
+
+def slots_hint(stats: Stats) -> str:
+    """Return a hint if many replicas are occupied by calls that mostly wait, or else ""."""
+    load = min(stats.arrivals * stats.slot_time_s, stats.ready)
+    return stats.slots_advice if load >= MIN_LOAD_FOR_SLOTS_ADVICE else ""
 
 
 def _planned_slots(function: DeployedFunction, status: FunctionStatus) -> int:

@@ -5,7 +5,7 @@ A floor counts as use, so the idle time begins when it ends. Times are Unix time
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from funker.backends.models import DeployedFunction
@@ -20,8 +20,6 @@ class KeepAwake:
         self.holds: Mapping[str, float] = {}
         self._functions: dict[str, DeployedFunction] = {}
         self._with_hours: set[str] = set()
-        #: The names whose latest floor came from here. The autoscaler keeps it until it is reset.
-        self._raised: set[str] = set()
 
     def observe(self, function: DeployedFunction) -> None:
         self._functions[function.name] = function
@@ -34,20 +32,9 @@ class KeepAwake:
         del self._functions[name]
         self._with_hours.discard(name)
 
-    def floors(
-        self, others: Iterable[tuple[str, Floor]], unix: float
-    ) -> Iterator[tuple[str, Floor]]:
-        """Yield the other floors, raised where needed, and then those of the remaining functions.
-
-        `others` is consumed one at a time, because a companion's floor depends on the decisions for
-        the services before it.
-        """
-        names = {*self._with_hours, *self.holds, *self._raised} & self._functions.keys()
-        own = {name: self._floor(name, unix) for name in sorted(names)}
-        self._raised = {name for name, floor in own.items() if floor.replicas}
-        for name, floor in others:
-            yield name, max(floor, own.pop(name, NO_FLOOR))
-        yield from own.items()
+    def floors(self, unix: float) -> dict[str, Floor]:
+        names = {*self._with_hours, *self.holds} & self._functions.keys()
+        return {name: self._floor(name, unix) for name in names}
 
     def report(self, name: str, unix: float) -> dict[str, Any]:
         """Return the fields of `scaling` that say what keeps the function awake now."""
@@ -65,10 +52,7 @@ class KeepAwake:
         if not (fields := self.report(name, unix)):
             return NO_FLOOR
         function = self._functions[name]
-        assert function.spec.scale is not None
-        # A companion has no load by which it could scale up.
-        is_companion = function.adopted and function.adopted.settings.kind == "companion"
-        replicas = function.spec.scale.max if is_companion else 1
+        replicas = function.adopted.settings.awake_replicas if function.adopted else 1
         if until := fields.get("held_until"):
             end = rfc3339(utc_datetime(until), "seconds")
             return Floor(replicas, f"`funker wake` keeps it awake until {end}")

@@ -62,6 +62,10 @@ MAX_SATURATION_GAP_S = 2.0
 START_SATURATION_RATIO = 0.75
 #: CPU utilization at which more replicas no longer help.
 CPU_SATURATION_RATIO = 0.8
+#: A call that computes for less than this share of its time mostly waits.
+WAITING_CPU_SHARE = 0.25
+
+LOCAL_DATA_ADVICE = "it has local data, so make the app faster, or give it more CPU time"
 
 
 #: What determined the count: in-flight and queued calls; the offered load; a floor; the policy's
@@ -128,6 +132,8 @@ class Stats:
     uses_reservations: bool = False
     #: Whether this is an adopted service.
     adopted: bool = False
+    #: Whether further replicas might lack its data, or corrupt it.
+    has_local_data: bool = False
     calls: CallPolicy = field(default_factory=CallPolicy)
     #: Whether the replicas can't serve calls.
     failing: bool = False
@@ -159,6 +165,17 @@ class Stats:
     def reuses_replicas(self) -> bool:
         """Whether the replicas are Funker's own and serve many calls, so the four rules apply."""
         return not (self.one_shot or self.adopted)
+
+    @property
+    def slots_advice(self) -> str:
+        """Advice for replicas with one slot whose calls mostly wait. Otherwise empty."""
+        if self.slots > 1 or not 0 < self.cpu_share < WAITING_CPU_SHARE:
+            return ""
+        options = "--isolation process --slots 32" if self.one_shot else "--slots 32"
+        return (
+            "its calls mostly wait, and each occupies a whole replica: if they can run "
+            f"concurrently, `funker deploy {options}` serves them with far less memory"
+        )
 
     @property
     def is_waking(self) -> bool:
@@ -513,7 +530,7 @@ def _limit(
             limit = "machine"
         elif desired >= policy.max and stats.awaits_replacement:
             limit = "draining"
-        elif desired >= policy.max and stats.ready:  # otherwise calls wait for a cold start
+        elif desired >= policy.max and stats.ready and stats.inflight:  # or it is still starting
             limit = "max"
     if limit:
         if now - history.limited_at > MAX_SATURATION_GAP_S:
@@ -538,14 +555,15 @@ def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
             )
         case "max":
             replicas = "1 replica is" if policy.max == 1 else f"{policy.max} replicas are"
-            return (
-                f"calls wait, and {replicas} its maximum: raise the maximum with "
-                "`funker deploy --max`, or the label funker.scale.max"
-            )
+            advice = "raise the maximum with `funker deploy --max`, or the label funker.scale.max"
+            advice = LOCAL_DATA_ADVICE if stats.has_local_data else advice
+            advice = "; ".join(filter(None, (advice, stats.slots_advice)))
+            return f"calls wait, and {replicas} its maximum: {advice}"
         case "draining":
+            advice = ": with more replicas, the others would serve meanwhile"
             return (
                 "calls wait for the replacement of a replica that is stopping, as on a drained "
-                "node: with more replicas, the others would serve meanwhile"
+                f"node{'' if stats.has_local_data else advice}"
             )
         case "engine":
             speed = f" ({stats.starting / stats.recycle_s:.2g}/s)" if stats.recycle_s else ""

@@ -11,14 +11,14 @@ import struct
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import zmq
 
+from funker.protocol.anchors.query import ask_anchors
 from funker.protocol.connection import new_context
-from funker.protocol.errors import ProtocolError
-from funker.protocol.key_files import Keys, RouterKeys, enable_curve
-from funker.protocol.messages import Query, Reply, decode, encode
+from funker.protocol.key_files import RouterKeys
+from funker.protocol.messages import Query
 from funker.router.failover.dispatch_log_file import MAX_ROUTER_LOGS, RemoteLog
 
 log = logging.getLogger(__name__)
@@ -44,8 +44,7 @@ class RemoteLogFetcher:
     def __init__(self, address: str, keys: RouterKeys | None) -> None:
         host, _, port = address.rpartition(":")
         self._address = (host, int(port))
-        # The roles are reversed here: the router is the client, and the anchor uses the client key.
-        self._keys = keys and Keys(keys.client, keys.public, keys.secret)
+        self._keys = keys
         self._pending: set[str] = set()
         self._logs: dict[str, RemoteLog] = {}
         self._changed = threading.Condition()
@@ -100,25 +99,6 @@ class RemoteLogFetcher:
 
     def _first_reply(self, context: zmq.Context[zmq.Socket[bytes]], query: Query) -> bytes:
         """Query all anchors. Return the first nonempty reply body, or empty bytes if none comes."""
-        deadline = time.monotonic() + FETCH_TIMEOUT_S
-        poller = zmq.Poller()
-        sockets = []
-        try:
-            for endpoint in self._anchors():
-                sock = context.socket(zmq.DEALER)
-                sockets.append(sock)
-                enable_curve(sock, self._keys)
-                sock.connect(endpoint)
-                sock.send_multipart(encode(query))
-                poller.register(sock, zmq.POLLIN)
-            while poller.sockets and (remaining_s := deadline - time.monotonic()) > 0:
-                for sock, _ in poller.poll(int(remaining_s * 1000) + 1):
-                    poller.unregister(sock)
-                    with suppress(ProtocolError):
-                        reply = decode(sock.recv_multipart())
-                        if isinstance(reply, Reply) and reply.body:
-                            return reply.body
-        finally:
-            for sock in sockets:
-                sock.close(linger=0)
-        return b""
+        queries = dict.fromkeys(self._anchors(), query)
+        with closing(ask_anchors(context, queries, self._keys, FETCH_TIMEOUT_S)) as replies:
+            return next((reply.body for _, reply in replies if reply.body), b"")

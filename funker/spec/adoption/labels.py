@@ -6,6 +6,8 @@ funker.scale.min        the minimum number of replicas. With 0, the service slee
 funker.scale.max        the maximum number of replicas (20, and 1 with a mount or for a companion)
 funker.scale.idle       the time without load after which it sleeps (5m, and 2s for a companion)
 funker.scale.headroom   spare capacity, as for functions (1)
+funker.scale.cpu        the CPU use per replica: `70%` of its limit or else of a core, or a number
+                        of cores. This label adopts the service, too
 funker.scale.pinned     `true` leaves the number of replicas to you
 funker.scale.query      a Prometheus query whose value is the load of all replicas
 funker.scale.target     the value of that query that one replica can handle
@@ -52,6 +54,7 @@ from funker.spec.labels import (
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.cpu_target import parse_cpu_target
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.reserved_names import SHARED_VOLUMES
 from funker.spec.route import parse_hosts, split_list
@@ -60,6 +63,9 @@ from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL, POLICY_SE
 ENABLE = "funker.enable"
 MIN = "funker.scale.min"
 MAX = "funker.scale.max"
+CPU = "funker.scale.cpu"
+#: Either of them adopts a service.
+ADOPTING_LABELS = (ENABLE, CPU)
 PINNED = PINNED_LABEL
 QUERY = "funker.scale.query"
 TARGET = "funker.scale.target"
@@ -73,7 +79,7 @@ STICKY = "funker.http.sticky"
 ALLOW_IPS = SETTINGS["allow_ip"].label
 _SLOTS = "funker.slots"
 _TIMEOUT = "funker.timeout"
-_SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
+_SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields if name != "cpu"}
 #: The HTTP settings that mean the same as for a web app.
 _HTTP_ROWS = (
     SETTINGS["no_wake_path"],
@@ -81,7 +87,7 @@ _HTTP_ROWS = (
     *(row for row, policy in POLICY_SETTINGS.items() if policy.adopted != "unsupported"),
 )
 _KNOWN = (
-    *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS),
+    *(ENABLE, *_SCALE_FIELDS, CPU, PINNED, QUERY, TARGET, NEEDS),
     *(SHARED_VOLUMES, DISPOSABLE, ROUTES_IN_LABELS),
     *(AWAKE_HOURS_LABEL, *(row.label for row in _HTTP_ROWS)),
     *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
@@ -105,8 +111,9 @@ class Metric:
 class AdoptionLabels:
     """The values of the labels. An invalid one is in `errors`, and has its default."""
 
-    #: The fields of a `ScalePolicy` that are set.
+    #: The numeric fields of a `ScalePolicy` that are set.
     scale: Mapping[str, float]
+    cpu: str
     is_pinned: bool
     awake_hours: str
     #: The valid labels of `_HTTP_ROWS`, and invalid admission policies, which may close it.
@@ -127,9 +134,22 @@ class AdoptionLabels:
     ignored: tuple[Finding, ...]
 
 
+def _enable_value(labels: Mapping[str, str]) -> str:
+    """Return the value of `funker.enable`, which a CPU target implies."""
+    has_target = labels.get(CPU, "").strip().lower() not in _FALSE
+    return labels.get(ENABLE, "true" if has_target else "").strip().lower()
+
+
+def without_adoption(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of a service that can't be adopted, without those that ask for it."""
+    return {
+        name: text for name, text in labels.items() if name != CPU and not is_enable_label(name)
+    }
+
+
 def has_enable_label(labels: Mapping[str, str]) -> bool:
     """Whether `funker.enable` is set to anything but false. It may be invalid."""
-    return labels.get(ENABLE, "").strip().lower() not in _FALSE
+    return _enable_value(labels) not in _FALSE
 
 
 def is_enable_label(name: str) -> bool:
@@ -155,7 +175,7 @@ def asks_for_adoption(labels: Mapping[str, str], container_labels: Mapping[str, 
 
 
 def is_enabled(labels: Mapping[str, str]) -> bool:
-    return labels.get(ENABLE, "").strip().lower() in _TRUE
+    return _enable_value(labels) in _TRUE
 
 
 def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
@@ -205,6 +225,7 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         errors.append(Finding(f"label {ALLOW_IPS}: it is empty, and allows nobody", "Remove it"))
     return AdoptionLabels(
         scale={field: value for field, value in scale.items() if value is not None},
+        cpu=read(CPU, parse_cpu_target) or "",
         is_pinned=bool(read(PINNED, _parse_switch)),
         awake_hours=read(AWAKE_HOURS_LABEL, parse_awake_hours) or "",
         http_labels=http_labels,

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from funker.spec.attachments import bind_holds_data
+
 
 class DataMount(NamedTuple):
     """A volume or a bind mount."""
@@ -17,6 +19,12 @@ class DataMount(NamedTuple):
     is_read_only: bool = False
     #: Whether a volume's driver gives all nodes the same data, as with NFS.
     is_shared: bool = False
+
+    @property
+    def is_written_by_all(self) -> bool:
+        """Whether several replicas would write to the same files."""
+        is_data = not self.is_bind or bind_holds_data(self.source, read_only=False)
+        return bool(self.source) and is_data and not (self.is_read_only or ".Task." in self.source)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +42,8 @@ class ServiceDescription:
     #: False for global services and jobs.
     is_replicated: bool = True
     has_several_replicas: bool = False
+    #: In cores.
+    cpu_limit: float | None = None
     mounts: tuple[DataMount, ...] = ()
     #: The paths at which it mounts configs and secrets.
     files: tuple[str, ...] = ()

@@ -26,7 +26,9 @@ from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.traefik.instances import Traefik, find_traefiks, oldest_version
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
 from funker.spec.attachments import bind_holds_data
+from funker.spec.parse.values import SpecError
 from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.cpu_target import target_cores
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.reserved_names import SHARED_VOLUMES
 from funker.spec.settings_table import POLICY_SETTINGS
@@ -38,7 +40,7 @@ _FAIL_OPEN_POLICIES = frozenset(
     row.label for row, policy in POLICY_SETTINGS.items() if policy.adopted == "fail_open"
 )
 
-#: What determines a service's load: requests, a query, the services that need it, or nothing.
+#: What can wake a service: requests, a query, the services that need it, or nothing.
 Kind = Literal["web", "worker", "companion", "other"]
 
 
@@ -113,6 +115,17 @@ class Adoption:
     warnings: tuple[Finding, ...] = ()
 
     @property
+    def awake_replicas(self) -> int:
+        """The replicas that it wakes with. A companion may have no load by which to scale up."""
+        is_fixed = self.kind == "companion" and not self.has_own_signal
+        return self.scale.max if self.scale and is_fixed else 1
+
+    @property
+    def has_own_signal(self) -> bool:
+        """Whether its load is known even if its requests bypass the gateway."""
+        return bool(self.metric or (self.scale and self.scale.cpu))
+
+    @property
     def may_sleep(self) -> bool:
         return self.scale is not None and not self.scale.min and not self.is_pinned
 
@@ -175,7 +188,9 @@ def _why_not_enabled(service: ServiceDescription) -> Iterator[Finding]:
     if misspelled := label.misspelled_enable_label(service.labels):
         yield Finding(f"label {misspelled} is misspelled", f"Write it as {label.ENABLE}")
     elif not label.has_enable_label(service.labels):
-        problem = f"{label.ENABLE} is a label of its containers, and not of the service"
+        is_cpu = label.CPU in service.container_labels
+        misplaced = label.CPU if is_cpu else label.ENABLE
+        problem = f"{misplaced} is a label of its containers, and not of the service"
         yield Finding(problem, "Move Funker's labels under `deploy:`")
 
 
@@ -206,7 +221,7 @@ class _Reader:
             None if errors else requested, is_proxied=not proxy_obstacles
         )
         is_proxied = self._kind == "web" and not proxy_obstacles
-        needs_proxy = labels.metric is None or (requested is not None and not requested.min)
+        needs_proxy = not self._has_own_signal or (requested is not None and not requested.min)
         return Adoption(
             kind=self._kind,
             scale=scale,
@@ -246,6 +261,10 @@ class _Reader:
                 problem += ", and for as long as the controller is down"
             hint = "Use a middleware of Traefik instead, or route it to the gateway's URL"
             yield Finding(problem, hint)
+
+    @property
+    def _has_own_signal(self) -> bool:
+        return bool(self.labels.metric or self.labels.cpu)
 
     @property
     def _kind(self) -> Kind:
@@ -337,14 +356,15 @@ class _Reader:
         """Return the policy in the labels, with the defaults for this kind of service."""
         given = self.labels.scale
         is_companion = self._kind == "companion"
-        if not (given or self.labels.metric or is_companion):
+        if not (given or self._has_own_signal or is_companion):
             return None, []
         fields: dict[str, float] = {"min": 0, "idle": COMPANION_IDLE_S} if is_companion else {}
-        default_max = 1 if is_companion or self.service.mounts else ScalePolicy().max
+        is_single = self._written_mount if self.labels.cpu else is_companion or self.service.mounts
+        default_max = 1 if is_single else ScalePolicy().max
         fields |= {"max": max(default_max, given.get("min", 1)), **given}
         if fields.get("min", 1) > fields["max"]:
             return None, [Finding(f"label {label.MIN} is above {label.MAX}", "Correct one")]
-        return ScalePolicy.model_validate(fields), []
+        return ScalePolicy.model_validate({**fields, "cpu": self.labels.cpu}), []
 
     def _safe_policy(
         self, requested: ScalePolicy | None, *, is_proxied: bool
@@ -352,27 +372,29 @@ class _Reader:
         """Return the part of the policy that is safe, and the reasons for leaving out the rest."""
         if requested is None:
             return None, []
-        if obstacles := [*self._scale_obstacles()]:
+        if obstacles := [*self._scale_obstacles(), *self._cpu_obstacles(requested)]:
             return None, obstacles
-        if not (is_proxied or self.labels.metric):
+        if not (is_proxied or self._has_own_signal):
             return None, []
         obstacles = [] if requested.min else [*self._sleep_obstacles()]
         if obstacles or not is_proxied:
             return requested.model_copy(update={"min": max(1, requested.min)}), obstacles
-        return requested, []
+        return requested, [*self._missing_maximum()]
 
     def _scale_obstacles(self) -> Iterator[Finding]:
         """Yield the reasons why the service must keep its replica count."""
         service = self.service
-        has_count = "max" in self.labels.scale or self.labels.scale.get("min", 0) > 1
+        has_count = (
+            self.labels.cpu or "max" in self.labels.scale or self.labels.scale.get("min", 0) > 1
+        )
         if not service.is_replicated:
             yield Finding("its mode isn't `replicated`, so it has no replica count")
-        elif service.published_ports and not self.labels.metric:
+        elif service.published_ports and not self._has_own_signal:
             yield self._published_port()
-        elif self._kind == "other":
+        elif self._kind == "other" and not self.labels.cpu:
             yield Finding(
                 "it has no Traefik router, and no service needs it",
-                f"Add {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
+                f"Add {label.CPU}, {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
             )
         elif self._kind == "companion" and service.has_several_replicas and not has_count:
             problem = "it has several replicas, and would wake with one"
@@ -382,6 +404,31 @@ class _Reader:
                 f"{evidence}, so it may be a cluster that needs all of them",
                 f"Set the label {label.MIN} to the number that it needs",
             )
+
+    def _cpu_obstacles(self, requested: ScalePolicy) -> Iterator[Finding]:
+        """Yield the reasons why the service can't follow its CPU target."""
+        if not requested.cpu:
+            return
+        try:
+            target_cores(requested.cpu, self.service.cpu_limit)
+        except SpecError as error:
+            yield Finding(f"label {label.CPU}: {error.problem}", error.hint.rstrip("."))
+        if self.service.has_several_replicas:  # the default maximum would take them away
+            yield from self._missing_maximum()
+        if self._local_data and self.service.node_count > 1 and requested.max > 1:
+            yield self._missing_data(self._local_data[0], "start")
+
+    def _missing_maximum(self) -> Iterator[Finding]:
+        if self.labels.cpu and self._written_mount and "max" not in self.labels.scale:
+            yield Finding(
+                f"it gets no more replicas, because all would write to {self._written_mount}",
+                f"Only if the app is made for that, set the label {label.MAX}",
+            )
+
+    @property
+    def _written_mount(self) -> str:
+        """The path of a mount to which all replicas would write, or ""."""
+        return next((mount.target for mount in self.service.mounts if mount.is_written_by_all), "")
 
     @property
     def _cluster_evidence(self) -> str:
@@ -393,7 +440,9 @@ class _Reader:
     def _sleep_obstacles(self) -> Iterator[Finding]:
         """Yield the reasons why the service must keep at least one replica."""
         service = self.service
-        if service.published_ports:
+        if self._kind == "other":
+            yield Finding("it stays awake, because CPU use can't wake it", f"Remove {label.MIN}")
+        elif service.published_ports:
             yield self._published_port()
         yield from self.routing.sleep_obstacles
         yield from self.dependencies.sleep_obstacles(service.name)
@@ -402,12 +451,15 @@ class _Reader:
                 problem = f"each task has a new volume at {mount.target}"
                 yield Finding(problem, "Give the volume a fixed name")
         for mount in self._local_data if service.node_count > 1 else ():
-            data = mount.source if mount.is_bind else f"the volume {mount.source}"
-            yield Finding(
-                f"it could wake on another node, where {data} is empty",
-                "Add a placement constraint for the node in `docker service ps`, or the label "
-                f"{SHARED_VOLUMES}=true if all nodes have it",
-            )
+            yield self._missing_data(mount, "wake")
+
+    def _missing_data(self, mount: DataMount, verb: str) -> Finding:
+        data = mount.source if mount.is_bind else f"the volume {mount.source}"
+        return Finding(
+            f"it could {verb} on another node, where {data} is empty",
+            "Add a placement constraint for the node in `docker service ps`, or the label "
+            f"{SHARED_VOLUMES}=true if all nodes have it",
+        )
 
     @property
     def _local_data(self) -> list[DataMount]:

@@ -11,7 +11,7 @@ from funker.names.lookup import short
 from funker.spec.adoption.dependencies import forward_auth_hosts, mentioned_hosts
 from funker.spec.adoption.docker_check import DockerCheck
 from funker.spec.adoption.inventory import Inventory, InventoryItem, LabelLayout, selects_node
-from funker.spec.adoption.labels import ENABLE, MIN, read_needs
+from funker.spec.adoption.labels import CPU, ENABLE, MIN, read_needs, without_adoption
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.stack_syntax import Fields
 from funker.spec.adoption.stack_variables import is_unknown, with_names
@@ -28,6 +28,7 @@ _FILE_DIRECTORIES = {"configs": "/", "secrets": "/run/secrets"}
 #: Harmless values for labels whose value is unknown, by pattern. Other such labels are left out.
 _ASSUMED_VALUES = (
     (re.compile(rf"traefik\.enable|{ENABLE}"), "true"),
+    (re.compile(CPU), "70%"),
     (re.compile(MIN), "0"),
     (re.compile(r".*\.port"), "80"),
     (re.compile(r"traefik\.http\.routers\..*\.rule"), "Host(`{name}`)"),
@@ -76,7 +77,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
     container_labels = _labels(service.get("container_labels", {}), name)
     is_adoptable = not (has_function_label(labels) or "funker.control" in container_labels)
     if not is_adoptable:
-        labels.pop(ENABLE, None)
+        labels = without_adoption(labels)
     mode = service.get("mode") or "replicated"
     replicas = service.get("replicas", 1)
     words = (*service.get("entrypoint", ()), *service.get("command", ()))

@@ -7,12 +7,19 @@ set it and a change restarts no replicas.
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import BeforeValidator, Field, model_validator
+from pydantic import (
+    BeforeValidator,
+    Field,
+    SerializerFunctionWrapHandler,
+    model_serializer,
+    model_validator,
+)
 
 from funker.spec.attachments import Value
 from funker.spec.parse.values import SpecError, parse_positive_duration
+from funker.spec.policies.cpu_target import parse_cpu_target
 
 #: Concurrent replica starts per CPU core. Starts are CPU-bound: their throughput peaks at about
 #: this number, and additional starts only compete for the CPU.
@@ -29,6 +36,13 @@ class ScalePolicy(Value):
     idle: Annotated[float, BeforeValidator(partial(parse_positive_duration, field="idle"))] = 300.0
     #: The k in n + k·√n, the number of replicas for n concurrent calls (square-root staffing).
     headroom: float = Field(default=1.0, ge=0, le=100)
+    #: The CPU use per replica, such as `70%`. Empty if CPU use doesn't count.
+    cpu: Annotated[str, BeforeValidator(parse_cpu_target)] = ""
+
+    @model_serializer(mode="wrap")
+    def _without_empty_target(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Up to release 0.3.0, a policy with the field `cpu` is rejected."""
+        return {name: value for name, value in serialize(self).items() if value != ""}
 
     @model_validator(mode="after")
     def _check_range(self) -> ScalePolicy:

@@ -20,7 +20,7 @@ import zmq
 import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
-from funker.backends.models import AdoptedObservation, Holds
+from funker.backends.models import AdoptedObservation, Holds, Measurement
 from funker.client.transport.event_loop import LoopTransport
 from funker.protocol.key_files import Keys, enable_curve, make_keys, parse
 from funker.protocol.messages import Call, Ping, Query, decode, encode
@@ -154,6 +154,9 @@ class FakeFleet:
 
     def observe_adopted(self):
         return AdoptedObservation()
+
+    def measurement(self):
+        return Measurement()
 
     def health_reports(self):
         return []

@@ -34,7 +34,7 @@ SET_BY_BACKEND = {
     *("FUNKER_NEEDED", "FUNKER_PROXY_HTTP"),
 }
 #: For tests of single processes.
-FOR_TESTS = {"FUNKER_INSECURE"}
+FOR_TESTS = {"FUNKER_INSECURE", "FUNKER_TEST_CPU_WINDOWS"}
 #: Values for variables that take only some.
 VALUES = {
     "FUNKER_TRUSTED_PROXIES": "10.0.0.7",

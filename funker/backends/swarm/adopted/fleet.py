@@ -48,7 +48,7 @@ from funker.backends.swarm.services.service_reader import desired_replicas, labe
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper
 from funker.backends.swarm.volumes.rule import local_mounts
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
-from funker.spec.adoption.labels import ENABLE
+from funker.spec.adoption.labels import ADOPTING_LABELS
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import Adoption, read_adoptions
@@ -58,6 +58,8 @@ from funker.spec.adoption.traefik.instances import Traefik, find_traefiks
 FAST_POLL_INTERVAL_S = 0.1
 #: Interval for the tasks of an awake service. The swarm gives 2 s of notice before it stops a task.
 POLL_INTERVAL_S = 1.0
+#: Replaces that for a settled service whose tasks matter to no gateway, dependent or volume.
+SLOW_POLL_INTERVAL_S = 15.0
 #: A service that is stuck, as without a suitable node, is polled fast for only this long.
 FAST_POLL_DURATION_S = 30.0
 #: Interval for listing services without an event, in case one was missed.
@@ -123,6 +125,10 @@ class AdoptedFleet:
     @property
     def has_volumes(self) -> bool:
         return any(local_mounts(each.service["Spec"]) for each in self._observed.values())
+
+    def by_service_id(self) -> dict[str, DeployedFunction]:
+        observed = self._observed.values()
+        return {each.service["ID"]: each.function for each in observed if each.function}
 
     def observe(self) -> AdoptedObservation:
         now = time.monotonic()
@@ -247,7 +253,9 @@ class AdoptedFleet:
 
     def _has_labelled_service(self) -> bool:
         with self._engine.errors():
-            return bool(self._engine.api.services(filters={"label": ENABLE}))
+            return any(
+                self._engine.api.services(filters={"label": label}) for label in ADOPTING_LABELS
+            )
 
     def _updated(
         self, service: Service, adoption: Adoption, now: float, *, has_new_layout: bool
@@ -314,7 +322,9 @@ def _next_poll_at(function: DeployedFunction, changed_at: float, now: float) -> 
     if now < changed_at + duration_s and not function.failing:
         interval_s = FAST_POLL_INTERVAL_S
     elif tasks or function.wanted:
-        interval_s = POLL_INTERVAL_S
+        settings = function.adopted.settings
+        is_independent = settings.kind == "other" and not settings.has_data
+        interval_s = SLOW_POLL_INTERVAL_S if is_settled and is_independent else POLL_INTERVAL_S
     else:
         return math.inf
     return _aligned(now, interval_s)

@@ -41,7 +41,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.volumes.rule import AdoptedPlacement, Homes
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import STICKY, is_enable_label
+from funker.spec.adoption.labels import STICKY, without_adoption
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
 from funker.spec.attachments import is_shared_volume
@@ -105,6 +105,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         arguments=(*(container.get("Command") or ()), *(container.get("Args") or ())),
         is_replicated=desired_replicas(spec) is not None,
         has_several_replicas=(desired_replicas(spec) or 0) > 1,
+        cpu_limit=_cpu_limit(spec),
         mounts=tuple(_data_mounts(container)),
         files=tuple(_file_targets(container)),
         published_ports=tuple(int(port.get("TargetPort") or 0) for port in ports),
@@ -115,10 +116,12 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
     )
     if is_adoptable(service):
         return description
-    labels = {
-        name: value for name, value in description.labels.items() if not is_enable_label(name)
-    }
-    return replace(description, labels=labels, container_labels={})
+    return replace(description, labels=without_adoption(description.labels), container_labels={})
+
+
+def _cpu_limit(spec: ServiceSpec) -> float | None:
+    limits = (spec["TaskTemplate"].get("Resources") or {}).get("Limits") or {}
+    return limits.get("NanoCPUs", 0) / 1e9 or None
 
 
 def _file_targets(container: ContainerSpec) -> Iterator[str]:
@@ -189,6 +192,7 @@ def adopted_function(
             name=spec["Name"],
             scale=adoption.scale,
             awake_hours=adoption.awake_hours,
+            limit_cpu=_cpu_limit(spec),
             isolation="none",
             calls=web.calls if web else CallPolicy(),
         ),

@@ -39,6 +39,7 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
 )
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.usage import sleep_memory
 from funker.backends.swarm.volumes.store import MOVE_LABEL
 from funker.backup.archive_format import Summary
 from funker.backup.errors import BackupError
@@ -52,6 +53,7 @@ _NETWORK_FIELDS = ("Name", "Driver", "Attachable", "Internal", "Labels", "Option
 #: The labels of configs that describe only this swarm.
 _TRANSIENT_LABELS = {
     saved_settings.LABEL,
+    sleep_memory.LABEL,
     records.MARKER_LABEL,
     ROLLOUT_LABEL,
     HOLD_LABEL,

@@ -99,7 +99,12 @@ class Relocation:
         if int(settings.get("FUNKER_MTU", 0)) > DEFAULT_MTU:  # these links may lack jumbo frames
             del settings["FUNKER_MTU"]
         settings.pop("FUNKER_REGISTRY_PLACEMENT", None)  # its data is restored on this node
-        for name in ("FUNKER_PLACEMENT", "FUNKER_JOBS_PLACEMENT", "FUNKER_CADDY_PLACEMENT"):
+        for name in (
+            "FUNKER_PLACEMENT",
+            "FUNKER_ANCHOR_PLACEMENT",
+            "FUNKER_JOBS_PLACEMENT",
+            "FUNKER_CADDY_PLACEMENT",
+        ):
             placement: TaskTemplate = {"Placement": {"Constraints": [settings.get(name, "")]}}
             if not eligible_nodes(placement, [self._local_node]):
                 constraint = settings.pop(name, "")

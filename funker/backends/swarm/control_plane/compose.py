@@ -248,12 +248,14 @@ def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[Secr
 
 
 def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> MountSpec:
-    _check_keys(mount, "type", "source", "target")
+    _check_keys(mount, "type", "source", "target", "read_only")
     fields: MountSpec = {
         "Type": mount["type"],
         "Source": mount["source"],
         "Target": mount["target"],
     }
+    if mount.get("read_only"):
+        fields["ReadOnly"] = True
     if mount["type"] != "volume":
         return fields
     name = f"{stack}_{mount['source']}"

@@ -43,7 +43,9 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
     policies_of,
 )
+from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.usage import sleep_memory
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.progress_log import report_progress
@@ -97,6 +99,7 @@ def down(engine: Engine) -> list[str]:
     with engine.errors():
         pruning_job.remove(engine)
         node_jobs.remove(engine)
+        sleep_memory.remove(SwarmStore(engine))
         backup_service.stop(engine)
         job_store_helper.remove_leftover(engine)
         node_affinity.clear(engine)

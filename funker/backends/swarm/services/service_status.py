@@ -31,6 +31,7 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.tasks import error_of, state_of
 from funker.names.lookup import short
 from funker.spec.labels import KEY_LABEL, STOPPED_LABEL
+from funker.spec.parse.values import SpecError
 from funker.spec.replica_env import IMAGE_VARIABLE
 
 
@@ -41,9 +42,14 @@ def deployed_function(service: Service) -> DeployedFunction:
     policies = policies_of(service)
     serious = (item.problem for item in lint.advise(spec) if item.serious)
     warnings = (*policies.problems, *serious)
+    settings = valid_settings(service)
+    try:
+        settings.check_cpu_target()
+    except SpecError as error:
+        warnings += (f"label funker.scale.cpu: {error.problem}. {error.hint}",)
     names = {short(spec["Name"], stack_of(service)), *aliases_of(spec)}
     return DeployedFunction(
-        spec=valid_settings(service),
+        spec=settings,
         names=tuple(sorted(names - {spec["Name"], ""})),
         stack=stack_of(service),
         image=image_of(service),

@@ -42,7 +42,7 @@ def sleep(
     ],
     timeout: Annotated[
         str, typer.Option(metavar="DURATION", help="How long to wait until it is asleep.")
-    ] = "90s",
+    ] = "2m",
 ) -> None:
     """Let a function or an adopted service sleep now.
 
@@ -77,12 +77,13 @@ def _require_may_sleep(function: DeployedFunction, *, held_until: float) -> None
 
     name = function.name
     policy = function.spec.scale
+    adoption = function.adopted and function.adopted.settings
     hours = function.spec.awake_hours
     hint = f"See `funker inspect {name}`."
     if function.pinned:
         reason = "its number of replicas is pinned"
-    elif function.adopted and function.adopted.settings.obstacles:
-        reason, fix = function.adopted.settings.obstacles[0]
+    elif adoption and adoption.obstacles and not adoption.may_sleep:
+        reason, fix = adoption.obstacles[0]
         hint = f"{fix}." if fix else hint
     elif policy is None or policy.min or not function.routed:
         reason = "it doesn't scale to zero"

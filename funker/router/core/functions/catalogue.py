@@ -67,7 +67,7 @@ class Catalogue(NamedTuple):
     public: Collection[str] = ()
     #: Project environments, within which functions call each other by unsuffixed names.
     environments: Collection[Environment] = ()
-    #: Functions whose report has changed, ignoring `scaling`. An empty name means all functions.
+    #: Functions whose report has changed, ignoring metrics. An empty name means all functions.
     changed: Collection[str] = ()
     #: Whether the catalogue was cached by a previous router.
     is_cached: bool = False
@@ -270,7 +270,7 @@ class ReconcilerReports:
         changed = [
             name
             for name in covered
-            if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
+            if _without_metrics(before.get(name)) != _without_metrics(functions.get(name))
         ]
         waiting = {name for name, fields in functions.items() if fields["waits_for_volume"]}
         self._without_volume = self._without_volume.difference(covered) | waiting
@@ -391,8 +391,8 @@ def _encode_members(members: Mapping[str, object]) -> dict[str, str]:
     return {name: f"{json.dumps(name)}:{json.dumps(value)}" for name, value in members.items()}
 
 
-def _without_scaling(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
-    return fields and {**fields, "scaling": None}  # the scaling metrics differ in every report
+def _without_metrics(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
+    return fields and {**fields, "scaling": None, "usage": None}  # they differ in every report
 
 
 def _with_http_setting(functions: Mapping[str, Mapping[str, Any]], key: str) -> frozenset[str]:

@@ -1,5 +1,7 @@
 """How temporary functions differ from deployed ones."""
 
+from operator import attrgetter
+
 import pytest
 
 from funker.cli.foreground import settings
@@ -29,7 +31,7 @@ def test_each_setting_is_kept_or_named_in_a_warning(options, monkeypatch):
     desired, warnings = function("add", **fields), []
     config = settings.as_temporary(desired, owner="me", is_local=True, warn=warnings.append).config
     swarm_only = {row.field for row in SETTINGS.values() if row.swarm_only_hint}
-    assert not swarm_only & config.non_defaults().keys()
+    assert not swarm_only & config.given_values().keys()
     for field in fields.keys() - {"watch", "replay_check", "labels"}:
         is_kept = getattr(config, field) == getattr(desired.config, field)
         assert is_kept or field in "".join(warnings)
@@ -124,8 +126,9 @@ def test_settings_are_kept_or_turned_off_as_decided(options, monkeypatch):
     desired = function("add", **parsed(options).settings())
     (copy,) = settings.on_this_machine([settings.with_loopback_allowed(desired, ())], "-dev", {})
     config = settings.as_temporary(copy, owner="me", is_local=True, warn=str).config
-    for field in desired.settings.keys() & fields_with(Decision.KEEP):
-        assert getattr(config, field) == getattr(desired.config, field)
+    for field in fields_with(Decision.KEEP):
+        if field.partition(".")[0] in desired.settings:
+            assert attrgetter(field)(config) == attrgetter(field)(desired.config)
     assert {getattr(config, field) for field in fields_with(Decision.OFF)} == {0, "off"}
 
 

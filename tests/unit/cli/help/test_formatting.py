@@ -64,6 +64,7 @@ def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
         "--max",
         "--idle",
         "--headroom",
+        "--scale-cpu",
         "--awake-hours",
         "--no-wake-path",
         "--no-wake-agent",

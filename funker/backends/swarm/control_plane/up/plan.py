@@ -223,6 +223,9 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
             service["secrets"].append({"source": secret.after.name, "target": target})
             location = path.parent if secret.file.is_in_directory else path
             service["environment"][secret.file.variable] = str(location)
+    # Here, because `docker stack deploy` can't nest defaults. Other nodes lack a pinned image.
+    if (anchors := variables.get("FUNKER_ANCHOR_PLACEMENT")) and not pinning.node:
+        stack["services"]["anchor"]["deploy"]["placement"]["constraints"] = [anchors]
     # A constraint, because `Platforms` would leave a pending anchor task on each other node. It is
     # last, since `current_settings` reads the first one.
     if constraint := placement.architecture_constraint(images.platform, state.info):

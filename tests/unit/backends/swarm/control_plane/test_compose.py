@@ -144,7 +144,15 @@ def test_the_reconciler_alone_has_the_docker_socket_and_is_on_a_manager() -> Non
             }
         ],
         "funker_gateway": None,
-        "funker_anchor": [DISPATCH_LOG_MOUNT],
+        "funker_anchor": [
+            DISPATCH_LOG_MOUNT,
+            {
+                "Type": "bind",
+                "Source": "/sys/fs/cgroup",
+                "Target": "/host/cgroup",
+                "ReadOnly": True,
+            },
+        ],
     }
     placement = services["funker_reconciler"]["TaskTemplate"]["Placement"]
     assert placement["Constraints"] == ["node.role==manager", "node.platform.os==linux"]

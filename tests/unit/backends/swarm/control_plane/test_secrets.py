@@ -33,6 +33,9 @@ class Engine:
     def errors(self) -> Iterator[None]:
         yield
 
+    def containers(self, **_):
+        return []
+
     def services(self) -> list[dict[str, Any]]:
         return []
 

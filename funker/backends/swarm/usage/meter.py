@@ -1,0 +1,120 @@
+"""Polls the anchors for the CPU time and the memory of all replicas.
+
+Docker's own statistics would need the engine's socket on every node. Listing tasks costs the engine
+far more than a measurement, so the list is kept for as long as it matches what the anchors find.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+
+from funker.backends.models import DeployedFunction, Measurement, ReplicaReading
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.usage.sleep_memory import SleepMemory
+from funker.backends.swarm.usage.targets import Target, find_targets
+from funker.protocol.anchors.query import ask_anchors
+from funker.protocol.anchors.usage import Sample, read_samples, usage_query
+from funker.protocol.connection import new_context
+from funker.protocol.errors import ProtocolError
+from funker.protocol.key_files import RouterKeys
+
+#: Seconds between two measurements.
+INTERVAL_S = 5.0
+#: An overloaded node replies slowly, and its figures matter most. A longer wait for a lost node
+#: would make the figures of the others stale.
+REPLY_TIMEOUT_S = 8.0
+#: Seconds after which the tasks are listed again, even if nothing shows that they have changed.
+RELIST_INTERVAL_S = 120.0
+
+NO_ANCHOR = (
+    "it runs no anchor. Anchors need a registry (`funker up --with-registry`), and run where "
+    "FUNKER_ANCHOR_PLACEMENT allows, or else FUNKER_PLACEMENT. See `funker nodes`"
+)
+SILENT_ANCHOR = "its anchor doesn't respond. See `funker nodes`, and run `funker up`"
+NO_CGROUP = "its anchor doesn't find the container in /sys/fs/cgroup"
+
+
+class Meter:
+    """`run` needs a thread of its own, because the anchor of a lost node blocks it for seconds."""
+
+    def __init__(self, engine: Engine, read_keys: Callable[[], RouterKeys | None]) -> None:
+        #: What to measure, by service ID. Other threads may replace it.
+        self.services: Mapping[str, DeployedFunction] = {}
+        self.latest = Measurement()
+        self._engine = engine
+        self._read_keys = read_keys
+        self._context = new_context()
+        self._sleep_memory = SleepMemory(SwarmStore(engine))
+        self._errors = ErrorLog(engine)
+        self._closing = threading.Event()
+        self._targets: list[Target] = []
+        #: What the services were like when their tasks were listed.
+        self._listed: dict[str, tuple[float, ...]] = {}
+        self._relist_at = -math.inf
+
+    def run(self) -> None:
+        while not self._closing.is_set():
+            next_at = time.monotonic() + INTERVAL_S
+            with self._errors.attempt("measure the replicas"):
+                self.measure()
+            self._closing.wait(next_at - time.monotonic())
+
+    def close(self) -> None:
+        self._closing.set()
+
+    def measure(self) -> None:
+        """Update `latest`."""
+        services = self.services
+        self._list_targets(services)
+        samples, problems = self._ask_anchors()
+        replicas = defaultdict(list)
+        for target in self._targets:
+            sample = samples.get(target.anchor, {}).get(target.container)
+            since = target.running_since
+            age_s = None if since is None else max(0.0, time.time() - since)
+            problem = "" if sample else problems.get(target.anchor, NO_CGROUP)
+            reading = ReplicaReading(target.task, target.node, age_s, sample, problem)
+            replicas[target.service].append(reading)
+            if problem or since is None:
+                self._relist_at = -math.inf
+        with self._errors.attempt("store the memory of sleeping services"):
+            self._sleep_memory.update(services, replicas)
+        self.latest = Measurement(time.monotonic(), dict(replicas), self._sleep_memory.saved)
+
+    def _list_targets(self, services: Mapping[str, DeployedFunction]) -> None:
+        awake = {id: each for id, each in services.items() if each.wanted}
+        states = {id: (each.updated, each.wanted, each.running) for id, each in awake.items()}
+        if states == self._listed and time.monotonic() < self._relist_at:
+            return
+        self._targets = self._find_targets(awake) if awake else []
+        self._listed = {**states}
+        self._relist_at = time.monotonic() + RELIST_INTERVAL_S
+
+    def _find_targets(self, services: Mapping[str, DeployedFunction]) -> list[Target]:
+        names = {id: service.name for id, service in services.items()}
+        tasks = self._engine.api.tasks(filters={"desired-state": "running"})
+        return find_targets(names, tasks, self._engine.api.nodes())
+
+    def _ask_anchors(self) -> tuple[dict[str, dict[str, Sample]], dict[str, str]]:
+        """Return by endpoint the samples of the anchors, and why the others have none."""
+        containers = defaultdict(list)
+        for target in self._targets:
+            if target.anchor and target.container:
+                containers[target.anchor].append(target.container)
+        queries = {anchor: usage_query(ids) for anchor, ids in containers.items()}
+        samples = {}
+        problems = {"": NO_ANCHOR, **dict.fromkeys(queries, SILENT_ANCHOR)}
+        keys = self._read_keys() if queries else None
+        for anchor, reply in ask_anchors(self._context, queries, keys, REPLY_TIMEOUT_S):
+            try:
+                samples[anchor] = read_samples(reply)
+                del problems[anchor]
+            except ProtocolError as error:
+                problems[anchor] = error.message
+        return samples, problems

@@ -1,0 +1,71 @@
+"""Computes the floor that a service needs for its CPU use. Pure.
+
+It needs `ceil(cores of all replicas / target)` replicas. The other rules are those of Kubernetes'
+horizontal autoscaler:
+
+- A use within a tenth of the target changes nothing.
+- A starting or unmeasured replica counts as idle for a scale-up, and forbids a scale-down.
+- The count at most doubles, or grows by four, once in each averaging window.
+- It falls only to the highest count of the stabilization window.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
+from funker.reconciler.autoscaling.usage import Load, Windows
+from funker.spec.policies.cpu_target import TOLERANCE
+
+#: The number of replicas by which even a small service may grow at once.
+MIN_GROWTH_STEP = 4
+#: Below this share of one replica's target, a service is idle. Any floor would keep it awake.
+IDLE_SHARE = 0.1
+
+
+class CpuRule:
+    """`target` is in cores per replica. Times are seconds on a monotonic clock."""
+
+    def __init__(self, target: float, windows: Windows) -> None:
+        self.target = target
+        self._windows = windows
+        #: The (time, count) pairs of the stabilization window, by descending count.
+        self._recent: deque[tuple[float, int]] = deque()
+        self._grown_at = -math.inf
+        self._grown_to = 0
+
+    def floor(self, load: Load, current: int, now: float) -> Floor:
+        if not current:  # CPU use can't wake a service
+            self._recent.clear()
+            return NO_FLOOR
+        total = sum(load.cores)
+        needed = self._limit_growth(self._needed(total, current), current, now)
+        reason = f"it uses {total:.2f} cores, and its target is {self.target:.3g} per replica"
+        floor = Floor(current, load.gap) if load.gap and needed < current else Floor(needed, reason)
+        return self._stabilize(floor, now) if floor.replicas or self._recent else NO_FLOOR
+
+    def _needed(self, total: float, current: int) -> int:
+        exact = round(total / self.target, 6)
+        if exact < IDLE_SHARE:
+            return 0
+        return current if abs(exact - current) <= TOLERANCE * current else math.ceil(exact)
+
+    def _limit_growth(self, needed: int, current: int, now: float) -> int:
+        if needed > current and now >= self._grown_at + self._windows.average_s:
+            self._grown_at = now
+            self._grown_to = min(needed, max(2 * current, current + MIN_GROWTH_STEP))
+        return min(needed, max(current, self._grown_to))
+
+    def _stabilize(self, floor: Floor, now: float) -> Floor:
+        recent = self._recent
+        while recent and recent[0][0] < now - self._windows.stabilization_s:
+            recent.popleft()
+        while recent and recent[-1][1] <= floor.replicas:
+            recent.pop()
+        highest = recent[0][1] if recent else 0
+        if floor.replicas > 1:  # the policy's idle time decides about the last replica
+            recent.append((now, floor.replicas))
+        if not highest:
+            return floor
+        return Floor(highest, f"it needed {highest} in the last five minutes; now {floor.reason}")

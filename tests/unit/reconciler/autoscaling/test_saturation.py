@@ -1,0 +1,103 @@
+"""The advice for replicas that are too few, or that mostly wait."""
+
+import pytest
+
+from funker.backends.models import AdoptedService
+from funker.protocol.status import FunctionStatus, RecentCalls
+from funker.reconciler.autoscaling.autoscaler import slots_hint
+from funker.reconciler.autoscaling.recommender import ScaleHistory, Stats, decide
+from funker.reconciler.autoscaling.saturation import describe_saturation
+from funker.reconciler.autoscaling.usage import Load
+from funker.spec import ScalePolicy
+from funker.spec.adoption.settings import Adoption
+from tests.deployed import deployed
+
+APP = deployed(port=80, isolation="none", scale=ScalePolicy(), cores=4)
+ADOPTED = {"adopted": AdoptedService(settings=Adoption())}
+#: Twelve clients of a server that takes half a second for one request at a time.
+QUEUEING = FunctionStatus(inflight=12, arrivals=2, recent=RecentCalls(median_s=6))
+QUIET = FunctionStatus()
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "cores", "expected"),
+    [
+        ({}, QUIET, 1, "keeps a core busy. Nothing scales it by CPU: set `--scale-cpu` to 70%"),
+        ({"port": None, "worker": True, "scale": None}, QUIET, 1, "`--scale-cpu`"),
+        ({**ADOPTED, "limit_cpu": 0.2}, QUIET, 0.2, "set the label funker.scale.cpu"),
+        ({"scale": {"cpu": "70%", "max": 1}}, QUIET, 1, "raise `--max`"),
+        ({"scale": {"cpu": "70%"}, "pinned": True}, QUIET, 1, "it is pinned"),
+        ({}, QUIET, 3.8, "More replicas wouldn't help"),
+        (ADOPTED, QUEUEING, 0, "set the label funker.slots"),
+        ({"scale": {"cpu": "70%"}}, QUEUEING, 0, "set `--slots`"),
+    ],
+)
+def test_saturated_replicas_get_the_advice_that_fits(fields, status, cores, expected):
+    assert expected in describe_saturation(deployed(APP, **fields), status, Load([cores], ""))
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "load"),
+    [
+        ({}, QUIET, Load([0.7], "")),
+        ({}, QUIET, Load([2], "")),
+        ({}, QUIET, Load([1], "a replica is starting")),
+        ({"scale": {"cpu": "70%"}}, QUEUEING, Load([1], "")),
+        ({"port": None}, QUEUEING, Load([1], "")),
+        ({"slots": 50}, QUEUEING, Load([0], "")),
+        ({}, FunctionStatus(inflight=90, arrivals=0.1, recent=RecentCalls(median_s=2)), Load()),
+        ({}, FunctionStatus(inflight=50, arrivals=500, recent=RecentCalls(median_s=0.1)), Load()),
+    ],
+)
+def test_replicas_that_suffice_or_are_being_scaled_are_not_saturated(fields, status, load):
+    assert describe_saturation(deployed(APP, **fields), status, load) == ""
+
+
+@pytest.mark.parametrize("scale", [None, {}, {"max": 1}, {"max": 1, "cpu": "70%"}])
+@pytest.mark.parametrize("cores", [0, 1])
+@pytest.mark.parametrize(
+    "data",
+    [
+        {"mounts": ["source=db,target=/data"]},
+        {"mounts": ["type=bind,source=/srv/db,target=/data"]},
+        {"adopted": AdoptedService(settings=Adoption(has_local_data=True))},
+    ],
+)
+def test_local_data_rules_out_advice_for_more_replicas(data, cores, scale):
+    text = describe_saturation(deployed(APP, scale=scale, **data), QUEUEING, Load([cores], ""))
+    assert text.partition(". ")[2].startswith("It has local data")
+
+
+def at_the_maximum(**fields):
+    stats = Stats(**{"wanted": 1, "ready": 1, "waiting": 2, "inflight": 1, "cores": 8, **fields})
+    history = ScaleHistory(since=0)
+    return [decide(stats, ScalePolicy(max=1), history, now) for now in range(8)][-1].saturated
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_queued_calls_lead_to_advice_for_more_replicas_only_without_local_data(has_data):
+    assert ("raise the maximum" in at_the_maximum(has_local_data=has_data)) != has_data
+    draining = at_the_maximum(has_local_data=has_data, awaits_replacement=True)
+    assert ("more replicas" in draining) != has_data
+
+
+def test_a_slow_start_is_not_blamed_on_the_maximum():
+    assert at_the_maximum(adopted=True, inflight=0) == ""
+
+
+@pytest.mark.parametrize(
+    ("fields", "option"),
+    [
+        ({}, "deploy --slots 32"),
+        ({"one_shot": True}, "deploy --isolation process --slots 32"),
+        ({"cpu_share": 0.9}, ""),
+        ({"cpu_share": 0}, ""),
+        ({"slots": 4}, ""),
+        ({"arrivals": 10}, ""),
+    ],
+)
+def test_many_replicas_whose_only_call_mostly_waits_are_advised_slots(fields, option):
+    waiting = {"arrivals": 160, "service_s": 0.05, "cpu_share": 0.02, "one_shot": False}
+    hint = slots_hint(Stats(wanted=9, ready=9, **waiting | fields))
+    assert option in hint
+    assert bool(hint) == bool(option)
