@@ -40,6 +40,8 @@ def test_an_app_and_its_worker_wait_for_their_node_and_everybody_is_told(lab, fa
                 assert lab.says(
                     command, f"node3 is back. To use another copy, run `funker volume home {name}"
                 ), command
+            # After any write, the swarm itself never schedules the waiting task.
+            lab.docker("node1", "service", "update", "-d", "--label-add=team=shop", name)
         assert until(lambda: lab.numbers(name)) == ["1"]
         assert lab.nodes_of(name) == {"node3"}
         assert store.load(lab.engine).record(name) == record

@@ -42,6 +42,7 @@ from funker.backends.swarm.volumes.rule import (
     local_mounts,
     user_of,
 )
+from funker.backends.swarm.volumes.stranded import StrandedServices
 from funker.spec.labels import stops_first
 
 #: How long a command waits for holders to start, which includes the swarm's restart delay.
@@ -57,6 +58,7 @@ class Keeper:
         """With `sources`, it looks after the holders of these volumes only."""
         self._engine = engine
         self._sources = sources
+        self._stranded = StrandedServices(engine)
         self._homes = Homes()
         self._users: list[Service] = []
         self._holders: list[Service] = []
@@ -90,6 +92,7 @@ class Keeper:
                 self._constrain(function)
             is_settled = self._hold(anchor)
             self._check_stamps()
+            self._stranded.restart([*self._holders, *self._users], self._tasks, self._homes.nodes)
             self.has_work = bool(self._users or self._holders)
             return is_settled
         return False

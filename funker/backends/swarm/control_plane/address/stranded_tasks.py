@@ -22,7 +22,7 @@ from funker.backends.swarm.temporary_service import poll_tasks
 log = logging.getLogger(__name__)
 
 #: The components that need a node for each replica.
-COMPONENTS = ("caddy", "gateway", "router")
+COMPONENTS = ("caddy", "gateway", "jobs", "router")
 _START_TIMEOUT_S = 120.0
 
 
