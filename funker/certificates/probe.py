@@ -1,6 +1,6 @@
 """Checks whether a Caddy serves a host name. The handshake makes it order a missing certificate.
 
-Commands run this file's text in the controller's image, which may be of an earlier release. So it
+Commands run this file's text in the controller's image, which may lack this module. So it
 imports only the standard library.
 """
 

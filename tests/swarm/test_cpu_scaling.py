@@ -40,6 +40,7 @@ SCALING_TIMEOUT_S = 240
 class Lab:
     def __init__(self, cluster, nodes):
         self.nodes = nodes
+        self.address = nodes[0].info()["Swarm"]["NodeAddr"]
         self.environ = {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
         self.funker = Funker(self.environ)
 
@@ -101,7 +102,13 @@ def lab(shared_lab):
             "FUNKER_ANCHOR_PLACEMENT": "node.platform.os==linux",
         }
         Funker(lab.environ | placements).ok(
-            "up", "--registry", two_nodes.registry, "--http=8080", timeout=600
+            "up",
+            "--registry",
+            two_nodes.registry,
+            "--http=8080",
+            "--dashboard-host",
+            lab.address,
+            timeout=600,
         )
         windows = "--env-add=FUNKER_TEST_CPU_WINDOWS=5 15 5"
         lab.docker("service", "update", "--no-resolve-image", windows, "funker_reconciler")
@@ -172,7 +179,7 @@ def test_the_dashboard_shows_what_is_used_and_saved(lab, chromium, tmp_path):
     until(lambda: lab.top("asleep").get("sleep_memory"), within=SCALING_TIMEOUT_S)
     token = lab.funker.ok("keys", "create", "viewer", "--call=*", "--json").json["token"]
     with chromium.new_page() as page:
-        page.goto(f"http://{lab.nodes[0].info()['Swarm']['NodeAddr']}:8080")
+        page.goto(f"http://{lab.address}:8080")
         page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_text(re.compile(r"Sleep saves about \d+ MB")).wait_for()

@@ -32,12 +32,12 @@ def top(ctx: typer.Context, format: options.Output = None, json: options.Json = 
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     backend = backend_of(ctx)
-    if backend.name != "swarm":
+    if not backend.has_containers:
         hint = "Local replicas are ordinary processes, which `top` and `ps` show."
         raise UsageError("`funker top` needs a swarm", hint=hint)
     with backend.controller() as controller:
         status = RouterStatus.from_json(controller.query("status"))
-    if "scale_cpu" not in (status.settings or ()):
+    if "scale_cpu" not in status.settings:
         message = "the controller is from an earlier release, which measures nothing"
         raise BackendError(message, hint="Upgrade it with `funker up`.")
     if status.report_age_s >= DOWN_THRESHOLD_S:

@@ -24,6 +24,9 @@ ADD: dict[str, Any] = {
     "waits_for_volume": False,
     "nodes_without_data": [],
     "hint": "",
+    "usage": {"cores": 0.5, "memory": 1000, "unmeasured": {}},
+    "sleep_memory": 0,
+    "saturation": "",
     "calls": {
         "idempotent": True,
         "retries": 3,
@@ -123,6 +126,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
     expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
+    expected |= {"usage": {}, "sleep_memory": 0, "saturation": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert reported_fields(reports, "add") == expected
 
