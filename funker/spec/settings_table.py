@@ -229,8 +229,8 @@ _ROWS = (
         group="Timeouts, retries and calls", field="calls.idempotent", label="funker.idempotent",
         deployers="set"),
     Setting("workflow", "switch",
-        "The handler has all its effects in steps: resume a job that crashes before its first "
-        "step, as after a crash between steps. Steps aren't repeated.",
+        "Declare that the handler has no effects outside of its steps. Then a job also resumes if "
+        "it crashes before its first step.",
         group="Timeouts, retries and calls", field="calls.workflow", label="funker.workflow",
         deployers="set", foreign_names="durable"),
     Setting("max_inflight", "count",

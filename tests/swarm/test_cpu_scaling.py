@@ -183,7 +183,7 @@ def test_the_dashboard_shows_what_is_used_and_saved(lab, chromium, tmp_path):
         page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_text(re.compile(r"Sleep saves about \d+ MB")).wait_for()
-        row = page.get_by_role("row").filter(has_text="awake")
+        row = page.get_by_role("row").filter(has=page.get_by_title("awake", exact=True))
         expect(row.locator(".cores")).to_have_text(re.compile(r"0\.\d\d"))
         expect(row.locator(".memory")).to_have_text(re.compile(r"\d+ MB"))
         row.get_by_role("link", name="awake").first.click()

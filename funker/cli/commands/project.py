@@ -149,7 +149,7 @@ def init(
         if include:
             raise
         reason = "no controller is up" if isinstance(error, EngineUnavailable) else error.message
-        output.note(f"only directories are listed, not deployed functions: {reason}")
+        output.note(f"deployed functions can't be included: {reason}")
         running = {}
     try:
         variables = reader.variables_in(directory, os.environ)

@@ -54,6 +54,8 @@ def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
 
 def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
     service = item.description
+    if item.check_error:
+        yield Finding(f"it stays awake until its container can be checked: {item.check_error}")
     if item.written_files:
         yield Finding(
             f"it stays awake while it has {', '.join(item.written_files)} outside of a volume",

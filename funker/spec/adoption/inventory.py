@@ -42,6 +42,8 @@ class InventoryItem:
     unmounted_volumes: tuple[str, ...] = ()
     #: Some files that a container has written since its start. Empty if none could be checked.
     written_files: tuple[str, ...] = ()
+    #: Why the search for such files has failed.
+    check_error: str = ""
     #: False for functions, the controller's components, and stand-ins for other stacks.
     is_adoptable: bool = True
     #: Whether no constraint keeps it from a node that is unknown, or that joins later.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import PurePosixPath
 
 from funker.backends.swarm.adopted import container_check
@@ -38,19 +37,19 @@ def list_inventory(engine: Engine, inspected: Collection[str] = ()) -> Inventory
     """Return the services, sorted by name. The `inspected` ones have their written files."""
     services, layout = list_swarm(engine)
     with engine.errors():
-        files = _written_files(
+        findings = _check_containers(
             engine, [services[name] for name in services.keys() & inspected], layout
         )
         items = tuple(
-            replace(_item(engine, services[name], layout), written_files=files.get(name, ()))
+            _item(engine, services[name], layout, findings.get(name, container_check.Findings()))
             for name in sorted(services)
         )
     return Inventory(items, frozenset(layout.gateway_networks(services.values())))
 
 
-def _written_files(
+def _check_containers(
     engine: Engine, services: Collection[Service], layout: SwarmLayout
-) -> dict[str, tuple[str, ...]]:
+) -> dict[str, container_check.Findings]:
     """Check one container of each service that has one on the engine's own node."""
     if not services:
         return {}
@@ -69,14 +68,16 @@ def _written_files(
                     read_labels(labels_of(service)).disposable_paths,
                 )
 
-    def files_of(check: container_check.Check) -> tuple[str, ...]:
-        return tuple(container_check.run(engine.api, check).files)
-
     with ThreadPoolExecutor(MAX_CONCURRENT_CHECKS) as threads:
-        return dict(zip(checks, threads.map(files_of, checks.values()), strict=True))
+        findings = threads.map(
+            lambda check: container_check.run(engine.api, check), checks.values()
+        )
+        return dict(zip(checks, findings, strict=True))
 
 
-def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryItem:
+def _item(
+    engine: Engine, service: Service, layout: SwarmLayout, findings: container_check.Findings
+) -> InventoryItem:
     spec = service["Spec"]
     template = spec["TaskTemplate"]
     resources = template.get("Resources") or {}
@@ -98,6 +99,8 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
         restart_condition=(template.get("RestartPolicy") or {}).get("Condition") or "any",
         private_networks=tuple(name for name in description.networks if name in stack_networks),
         unmounted_volumes=_unmounted_volumes(service, image),
+        written_files=tuple(findings.files),
+        check_error=findings.error,
         docker_check=docker_check(service, image),
         is_adoptable=is_adoptable(service),
         may_have_more_nodes=not any(map(selects_node, constraints_of(spec))),

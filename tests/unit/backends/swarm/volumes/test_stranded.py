@@ -1,0 +1,30 @@
+"""Which services the swarm has stopped scheduling."""
+
+import pytest
+
+from funker.backends.swarm.volumes.stranded import is_stranded
+
+
+def at(minute):
+    return f"2026-01-01T00:0{minute}:00Z"
+
+
+@pytest.mark.parametrize(
+    ("states", "written", "tried", "node_state", "expected"),
+    [
+        (["pending"], 2, 1, "ready", True),
+        (["pending"], 2, 1, "down", False),
+        (["pending"], 0, 1, "ready", False),
+        (["pending"], 2, 4, "ready", False),  # the node has no room
+        (["pending", "running"], 2, 1, "ready", False),
+        ([], 2, 1, "ready", False),
+    ],
+)
+def test_only_tasks_that_ignore_a_returned_node_are_stranded(
+    states, written, tried, node_state, expected
+):
+    service = {"ID": "s", "UpdatedAt": at(written), "Spec": {"TaskTemplate": {}}}
+    task = {"ServiceID": "s", "DesiredState": "running", "CreatedAt": at(1), "UpdatedAt": at(tried)}
+    tasks = [{**task, "Status": {"State": state, "Err": "no suitable node"}} for state in states]
+    node = {"ID": "n", "UpdatedAt": at(3), "Spec": {"Availability": "active"}}
+    assert is_stranded(service, tasks, [{**node, "Status": {"State": node_state}}]) == expected
