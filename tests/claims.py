@@ -117,9 +117,9 @@ COMMANDS: Table = {
             URL_CHECK,
             "no_visitor_reaches_a_version_whose_url_gives_500",
         ),
-        "nor does a new app's": (
+        "a new app accepts its host name": (
             URL_CHECK,
-            "a_broken_app_that_replaces_no_working_one_stays_but_its_deploy_fails",
+            "an_app_that_refuses_every_page_stays_but_its_deploy_fails",
         ),
         "nor another error": (URL_CHECK, "another_error_is_a_warning_with_the_app_s_output"),
         "no waiting job will stop": (

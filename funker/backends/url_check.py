@@ -2,9 +2,10 @@
 
 - A preflight replica sends the request to its own server, before it replaces anything. Where no
   preflight does, the request goes through the router once the new replicas are up.
-- A version is broken if two requests end in `FAILURES`. Any other problem is a warning.
+- A version is broken if two requests end in the same of `FAILURES`. Any other problem is a warning.
 - A broken version is refused if the old one is awake and works. Otherwise it stays, so that it can
-  be repaired, but its deploy reports an error.
+  be repaired. Its deploy then reports an error, except for status 500: many a working API gives
+  that for a path that it doesn't expect.
 - Restarts and new secret values are checked in the same way, with new replicas as the new version.
 - Redirects aren't followed, and no request wakes an app.
 """
@@ -38,6 +39,7 @@ from funker.util.url_statuses import (
     BODY_TIMEOUT_S,
     FAILURES,
     HTTPS_REDIRECT,
+    INTERNAL_ERROR,
     NO_RESPONSE,
     SELF_REDIRECT,
     TIMEOUT_S,
@@ -93,11 +95,11 @@ def verdict(
     statuses: Sequence[int], *, has_domain: bool = False
 ) -> Literal["ok", "warn", "broken"]:
     """Judge the result of `statuses_of`."""
-    if all(status < 400 and status not in FAILURES for status in statuses):
+    if all(status < 400 and status not in _PROBLEMS for status in statuses):
         return "ok"
     if has_domain and HTTPS_REDIRECT in statuses:  # the user's own proxy may serve HTTPS
         return "warn"
-    return "broken" if sum(status in FAILURES for status in statuses) > 1 else "warn"
+    return "broken" if any(statuses.count(status) > 1 for status in FAILURES) else "warn"
 
 
 def _remedy(statuses: Sequence[int], url: str) -> str:
@@ -248,7 +250,7 @@ class UrlCheck:
         if result == "broken" and old_works():
             message = f"{self._spec.name}: {problem} {self._comparison}"
             raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
-        if result == "broken" and not self._is_restart:
+        if result == "broken" and INTERNAL_ERROR not in statuses and not self._is_restart:
             message = f"{self._spec.name} is deployed, but {problem}"
             self.error = UrlCheckFailed(message, hint=hint, output_tail=last_output)
             return
@@ -266,7 +268,7 @@ class UrlCheck:
             status = self._get(self._old.name, self._request_to(self._old), wait_s=wait_s)
         except FunkerError:
             return False
-        return verdict([status]) == "ok" or (status == HTTPS_REDIRECT and bool(self._old.address))
+        return bool(self._old.address) if status == HTTPS_REDIRECT else NO_RESPONSE < status < 400
 
     def _get(self, name: str, sent: HttpRequest, *, wait_s: float) -> int:
         """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""

@@ -18,8 +18,9 @@ HTTPS_REDIRECT = 3
 #: A response may be an endless stream, so its body is read only for this long.
 BODY_TIMEOUT_S = 2.0
 BAD_REQUEST = 400
-#: Two of these show that a site is broken. Others may be intended, like 503 during maintenance.
-FAILURES = (NO_RESPONSE, TRUNCATED, SELF_REDIRECT, HTTPS_REDIRECT, BAD_REQUEST, 500, 502, 504)
+INTERNAL_ERROR = 500
+#: Only two of these can fail a deploy. Others may be intended, like 503 during maintenance.
+FAILURES = (HTTPS_REDIRECT, BAD_REQUEST, INTERNAL_ERROR)
 _UNKNOWN_PAGE = "funker-url-check"
 #: Timeout of one request.
 TIMEOUT_S = 15.0

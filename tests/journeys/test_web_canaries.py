@@ -51,8 +51,6 @@ def outcome_of(command, visit) -> tuple[int, str]:
 def test_a_web_app_s_canary_is_judged_by_its_statuses(app, options, status, code, reason):
     app.deploy("--public", *options)
     canary = ("--public", *options, "-e", f"FRONT_PAGE={status}", "--canary", "50%")
-    if not status:  # the URL check would refuse it before its first visitor
-        canary += ("--no-url-check",)
     with app.platform.funker.started("deploy", *app.arguments, *canary) as command:
         exit_code, messages = outcome_of(command, lambda: app.request("GET", "/"))
     assert (exit_code, reason in messages) == (code, True), messages

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 
 import pytest
 
@@ -17,6 +16,15 @@ from tests.journeys.hosting import lab_registry
 from tests.ports import free_port
 from tests.waiting import until
 
+REFUSES = """
+import http.server, os
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_error(400)
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
 BROKEN = ("--public", "-e", "VERSION=2", "-e", "FRONT_PAGE=500")
 OUTPUT = "the front page of version 2 has the status"
 
@@ -32,11 +40,6 @@ def requests_to(app: EchoApp, version: int) -> list[dict[str, str]]:
     """Return the headers of each request for the front page."""
     path = app.data / f"front-page-{version}"
     return [*map(json.loads, path.read_text().splitlines())] if path.exists() else []
-
-
-def assert_broken(finished) -> None:
-    assert finished.code == 1, finished
-    assert re.search(r"error: .* is deployed, but .* gives status 500", finished.stderr), finished
 
 
 def assert_refused(app: EchoApp, finished, *, has_output: bool = True) -> None:
@@ -96,6 +99,7 @@ def test_a_new_version_gets_one_anonymous_request_whose_redirect_is_not_followed
         ("", "400", "status 400"),
         ("200", "503", "status 503"),
         ("200", "500 200", "status 500, and then status 200"),
+        ("500", "500", "status 500"),
     ],
 )
 def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning):
@@ -104,14 +108,6 @@ def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning
     finished = app.deploy("--public", "-e", "VERSION=2", "-e", f"FRONT_PAGE={new}")
     assert f" gives {warning}. " in finished.stderr
     assert OUTPUT in finished.stderr
-
-
-@on_both_backends
-def test_a_broken_app_that_replaces_no_working_one_stays_but_its_deploy_fails(app):
-    for version in ("1", "1", "2"):  # new, unchanged and updated
-        options = ("--public", "-e", f"VERSION={version}", "-e", "FRONT_PAGE=500")
-        assert_broken(app.try_deploy(*options))
-        until(lambda version=version: app.echo("/other")["version"] == version)
 
 
 @pytest.mark.parametrize(
@@ -126,12 +122,10 @@ def test_a_broken_app_that_replaces_no_working_one_stays_but_its_deploy_fails(ap
         ("endless", ""),
     ],
 )
-def test_a_page_that_no_visitor_can_read_is_an_error(app, page, warning):
+def test_a_page_that_no_visitor_can_read_is_a_warning(app, page, warning):
     options = ("--public", "-e", "FRONT_PAGE=200", "-e", f"RAW_PAGE={page}")
     for version in (1, 2):  # through the router, and in a preflight
-        finished = app.try_deploy(*options, "-e", f"VERSION={version}")
-        messages = finished.stderr
-        assert finished.code == (1 if warning else 0), finished
+        messages = app.deploy(*options, "-e", f"VERSION={version}").stderr
         # A replica reads a small body whole, before it sends the router anything.
         expected = "no response" if (page, version) == ("short", 1) else warning
         assert (f" gives {expected}" in messages) == bool(warning), messages
@@ -142,7 +136,7 @@ def test_a_sleeping_version_is_not_woken_and_does_not_stay(platform, app):
     options = ("--min", "0", "--idle", "1s")
     app.deploy("--public", *options, "-e", "FRONT_PAGE=200")
     until(lambda: not router_status(platform.backend).functions[app.name].replicas)
-    assert_broken(app.try_deploy(*BROKEN, *options))
+    assert " gives status 500. " in app.deploy(*BROKEN, *options).stderr
     assert len(requests_to(app, 1)) == 1
 
 
@@ -173,7 +167,6 @@ def test_a_deploy_with_a_key_is_checked_by_the_controller(platform, app):
     warned = deploy("--public", "-e", "VERSION=2", "-e", "FRONT_PAGE=400")
     assert (warned.code, " gives status 400. " in warned.stderr) == (0, True), warned
     assert OUTPUT in warned.stderr
-    assert_broken(deploy(*BROKEN))
     unchecked = deploy(*BROKEN, "--no-url-check")
     assert (unchecked.code, "status 500" in unchecked.stderr) == (0, False), unchecked
     spec = platform.backend.deployed()[app.name]
@@ -198,7 +191,6 @@ def test_a_project_is_checked_and_warns_again_if_nothing_has_changed(platform, a
     for _ in range(2):
         finished = deploy(2, 404)
         assert (finished.code, " gives status 404. " in finished.stderr) == (0, True), finished
-    assert_broken(deploy(2, 500))
     assert deploy(2, 500, url_check=False).code == 0
 
 
@@ -214,7 +206,7 @@ def with_secret(app: EchoApp) -> tuple[str, ...]:
 @on_both_backends
 def test_quoted_output_has_no_secret_and_the_log_is_whole(platform, app):
     set_secret(app, "wrong")
-    warned = app.try_deploy(*with_secret(app), "--release-command", "python3 app.py migrate").stderr
+    warned = app.deploy(*with_secret(app), "--release-command", "python3 app.py migrate").stderr
     assert "connected to (hidden)" in warned
     assert "login failed for (hidden)" in warned
     refused = set_secret(app, "crash").stderr
@@ -265,3 +257,13 @@ def test_either_command_turns_off_the_check_of_a_new_secret(app, command):
     app.deploy(*with_secret(app), "--update-order", "stop-first", *options["deploy"])
     replaced = set_secret(app, "wrong", *options["secret"])
     assert (replaced.code, "status 500" in replaced.stderr) == (0, False), replaced
+
+
+def test_an_app_that_refuses_every_page_stays_but_its_deploy_fails(platform, app, tmp_path):
+    (source := tmp_path / "refusing").mkdir()
+    (source / "app.py").write_text(REFUSES)
+    options = ("--public", f"--port={free_port()}", "--command=python3 app.py")
+    for _ in ("new", "unchanged"):
+        finished = platform.funker("deploy", source, app.name, *options)
+        assert (finished.code, "ALLOWED_HOSTS" in finished.stderr) == (1, True), finished
+        assert app.name in platform.backend.deployed()

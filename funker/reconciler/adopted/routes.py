@@ -26,7 +26,7 @@ MISSING_PROVIDER_TIMEOUT_S = 10.0
 
 _DEFAULT_SETUP = (
     "Check that Traefik has the lines that `funker up --traefik SERVICE` prints, and has restarted "
-    "since it got them. Its log shows an invalid token"
+    "since it got them. If its token is invalid, its log says so"
 )
 
 

@@ -227,6 +227,8 @@ class _Advisor:
             yield Finding(f"its label {label.ENABLE} is false", "Remove the label")
         elif labels.is_pinned:
             yield Finding(f"it has the label {label.PINNED}", "Remove the label")
+        elif labels.cpu and not (labels.metric or name in self._web or self._uses_of[name]):
+            yield Finding("it scales by its CPU use, which can't wake it")
         elif minimum := labels.scale.get("min"):
             yield Finding(f"its label {label.MIN} is {minimum:g}", "Set it to 0")
         elif role in INFRASTRUCTURE or (role in _ROLE_OBSTACLES and not labels.metric):

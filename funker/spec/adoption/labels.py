@@ -54,7 +54,7 @@ from funker.spec.labels import (
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.awake_hours import parse_awake_hours
 from funker.spec.policies.call_policy import CallPolicy
-from funker.spec.policies.cpu_target import parse_cpu_target
+from funker.spec.policies.cpu_target import NO_TARGET, parse_cpu_target
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.reserved_names import SHARED_VOLUMES
 from funker.spec.route import parse_hosts, split_list
@@ -136,7 +136,7 @@ class AdoptionLabels:
 
 def _enable_value(labels: Mapping[str, str]) -> str:
     """Return the value of `funker.enable`, which a CPU target implies."""
-    has_target = labels.get(CPU, "").strip().lower() not in _FALSE
+    has_target = labels.get(CPU, "").strip().lower() not in NO_TARGET
     return labels.get(ENABLE, "true" if has_target else "").strip().lower()
 
 

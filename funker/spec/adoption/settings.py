@@ -422,7 +422,7 @@ class _Reader:
         if self.labels.cpu and self._written_mount and "max" not in self.labels.scale:
             yield Finding(
                 f"it gets no more replicas, because all would write to {self._written_mount}",
-                f"Only if the app is made for that, set the label {label.MAX}",
+                f"Set the label {label.MAX} to 1, unless the app is made for that",
             )
 
     @property
@@ -441,7 +441,10 @@ class _Reader:
         """Yield the reasons why the service must keep at least one replica."""
         service = self.service
         if self._kind == "other":
-            yield Finding("it stays awake, because CPU use can't wake it", f"Remove {label.MIN}")
+            problem = "it keeps one replica, because CPU use can't wake it"
+            yield Finding(
+                problem, f"Only a service with requests or a query can have {label.MIN}=0"
+            )
         elif service.published_ports:
             yield self._published_port()
         yield from self.routing.sleep_obstacles

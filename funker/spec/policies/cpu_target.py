@@ -8,6 +8,8 @@ from funker.spec.parse.values import SpecError
 
 #: The relative deviation from the target that changes no replica count, as in Kubernetes.
 TOLERANCE = 0.1
+#: YAML 1.1 reads `off` as false.
+NO_TARGET = ("", "off", "false")
 #: A larger plain number is a percentage that lacks its sign, as other autoscalers write it.
 _MAX_CORES = 10
 _OPTION = "scale-cpu"
@@ -17,7 +19,7 @@ _match_target = re.compile(r"(\d{1,4}(?:\.\d{1,4})?|\.\d{1,4}) ?(%?)", re.ASCII)
 def parse_cpu_target(value: object) -> str:
     """Return the target in its usual form, or "" for `off`. Raises `SpecError`."""
     text = str(value).strip()
-    if text.lower() in ("", "off", "false"):  # YAML 1.1 reads `off` as false
+    if text.lower() in NO_TARGET:
         return ""
     if not (match := _match_target(text)) or not (number := float(match[1])):
         hint = "Write a share of the CPU limit like 70%, or a number of cores like 0.5."

@@ -61,8 +61,9 @@ def _without_delays(monkeypatch):
     [
         ([200], "ok"),
         ([399], "ok"),
-        *(([status, status], "broken") for status in (0, 1, 2, 3, 400, 500, 502, 504)),
-        ([500, 0], "broken"),
+        *(([status, status], "broken") for status in (3, 400, 500)),
+        ([500, 0], "warn"),
+        ([400, 500], "warn"),
         ([500, 200], "warn"),
         ([500, 503], "warn"),
         ([400, 404], "warn"),
@@ -145,8 +146,10 @@ def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():
 def test_a_version_replaces_one_that_is_not_known_to_work(old):
     check = UrlCheck(Gateway(old), APP, [APP])
     check.judge_preflight(lambda: [500, 500], lambda: "Traceback\nKeyError")
-    assert check.error.message == "app is deployed, but http://app.localhost:8080 gives status 500"
-    assert (check.error.output_tail, check.warnings) == ("Traceback\nKeyError", [])
+    (warning,) = check.warnings
+    assert warning.startswith("http://app.localhost:8080 gives status 500. ")
+    assert warning.endswith("The app's last output:\n  Traceback\n  KeyError")
+    assert check.error is None
 
 
 def test_an_old_version_between_two_containers_is_awaited():
@@ -193,7 +196,8 @@ def test_without_a_preflight_the_old_version_is_asked_beforehand(new, old):
         ([ASLEEP], ""),
         ([400, 404], "gives status 400. "),
         ([500, 200], "gives status 500, and then status 200. "),
-        ([TIMEOUT, 200], "gives no response, and then status 200. "),
+        ([TIMEOUT], "gives no response. "),
+        ([500, 500], "gives status 500. "),
         ([NO_ROUTER], "can't be checked: no router"),
     ],
 )

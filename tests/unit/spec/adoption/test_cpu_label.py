@@ -39,6 +39,7 @@ THREE = {"funker.scale.max": "3"}
         (THREE, {"mounts": (VOLUME,)}, (1, 3), ""),
         (THREE, {"mounts": (VOLUME,), "node_count": 2}, None, "could start on another node"),
         ({"funker.scale.cpu": "95%"}, {"cpu_limit": 1}, None, "at most 90%"),
+        ({"funker.scale.cpu": "0"}, {}, None, "isn't a CPU target"),
         ({"funker.scale.cpu": "70"}, {}, None, "Write it as 70%"),
     ],
 )
