@@ -490,6 +490,10 @@ def _check_kept_awake(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("note", "awake", f"Kept awake by `funker wake` until {end}", at=until)
     if hours := state.scaling.get("awake_hours"):
         yield Condition("note", "awake", f"In its awake hours: {hours}")
+    idle_cores = state.scaling.get("idle_cores")
+    is_unused = not (state.recent.calls or state.inflight)
+    if idle_cores and is_unused and ((state.usage or {}).get("cores") or 0) >= idle_cores:
+        yield Condition("note", "awake", f"Kept awake by using more than {idle_cores:.2g} cores")
 
 
 def _lacks_ready_replica(state: FunctionStatus) -> bool:

@@ -26,6 +26,7 @@ from funker.reconciler.autoscaling.recommender import (
 )
 from funker.reconciler.commands import Command, LogMessage, SetReplicas
 from funker.spec.labels import PINNED_LABEL
+from funker.spec.policies.cpu_target import idle_cores
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import version_number_of
 
@@ -436,10 +437,11 @@ class _ScaleState:
         if policy is None:
             return None
         decision = self.decision
+        target = self.function.spec.cpu_target
         return {
             "min": policy.min,
             "max": policy.max,
-            **({"cpu": target} if (target := self.function.spec.cpu_target) else {}),
+            **({"cpu": target, "idle_cores": idle_cores(target)} if target else {}),
             "pinned": self.function.pinned,
             "wanted": self.target_replicas if self.is_autoscaled else self.function.wanted,
             "reason": f"pinned at {self.function.wanted}" if self.function.pinned else self.reason,

@@ -16,12 +16,10 @@ from collections import deque
 
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
 from funker.reconciler.autoscaling.usage import Load, Windows
-from funker.spec.policies.cpu_target import TOLERANCE
+from funker.spec.policies.cpu_target import TOLERANCE, idle_cores
 
 #: The number of replicas by which even a small service may grow at once.
 MIN_GROWTH_STEP = 4
-#: Below this share of one replica's target, a service is idle. Any floor would keep it awake.
-IDLE_SHARE = 0.1
 
 
 class CpuRule:
@@ -42,13 +40,18 @@ class CpuRule:
         total = sum(load.cores)
         needed = self._limit_growth(self._needed(total, current), current, now)
         reason = f"it uses {total:.2f} cores, and its target is {self.target:.3g} per replica"
-        floor = Floor(current, load.gap) if load.gap and needed < current else Floor(needed, reason)
-        return self._stabilize(floor, now) if floor.replicas or self._recent else NO_FLOOR
+        if needed == 1:
+            reason += f"; it is idle below {idle_cores(self.target):.2g}"
+        floor = Floor(needed, reason) if needed or self._recent else NO_FLOOR
+        held = Floor(current, load.gap) if load.gap and needed < current else floor
+        if load.is_warming_up:  # the count may be that of requests, and needn't outlast them
+            return max(self._stabilize(floor, now), held)
+        return self._stabilize(held, now)
 
     def _needed(self, total: float, current: int) -> int:
-        exact = round(total / self.target, 6)
-        if exact < IDLE_SHARE:
+        if total < idle_cores(self.target):  # any floor would keep it awake
             return 0
+        exact = round(total / self.target, 6)
         return current if abs(exact - current) <= TOLERANCE * current else math.ceil(exact)
 
     def _limit_growth(self, needed: int, current: int, now: float) -> int:

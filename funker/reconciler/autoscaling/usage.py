@@ -37,6 +37,8 @@ class Load(NamedTuple):
     cores: Sequence[float] = ()
     #: Why that isn't the whole load. Empty if it is.
     gap: str = "its CPU use hasn't been measured yet"
+    #: Whether new replicas are the only reason.
+    is_warming_up: bool = False
 
 
 @dataclass(slots=True)
@@ -117,7 +119,7 @@ class Usage:
         gap = "a replica is starting or warming up" if len(known) < len(replicas) else ""
         if unmeasured:
             gap = f"its CPU use on {', '.join(sorted(unmeasured))} is unknown"
-        self.load = Load(known, gap)
+        self.load = Load(known, gap, is_warming_up=bool(gap) and not unmeasured)
 
 
 def _cores(first: Sample, last: Sample) -> float:

@@ -10,6 +10,8 @@ from funker.spec.parse.values import SpecError
 TOLERANCE = 0.1
 #: YAML 1.1 reads `off` as false.
 NO_TARGET = ("", "off", "false")
+#: What an idle replica may use. A health check that starts an interpreter takes about half of it.
+_IDLE_CORES = 0.03
 #: A larger plain number is a percentage that lacks its sign, as other autoscalers write it.
 _MAX_CORES = 10
 _OPTION = "scale-cpu"
@@ -44,3 +46,8 @@ def target_cores(target: str, limit_cores: float | None) -> float:
             hint=f"Give at most {1 - TOLERANCE:.0%}.",
         )
     return cores
+
+
+def idle_cores(target: float) -> float:
+    """Return the use below which a service with this target, in cores, may sleep."""
+    return max(target / 10, min(_IDLE_CORES, target / 2))

@@ -144,6 +144,7 @@ def test_tasks_without_a_node_neither_raise_the_count_nor_keep_it_up():
 def test_it_sleeps_unless_it_works_in_the_background(cores, count):
     swarm = MeasuredSwarm(dataclasses.replace(WEB, scale=SLEEPS))
     assert swarm.use(cores, 150).counts == {"app": count}
+    assert ("Kept awake by using more than 0.05 cores" in swarm.conditions) == bool(count)
     swarm.load["app"] = {"queued": 1}
     assert swarm.use(cores, 5).counts == {"app": 1}
 
@@ -183,3 +184,16 @@ def test_a_target_that_is_removed_leaves_no_floor():
     swarm = MeasuredSwarm().use(2, 300)
     swarm.adoptions["app"] = Adoption(scale=ScalePolicy())
     assert swarm.use(2, 80).counts == {"app": 1}
+
+
+def test_the_cpu_time_of_a_health_check_does_not_keep_a_small_service_awake():
+    policy = ScalePolicy(min=0, idle=30, cpu="0.07")
+    assert MeasuredSwarm(dataclasses.replace(WEB, scale=policy)).use(0.015, 150).steps == [0]
+
+
+def test_replicas_that_requests_have_added_do_not_stay_for_five_minutes():
+    swarm = MeasuredSwarm(dataclasses.replace(WEB, scale=SLEEPS))
+    swarm.load["app"] = {"inflight": 1}
+    swarm.use(0, 20).load["app"] = {"inflight": 450}
+    swarm.use(0, 90).load["app"] = {}
+    assert swarm.use(0, 45).steps == [5, 0]
