@@ -343,7 +343,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
         else "",
     )
     warnings += filter(None, live_warnings)
-    live = state.status and state.status.to_json()
+    live = state.status and state.status.to_json() | replica_states(state.status)
     signature = read_signature(state.function.labels).to_json()
     live_fields = {
         "replicas_reason": state.replicas_reason,
