@@ -118,8 +118,8 @@ class ContainerData:
                 f"`appendonly` on. Or add the label {DISPOSABLE}=/data to a cache"
             )
         return (
-            f"{effect}: Funker can't check its container for data ({refusal.error}). It tries again "
-            f"each minute. If that keeps failing, and the service has no data "
+            f"{effect}: Funker can't check its container for data ({refusal.error}). It tries "
+            f"again each minute. If that keeps failing, and the service has no data "
             f"outside of named volumes, add the label {DISPOSABLE}=/"
         )
 
