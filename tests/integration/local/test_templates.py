@@ -140,7 +140,11 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
 
     funker("up", "--backend", "local", "--http", str(free_port()))
     deployed = funker("deploy")
-    assert settings() == in_dev
+    in_production = settings()
+    if template.program == "node":  # only this image has NODE_ENV=production
+        for field in ("image", "image_name"):
+            assert in_production.pop(field) != in_dev.pop(field)
+    assert in_production == in_dev
     assert (in_dev["timeout"], in_dev["hide_errors"]) == (45, True)
     url = re.search(r"^  (http://\S+) +# demo: private", deployed.stderr, re.M)[1]
     assert request(url, template.body, headers=headers)[0] == 401
