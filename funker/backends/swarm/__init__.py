@@ -15,6 +15,7 @@ leftovers           cleans up after an unfinished change
 runtime_upgrade     `funker rebuild` for a function without its source
 node_status         the reports of `funker nodes`
 node_loss           predicts what the loss of a node takes down
+stranded_tasks      replaces tasks that stay pending although their node has returned
 exec_command        `funker exec`
 mtu                 tests whether large packets pass between nodes
 relay               tunnels calls from the CLI into the overlay network

@@ -10,6 +10,5 @@ first_home    chooses the home of a volume without a record (pure)
 claim         gives a service's volumes their homes, and its spec their constraints
 holder        an idle task on each node, which keeps volumes in use and identifies them
 keeper        makes labels, constraints and holders match the records
-stranded      restarts a service whose pending tasks ignore the return of its home
 survey        finds out which nodes have a volume
 """

@@ -33,6 +33,7 @@ from funker.backends.swarm.services.tasks import (
     state_of,
     stopping_tasks,
 )
+from funker.backends.swarm.stranded_tasks import StrandedTasks
 from funker.backends.swarm.volumes import first_home, holder, store
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
 from funker.backends.swarm.volumes.rule import (
@@ -42,7 +43,6 @@ from funker.backends.swarm.volumes.rule import (
     local_mounts,
     user_of,
 )
-from funker.backends.swarm.volumes.stranded import StrandedServices
 from funker.spec.labels import stops_first
 
 #: How long a command waits for holders to start, which includes the swarm's restart delay.
@@ -58,7 +58,7 @@ class Keeper:
         """With `sources`, it looks after the holders of these volumes only."""
         self._engine = engine
         self._sources = sources
-        self._stranded = StrandedServices(engine)
+        self._stranded = StrandedTasks(engine)
         self._homes = Homes()
         self._users: list[Service] = []
         self._holders: list[Service] = []
@@ -92,7 +92,7 @@ class Keeper:
                 self._constrain(function)
             is_settled = self._hold(anchor)
             self._check_stamps()
-            self._stranded.restart([*self._holders, *self._users], self._tasks, self._homes.nodes)
+            self._stranded.replace([*self._holders, *self._users], self._tasks, self._homes.nodes)
             self.has_work = bool(self._users or self._holders)
             return is_settled
         return False

@@ -4,7 +4,6 @@ homes               decides which nodes have those addresses. Pure
 keeper              records the home nodes, and reports the addresses that are down
 gateway_return      moves a gateway back to its home node after a failover
 certificate_copies  checks that the nodes of `--https-nodes` get each other's certificates
-stranded_tasks      replaces a replica that stays pending although its node has returned
 serving             checks that the gateway and Caddy serve requests
 task_request        sends a request to a single task
 """

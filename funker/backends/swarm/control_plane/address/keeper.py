@@ -10,12 +10,12 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 
 from funker.backends.errors import ControllerFailed
+from funker.backends.swarm import stranded_tasks
 from funker.backends.swarm.control_plane.address import (
     certificate_copies,
     gateway_return,
     homes,
     serving,
-    stranded_tasks,
 )
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
@@ -106,8 +106,7 @@ class AddressKeeper:
         #: Each current problem, and the monotonic time at which it began.
         self._problems: dict[HealthReport, float] = {}
         self._next_return_at = 0.0
-        #: The tasks that seemed stranded in the previous check, by service ID.
-        self._stranded: dict[str, set[str]] = {}
+        self._stranded = stranded_tasks.StrandedTasks(engine)
         #: The tasks that have responded, by service ID. More probes would fill the access log.
         self._responded: dict[str, set[str]] = {}
 
@@ -132,13 +131,6 @@ class AddressKeeper:
         }
         self._responded[service["ID"]] = {*task_ids.values()}
         return task_ids.keys()
-
-    def _replace_stranded_tasks(self, service: Service) -> None:
-        tasks = Services(self._engine).tasks(service)
-        stranded = stranded_tasks.find(service, tasks, self._engine.api.nodes())
-        if stranded & self._stranded.get(service["ID"], set()):
-            stranded_tasks.replace(self._engine, service)
-        self._stranded[service["ID"]] = stranded
 
     def _check(self) -> None:
         engine = self._engine
@@ -170,9 +162,9 @@ class AddressKeeper:
             for report in reports
         }
 
-        for component in stranded_tasks.COMPONENTS:
-            if component in controller:
-                self._replace_stranded_tasks(controller[component])
+        if ids := [service["ID"] for service in controller.values()]:
+            tasks = engine.api.tasks(filters={"service": ids, "desired-state": "running"})
+            self._stranded.replace(controller.values(), tasks, engine.api.nodes())
         gateway = published.get("gateway")
         if gateway and gateway_return.is_unfinished(gateway):
             gateway_return.finish(engine, gateway)

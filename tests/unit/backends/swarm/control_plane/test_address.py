@@ -6,12 +6,12 @@ import pytest
 
 from funker import packaged
 from funker.backends.errors import NoNodeFits
+from funker.backends.swarm import stranded_tasks
 from funker.backends.swarm.control_plane import compose, current_settings, node_affinity
 from funker.backends.swarm.control_plane.address import (
     gateway_return,
     homes,
     keeper,
-    stranded_tasks,
 )
 from funker.backends.swarm.control_plane.up import https_nodes
 from funker.backends.swarm.services.function_services import Services
@@ -170,12 +170,18 @@ def test_an_address_is_down_from_the_loss_of_its_node_until_it_responds(
 
 @pytest.mark.parametrize(
     ("created", "down", "expected"),
-    [("2026-01-01", "cd", {"2"}), ("2026-01-01", "bcd", set()), ("2026-01-03", "cd", set())],
+    [("2026-01-01", "cd", True), ("2026-01-01", "bcd", False), ("2026-01-03", "cd", False)],
 )
 def test_a_task_is_stranded_if_it_predates_a_write_and_ignores_a_free_node(created, down, expected):
     tasks = [
         {"ID": "1", "NodeID": "a", "Status": {"State": "running"}},
-        {"ID": "2", "CreatedAt": created, "Status": {"State": "pending", "Err": "no node"}},
+        {
+            "ID": "2",
+            "CreatedAt": created,
+            "UpdatedAt": created,
+            "Status": {"State": "pending", "Err": "no node"},
+        },
     ]
     gateway = {**service("gateway"), "UpdatedAt": "2026-01-02"}
-    assert stranded_tasks.find(gateway, tasks, nodes(GATEWAY, "ab", down)) == expected
+    changed = [{**node, "UpdatedAt": "2026-01-04"} for node in nodes(GATEWAY, "ab", down)]
+    assert stranded_tasks.is_stranded(gateway, tasks, changed) == expected

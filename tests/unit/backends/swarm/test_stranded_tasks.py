@@ -2,7 +2,7 @@
 
 import pytest
 
-from funker.backends.swarm.volumes.stranded import is_stranded
+from funker.backends.swarm.stranded_tasks import is_stranded
 
 
 def at(minute):
@@ -16,15 +16,16 @@ def at(minute):
         (["pending"], 2, 1, "down", False),
         (["pending"], 0, 1, "ready", False),
         (["pending"], 2, 4, "ready", False),  # the node has no room
-        (["pending", "running"], 2, 1, "ready", False),
+        (["pending", "running"], 2, 1, "ready", True),
         ([], 2, 1, "ready", False),
     ],
 )
 def test_only_tasks_that_ignore_a_returned_node_are_stranded(
     states, written, tried, node_state, expected
 ):
-    service = {"ID": "s", "UpdatedAt": at(written), "Spec": {"TaskTemplate": {}}}
+    service = {"ID": "s", "UpdatedAt": at(written), "Spec": {"Name": "app", "TaskTemplate": {}}}
     task = {"ServiceID": "s", "DesiredState": "running", "CreatedAt": at(1), "UpdatedAt": at(tried)}
     tasks = [{**task, "Status": {"State": state, "Err": "no suitable node"}} for state in states]
+    tasks[1:] = [{**running, "NodeID": "n"} for running in tasks[1:]]
     node = {"ID": "n", "UpdatedAt": at(3), "Spec": {"Availability": "active"}}
     assert is_stranded(service, tasks, [{**node, "Status": {"State": node_state}}]) == expected
