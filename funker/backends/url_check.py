@@ -2,10 +2,10 @@
 
 - A preflight replica sends the request to its own server, before it replaces anything. Where no
   preflight does, the request goes through the router once the new replicas are up.
-- A version is broken if two requests end in the same of `FAILURES`. Any other problem is a warning.
-- A broken version is refused if the old one is awake and works. Otherwise it stays, so that it can
-  be repaired. Its deploy then reports an error, except for status 500: many a working API gives
-  that for a path that it doesn't expect.
+- A version is broken if two requests end in the same of `FAILURES`. With status 500 it is only
+  suspect: many a working API gives that for a path that it doesn't expect.
+- Both are refused if the old version is awake and works. Otherwise they stay, so that they can be
+  repaired, and the deploy of a broken one reports an error. Any other problem is a warning.
 - Restarts and new secret values are checked in the same way, with new replicas as the new version.
 - Redirects aren't followed, and no request wakes an app.
 """
@@ -93,12 +93,14 @@ class _Asleep(FunkerError):
 
 def verdict(
     statuses: Sequence[int], *, has_domain: bool = False
-) -> Literal["ok", "warn", "broken"]:
+) -> Literal["ok", "warn", "suspect", "broken"]:
     """Judge the result of `statuses_of`."""
     if all(status < 400 and status not in _PROBLEMS for status in statuses):
         return "ok"
     if has_domain and HTTPS_REDIRECT in statuses:  # the user's own proxy may serve HTTPS
         return "warn"
+    if statuses.count(INTERNAL_ERROR) > 1:
+        return "suspect"
     return "broken" if any(statuses.count(status) > 1 for status in FAILURES) else "warn"
 
 
@@ -247,10 +249,10 @@ class UrlCheck:
         responses = (_PROBLEMS.get(status, f"status {status}") for status in of_url)
         problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
         hint = f"{_remedy(statuses, self.url)} {self._hint}".lstrip()
-        if result == "broken" and old_works():
+        if result in ("suspect", "broken") and old_works():
             message = f"{self._spec.name}: {problem} {self._comparison}"
             raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
-        if result == "broken" and INTERNAL_ERROR not in statuses and not self._is_restart:
+        if result == "broken" and not self._is_restart:
             message = f"{self._spec.name} is deployed, but {problem}"
             self.error = UrlCheckFailed(message, hint=hint, output_tail=last_output)
             return
@@ -293,8 +295,14 @@ class UrlCheck:
             else:
                 return NO_RESPONSE
         status, headers = (int(http["status"]), http["headers"]) if http else (200, [])
-        location = next((value for name, value in headers if name.lower() == "location"), "")
-        return effective_status(sent, status, location, is_truncated=is_truncated)
+        by_name = {name.lower(): value for name, value in headers}
+        return effective_status(
+            sent,
+            status,
+            by_name.get("location", ""),
+            is_truncated=is_truncated,
+            content_type=by_name.get("content-type", ""),
+        )
 
     def _url_of(self, spec: FunctionSpec) -> str:
         urls = urls_of(spec.name, spec.address, self._gateway, hosts=self._hosts, https=self._https)

@@ -15,6 +15,8 @@ TRUNCATED = 1
 SELF_REDIRECT = 2
 #: A redirect to HTTPS on the port that serves plain HTTP.
 HTTPS_REDIRECT = 3
+#: Status 400 for an unknown page, but not as HTML. An API may give that for every GET.
+API_ERROR = 4
 #: A response may be an endless stream, so its body is read only for this long.
 BODY_TIMEOUT_S = 2.0
 BAD_REQUEST = 400
@@ -31,9 +33,16 @@ TOTAL_TIMEOUT_S = 2 * (TIMEOUT_S + BODY_TIMEOUT_S) + RETRY_DELAY_S
 
 
 def effective_status(
-    request: Mapping[str, Any], status: int, location: str, *, is_truncated: bool
+    request: Mapping[str, Any],
+    status: int,
+    location: str,
+    *,
+    is_truncated: bool,
+    content_type: str = "",
 ) -> int:
     """Return a response's status, or what takes its place. `request` is an `HttpRequest`."""
+    if status == BAD_REQUEST and request["path"].endswith(_UNKNOWN_PAGE):
+        return status if "html" in content_type.lower() else API_ERROR
     if status >= 400:
         return status
     if status >= 300 and (failure := _redirect_failure(request, location)):

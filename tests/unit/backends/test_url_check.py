@@ -26,7 +26,8 @@ NO_ROUTER = Error(code="router_unavailable", message="no router", retry_safe=Tru
 class Gateway:
     """A backend whose router responds to each call with the next of `outcomes`."""
 
-    def __init__(self, *outcomes):
+    def __init__(self, *outcomes, content_type="text/html"):
+        self.headers = [["Content-Type", content_type]]
         self.outcomes = [*outcomes]
         self.calls = []
 
@@ -44,7 +45,7 @@ class Gateway:
         outcome = self.outcomes.pop(0)
         if isinstance(outcome, Error):
             return outcome
-        return Result(id=call.id, http={"status": outcome, "headers": []})
+        return Result(id=call.id, http={"status": outcome, "headers": self.headers})
 
     def logs(self, name, *, tail):
         return [LogLine(stream="stderr", text=f"output of {name}")][-tail:]
@@ -61,7 +62,8 @@ def _without_delays(monkeypatch):
     [
         ([200], "ok"),
         ([399], "ok"),
-        *(([status, status], "broken") for status in (3, 400, 500)),
+        *(([status, status], "broken") for status in (3, 400)),
+        ([500, 500], "suspect"),
         ([500, 0], "warn"),
         ([400, 500], "warn"),
         ([500, 200], "warn"),
@@ -135,6 +137,14 @@ def test_a_redirect_is_a_problem_only_if_it_leads_to_the_same_url(url, location,
     request = request_for(url, keeps_prefix=False)
     status = url_statuses.effective_status(request, 302, location, is_truncated=False)
     assert status == (url_statuses.SELF_REDIRECT if is_loop else 302)
+
+
+@pytest.mark.parametrize("content_type", ["application/json", "text/plain", ""])
+def test_an_api_that_gives_400_for_every_get_is_only_warned_of(content_type):
+    check = UrlCheck(Gateway(400, 400, content_type=content_type), APP, [])
+    check.judge_replicas("app")
+    assert check.error is None
+    assert " gives status 400. " in check.warnings[0]
 
 
 def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():

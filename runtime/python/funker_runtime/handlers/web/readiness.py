@@ -35,6 +35,7 @@ class ProbeResult(NamedTuple):
     is_other_protocol: bool = False
     #: The response's `Location` header.
     location: str = ""
+    content_type: str = ""
     #: Whether the server has closed the connection before the end of the body.
     is_truncated: bool = False
     #: The response's `Server` header, in lowercase.
@@ -65,8 +66,12 @@ def get(
             if body_s:
                 with response:
                     is_truncated = _is_truncated(response, sock, time.monotonic() + body_s)
-                location = response.getheader("location", "")
-                return ProbeResult(response.status, location=location, is_truncated=is_truncated)
+                return ProbeResult(
+                    response.status,
+                    location=response.getheader("location", ""),
+                    content_type=response.getheader("content-type", ""),
+                    is_truncated=is_truncated,
+                )
             # Closing with unread data resets the connection, which servers log as an error.
             if response.length is not None and response.length <= MAX_DRAINED_BYTES:
                 with contextlib.suppress(HTTPException, OSError):

@@ -190,7 +190,11 @@ class Server(ContinuousProgram):
                 body_s=url_statuses.BODY_TIMEOUT_S,
             )
             return url_statuses.effective_status(
-                http, result.status, result.location, is_truncated=result.is_truncated
+                {**http, "path": path},
+                result.status,
+                result.location,
+                is_truncated=result.is_truncated,
+                content_type=result.content_type,
             )
 
         threading.Thread(
