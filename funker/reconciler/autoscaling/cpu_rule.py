@@ -12,8 +12,8 @@ horizontal autoscaler:
 from __future__ import annotations
 
 import math
-from collections import deque
 
+from funker.reconciler.autoscaling.recent_peak import RecentPeak
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
 from funker.reconciler.autoscaling.usage import Load, Windows
 from funker.spec.policies.cpu_target import TOLERANCE, idle_cores
@@ -28,8 +28,7 @@ class CpuRule:
     def __init__(self, target: float, windows: Windows) -> None:
         self.target = target
         self._windows = windows
-        #: The (time, count) pairs of the stabilization window, by descending count.
-        self._recent: deque[tuple[float, int]] = deque()
+        self._recent = RecentPeak(windows.stabilization_s)
         self._grown_at = -math.inf
         self._grown_to = 0
 
@@ -42,7 +41,7 @@ class CpuRule:
         reason = f"it uses {total:.2f} cores, and its target is {self.target:.3g} per replica"
         if needed == 1:
             reason += f"; it is idle below {idle_cores(self.target):.2g}"
-        floor = Floor(needed, reason) if needed or self._recent else NO_FLOOR
+        floor = Floor(needed, reason)
         held = Floor(current, load.gap) if load.gap and needed < current else floor
         if load.is_warming_up:  # the count may be that of requests, and needn't outlast them
             return max(self._stabilize(floor, now), held)
@@ -61,14 +60,7 @@ class CpuRule:
         return min(needed, max(current, self._grown_to))
 
     def _stabilize(self, floor: Floor, now: float) -> Floor:
-        recent = self._recent
-        while recent and recent[0][0] < now - self._windows.stabilization_s:
-            recent.popleft()
-        while recent and recent[-1][1] <= floor.replicas:
-            recent.pop()
-        highest = recent[0][1] if recent else 0
-        if floor.replicas > 1:  # the policy's idle time decides about the last replica
-            recent.append((now, floor.replicas))
-        if not highest:
-            return floor
+        highest = self._recent.record(floor.replicas, now)
+        if highest <= max(1, floor.replicas):  # the idle time decides about the last replica
+            return floor if floor.replicas else NO_FLOOR
         return Floor(highest, f"it needed {highest} in the last five minutes; now {floor.reason}")

@@ -28,10 +28,10 @@
 from __future__ import annotations
 
 import math
-from collections import deque
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from funker.reconciler.autoscaling.recent_peak import RecentPeak
 from funker.spec import CallPolicy, ScalePolicy
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 
@@ -238,8 +238,7 @@ class ScaleHistory:
     since: float
     #: When calls were last in flight or queued.
     used_at: float = -math.inf
-    #: (time, target) pairs of the stabilization window, by descending target (a monotonic queue).
-    targets: deque[tuple[float, int]] = field(default_factory=deque)
+    targets: RecentPeak = field(default_factory=lambda: RecentPeak(STABILIZATION_WINDOW_S))
     #: Since when every decision has seen `STANDING_QUEUE_WORK_S` of queued work.
     backlog_since: float = 0.0
     #: When a decision last saw that much. Reset by one that doesn't.
@@ -267,15 +266,6 @@ class ScaleHistory:
         self.backoff_until = -math.inf
         self.is_suspended = self.is_probing = False
 
-    def record_target(self, target: int, now: float) -> int:
-        """Record a target, and return the highest target in the stabilization window."""
-        while self.targets and self.targets[0][0] < now - STABILIZATION_WINDOW_S:
-            self.targets.popleft()
-        while self.targets and self.targets[-1][1] <= target:
-            self.targets.pop()
-        self.targets.append((now, target))
-        return self.targets[0][1]
-
 
 def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float) -> ScaleDecision:
     """Return the replica count that the function should have. `now` must be monotonic."""
@@ -285,7 +275,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     if stats.updating:  # the idle timer starts after the rollout
         history.since = now
     if not history.targets:
-        history.targets.append((now, stats.wanted))
+        history.targets.record(stats.wanted, now)
     is_standing = _track_standing_queue(stats, history, now)
     uncapped, cause, reason = _target(
         stats, policy, _unserved_calls(stats, is_standing=is_standing)
@@ -310,7 +300,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         target = 0
         cause = "idle"
         reason = "it has none until the next call"
-    highest = history.record_target(target, now)
+    highest = history.targets.record(target, now)
     _update_backoff(stats, history, now)
     if (stats.failing or history.is_suspended or history.is_probing) and target:
         desired, reason = _replicas_while_failing(stats, policy, history)

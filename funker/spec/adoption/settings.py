@@ -378,8 +378,8 @@ class _Reader:
             return None, []
         obstacles = [] if requested.min else [*self._sleep_obstacles()]
         if obstacles or not is_proxied:
-            return requested.model_copy(update={"min": max(1, requested.min)}), obstacles
-        return requested, [*self._missing_maximum()]
+            requested = requested.model_copy(update={"min": max(1, requested.min)})
+        return requested, [*obstacles, *self._missing_maximum()]
 
     def _scale_obstacles(self) -> Iterator[Finding]:
         """Yield the reasons why the service must keep its replica count."""

@@ -36,6 +36,8 @@ THREE = {"funker.scale.max": "3"}
         ({}, {"mounts": (VOLUME,)}, (1, 1), "would write to /data"),
         (ROUTER | ZERO, {"mounts": (VOLUME,)}, (0, 1), "would write to /data"),
         ({}, {"mounts": (VOLUME,), "has_several_replicas": True}, None, "would write to /data"),
+        (ZERO, {"mounts": (VOLUME,)}, (1, 1), "would write to /data"),
+        (ROUTER, {"mounts": (VOLUME,), "networks": ()}, (1, 1), "would write to /data"),
         (THREE, {"mounts": (VOLUME,)}, (1, 3), ""),
         (THREE, {"mounts": (VOLUME,), "node_count": 2}, None, "could start on another node"),
         ({"funker.scale.cpu": "95%"}, {"cpu_limit": 1}, None, "at most 90%"),
