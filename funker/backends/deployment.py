@@ -99,6 +99,9 @@ class Rollout(Protocol):
     def prepare(self) -> RolloutPlan:
         """Read the function, and make the new version's image available. Changes no function."""
 
+    def stop_worker(self, name: str) -> None:
+        """Stop another function for this one's release command, and wait until it has exited."""
+
     def stop(self) -> None:
         """Scale the function to zero, and wait until its replicas have exited."""
 
@@ -167,12 +170,13 @@ def deploy(
     *,
     network: str,
     with_release_command: bool = False,
+    workers: Sequence[str] = (),
     url_check: UrlCheck | None = None,
 ) -> Deployment:
     """Deploy a function and wait until its replicas are up. Raises `BackendError`.
 
-    The caller holds the function's operation record. `spec` comes from `assign_version`. `network`
-    is the network on which callers reach the function.
+    The caller holds the operation records of the function and its `workers`. `spec` comes from
+    `assign_version`. `network` is the network on which callers reach the function.
     """
     name = spec.name
     if url_check:
@@ -188,8 +192,14 @@ def deploy(
             if with_release_command and stops_first:
                 progress.enter("stopping")
                 while_stopped.enter_context(interrupt_guard(_STOPPED_WARNING.format(name=name)))
+                for worker in workers:
+                    enter_phase(worker, "paused")
+                    report_progress(f"{worker}: stopping for the release command of {name}")
+                    rollout.stop_worker(worker)
                 report_progress(f"{name}: stopping the old version for the release command")
                 rollout.stop()
+                for worker in workers:  # a rollback may have started it again
+                    require_held(worker)
             if with_release_command:
                 progress.enter("release command")
                 rollout.run_release_command()

@@ -164,12 +164,12 @@ def in_deploy_order(
             if isinstance(results[name], FunkerError) and not isinstance(results[name], TakenBack):
                 raise HeldBack(
                     f"{function.name} wasn't changed, because {name} failed, which runs the "
-                    "release command for the same code"
+                    "release command that it needs"
                 )
         return deploy(function)
 
-    for count in sorted({*map(len, needs.values())}):
-        due = [function for function in functions if len(needs[function.name]) == count]
+    while waiting := [function for function in functions if function.name not in results]:
+        due = [function for function in waiting if {*needs[function.name]} <= results.keys()]
         for function, result in parallel_map(due, deploy_unless_held_back):
             results[function.name] = result
     return [(function, results[function.name]) for function in functions]

@@ -21,7 +21,7 @@ from funker.backends.operations.held import require_held
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
 from funker.backends.url_check import UrlCheck, url_check_of
-from funker.deploy import pending_deploys, stale_deploys
+from funker.deploy import paused_workers, pending_deploys, stale_deploys
 from funker.deploy.app_url import with_url
 from funker.deploy.controller_support import require_support
 from funker.deploy.data_warnings import database_warnings
@@ -374,9 +374,17 @@ class Deployer:
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
                 return self._start_canary(spec, about, replay_check)
-            deployment = self.backend.deploy(
-                spec, about=about, with_release_command=with_release_command, url_check=url_check
-            )
+            workers = []
+            if with_release_command and spec.stops_first and current:
+                workers = paused_workers.workers_of(self.backend, spec, self.together)
+            with paused_workers.holding(self.backend, workers, about.deploy_id):
+                deployment = self.backend.deploy(
+                    spec,
+                    about=about,
+                    with_release_command=with_release_command,
+                    workers=workers,
+                    url_check=url_check,
+                )
         except BaseException:
             if uses_canary:
                 self._remove_canary(canary_name)

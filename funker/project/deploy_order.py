@@ -10,14 +10,26 @@ from funker.project.reader import DesiredFunction
 def prerequisites(function: DesiredFunction, functions: Sequence[DesiredFunction]) -> list[str]:
     """Return the names of those `functions` that must be deployed before `function`.
 
-    They have its source or image, and a release command. Several of them take turns, in order.
+    They have a release command, and either its source or image, or a worker that both would
+    change. Several of them take turns, in order.
     """
     names = [
         other.name
         for other in functions
-        if other.config.release_command and _code_of(other) == _code_of(function)
+        if other.config.release_command
+        and (
+            _code_of(other) == _code_of(function)
+            or _changed_workers(other, functions) & _changed_workers(function, functions)
+        )
     ]
     return names[: names.index(function.name)] if function.name in names else names
+
+
+def _changed_workers(function: DesiredFunction, functions: Sequence[DesiredFunction]) -> set[str]:
+    stops_workers = function.config.release_command and function.config.stops_first
+    return {
+        each.name for each in (functions if stops_workers else [function]) if each.config.worker
+    }
 
 
 def _code_of(function: DesiredFunction) -> tuple[str | None, str | None]:

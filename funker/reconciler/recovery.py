@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 
 #: Minimum seconds between two attempts for a function.
 RETRY_DELAY_S = 2.0
+#: Seconds for which a worker that has stopped for a migration waits for its own, pending deploy.
+PAUSED_WORKER_TIMEOUT_S = 30.0
 
 
 class Recovery:
@@ -33,15 +35,18 @@ class Recovery:
         self._backend = backend
         self._operations = backend.operations
         self._threads: dict[str, threading.Thread] = {}
+        #: When each function was first seen stopped without a record, on the monotonic clock.
+        self._stopped_since: dict[str, float] = {}
 
     def observe(self, functions: Sequence[DeployedFunction]) -> None:
         """Start the recoveries that are due. Raises `BackendError`."""
-        records = self._operations.store.observe(time.monotonic())
+        now = time.monotonic()
+        records = self._operations.store.observe(now)
         self._threads = {name: each for name, each in self._threads.items() if each.is_alive()}
         due = {name for name, record in records.items() if not record.expires}
         # The rollback of a stack leaves no record, nor does any command up to release 0.3.0.
-        due |= {
-            function.name
+        stopped = {
+            function.name: function
             for function in functions
             if function.is_stopped_for_update
             and (function.name not in records or records[function.name].phase == ENDED)
@@ -49,6 +54,11 @@ class Recovery:
                 function.wanted or self._operations.leftovers.release_state(function.name) == "none"
             )
         }
+        self._stopped_since = {name: self._stopped_since.get(name, now) for name in stopped}
+        for name, function in stopped.items():
+            is_recent = now < self._stopped_since[name] + PAUSED_WORKER_TIMEOUT_S
+            if not (function.spec.worker and is_recent and name in self._backend.pending_deploys()):
+                due.add(name)
         for name in due - self._threads.keys():
             self._threads[name] = threading.Thread(
                 target=self._run, args=(name,), name="recovery", daemon=True

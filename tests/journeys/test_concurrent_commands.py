@@ -267,6 +267,48 @@ def test_a_project_changes_as_a_whole(platform, phase, command, code, version):
         assert not [event for event in app.events() if "overlap" in event]
 
 
+class AppWithWorker(App):
+    """Its Procfile has a worker, which notices a migration just as the server does."""
+
+    def deploy_words(self, version):
+        commands = {"web": "", "worker": "work", "release": f"migrate {version}"}
+        lines = [f"{process}: python3 app.py {word}\n" for process, word in commands.items()]
+        (self.source / "Procfile").write_text("".join(lines))
+        words = super().deploy_words(version)
+        for option in {"--command", "--release-command"} & {*words}:
+            del words[words.index(option) : words.index(option) + 2]
+        return words
+
+    def worker_starts(self):
+        return [int(event.split()[1]) for event in self.events() if event.startswith("work ")]
+
+
+@on_backends(["ending"], [on(ending) for on in (local, swarm) for ending in ENDINGS])
+def test_an_app_s_workers_stop_for_its_migration(platform, ending):
+    app = AppWithWorker(platform, "release command")
+    worker = f"{app.name}-worker"
+    with app.paused_deploy() as deploy, contextlib.ExitStack() as stack:
+        stack.callback(app.funker, "rm", "-y", worker)
+        if ending == "is killed":
+            deploy.kill()
+            restart = stack.enter_context(app.funker.started("restart", worker))
+            read_until(restart, "waiting for the release command")
+        elif ending == "fails":
+            (app.data / "fail migrate 3").touch()
+        app.pause.unlink()
+        assert deploy.wait(TIMEOUT_S) == expected(app.phase, "none", ending)[0], (
+            deploy.stderr.read()
+        )
+        app.until(lambda: not platform.backend.operations.unfinished())
+        if ending == "is killed":
+            assert f"{worker} was stopped by a change" in app.funker.ok("ls").stderr
+            assert app.worker_starts() == [2]
+            app.funker.ok("scale", f"{app.name}=auto")
+        app.until(lambda: app.worker_starts()[1:])
+        assert {*app.worker_starts()[1:]} == {3 if ending == "succeeds" else 2}
+        assert not [event for event in app.events() if "overlap" in event], app.events()
+
+
 def test_an_interrupt_reaches_all_threads_of_a_project_s_deploy(platform):
     app = ProjectApp(platform, "starting")
     with app.paused_deploy() as deploy:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from funker.backends.models import (
@@ -29,14 +30,16 @@ class FunctionWriter(Protocol):
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         """Create or update a function, and wait until its replicas are up.
 
         If an update fails, the previous version keeps serving. `about` is stored with the new
-        version. With `with_release_command`, the spec's release command runs first. The version has
-        to pass `url_check`. Raises `DeployFailed`, `Unverified`, `AccessNotEnforced` or
-        `Overtaken`.
+        version. With `with_release_command`, the spec's release command runs first. With
+        `stop-first`, the `workers` stop for it, too, and the caller holds their records. The
+        version has to pass `url_check`. Raises `DeployFailed`, `Unverified`, `AccessNotEnforced`
+        or `Overtaken`.
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:

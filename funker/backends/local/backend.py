@@ -181,13 +181,18 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         self._require_supported(spec)
         with self.operations.hold("deploy", spec.name):
             before = self._state.record(spec.name)
             deployed = self._roll_out(
-                spec, about, with_release_command=with_release_command, url_check=url_check
+                spec,
+                about,
+                with_release_command=with_release_command,
+                workers=workers,
+                url_check=url_check,
             )
         if not temporary_owner(spec.labels):
             for mount in spec.mounts:
@@ -217,6 +222,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
         *,
         back_to: int = 0,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         from funker.backends.local.rollout import LocalRollout
@@ -235,6 +241,7 @@ class Local(StoreBackend, RolloutStore, HoldStore):
                 self.operations,
                 network="",
                 with_release_command=with_release_command,
+                workers=workers,
                 url_check=url_check,
             )
 

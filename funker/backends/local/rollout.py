@@ -81,18 +81,12 @@ class LocalRollout:
             warnings=warnings,
         )
 
+    def stop_worker(self, name: str) -> None:
+        _stop(self._state, self._state.existing(name), app=self._spec.name)
+
     def stop(self) -> None:
         assert self._current is not None
-        with self._state.write_lock():
-            running = _require_unchanged(self._state, self._current).resumed()
-            stopped = replace(running.pinned_at(0), stopped=(running.spec.replicas, running.pinned))
-            self._state.put(stopped)
-        self._current = stopped
-        notify_agent(self._state)
-        for status in _status_updates(self._state):
-            _require_unchanged(self._state, stopped)
-            if not status["functions"].get(self._spec.name, {}).get("replicas"):
-                return
+        self._current = _stop(self._state, self._current)
 
     def run_release_command(self) -> None:
         run_release_command(self._state, self._spec)
@@ -331,6 +325,21 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
         if len(remaining) != reported:
             reported = len(remaining)
             report_progress(f"{name}: {reported} replica{'' if reported == 1 else 's'} left")
+
+
+def _stop(state: StateDirectory, record: Record, *, app: str = "") -> Record:
+    """Scale a function to zero for a release command, and wait until its replicas have exited."""
+    with state.write_lock():
+        running = _require_unchanged(state, record).resumed()
+        to_restore = running.spec.replicas, running.pinned
+        stopped = replace(running.pinned_at(0), stopped=to_restore, stopped_for=app)
+        state.put(stopped)
+    notify_agent(state)
+    for status in _status_updates(state):
+        _require_unchanged(state, stopped)
+        if not status["functions"].get(record.spec.name, {}).get("replicas"):
+            break
+    return stopped
 
 
 def _require_unchanged(state: StateDirectory, record: Record) -> Record:

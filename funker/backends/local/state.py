@@ -73,6 +73,7 @@ _FIELDS = {
     "retired",
     "given_up",
     "stopped",
+    "stopped_for",
 }
 #: The field names of a function's spec.
 _SETTINGS = FunctionSpec.model_fields.keys()
@@ -119,6 +120,8 @@ class Record:
     given_up: str = ""
     #: The replica count and the pin to restore, while it is stopped for a release command.
     stopped: tuple[int, bool] | None = None
+    #: The app that this command belongs to, if the function is one of its workers.
+    stopped_for: str = ""
     #: Set while the function has less access than `spec` allows.
     restricted: AccessState | None = None
     #: Fields of the file that only other releases support. Preserved on write.
@@ -351,7 +354,11 @@ class StateDirectory:
             "rotated": record.rotated,
             "retired": record.retired,
             "given_up": record.given_up,
-            **({"stopped": record.stopped} if record.stopped else {}),
+            **(
+                {"stopped": record.stopped, "stopped_for": record.stopped_for}
+                if record.stopped
+                else {}
+            ),
         }
         text = json.dumps(_with_format(fields, record), indent=2, sort_keys=True) + "\n"
         self.write(self.functions / f"{record.spec.name}.json", text)
@@ -500,6 +507,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
             retired=tuple(map(str, fields.get("retired", ()))),
             given_up=str(fields.get("given_up") or ""),
             stopped=(int(stopped[0]), bool(stopped[1])) if stopped else None,
+            stopped_for=str(fields.get("stopped_for") or ""),
             unknown={key: value for key, value in fields.items() if key not in _FIELDS},
             unknown_settings={
                 key: value

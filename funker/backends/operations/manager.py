@@ -50,7 +50,7 @@ class Leftovers(Protocol):
     """What an unfinished change can leave on a backend. The function may not exist."""
 
     def release_state(self, name: str) -> ReleaseState:
-        """Return the state of the function's release command."""
+        """Return the state of its own release command, or of the one that it has stopped for."""
 
     def is_stopped(self, name: str) -> bool:
         """Whether a `stop-first` change has scaled the function to zero."""
@@ -91,7 +91,7 @@ class Operations:
 
         Reentrant. Raises `Busy` if it can't wait for another holder.
         """
-        outer = held_records.get()
+        outer = {name: held for name, held in held_records.get().items() if not held.is_released}
         shared = [outer[name] for name in names if name in outer]
         for held in shared:
             held.users += 1
@@ -219,7 +219,7 @@ class Operations:
                 self.wait_for_release_command(name, deadline)
             if kind.after_migration == "refuse":
                 raise NameTaken(
-                    f"{name} is stopped for its release command, whose deploy was interrupted",
+                    f"{name} is stopped for a release command, whose deploy was interrupted",
                     hint="Check its data, and deploy again. Nothing was changed.",
                 )
         elif state == "ended":

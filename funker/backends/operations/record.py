@@ -50,6 +50,7 @@ KINDS = {
 LEFT_BEHIND = {
     "preparing": "it keeps its version",
     "stopping": "it keeps its version, and the controller starts that again",
+    "paused": "it keeps its version, and starts again once its app does",
     "release command": "its release command keeps running, and the next deploy waits for it",
     "preflight": "it keeps its version",
     "writing": "it may have been changed: see `funker ls`",

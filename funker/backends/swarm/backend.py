@@ -190,13 +190,18 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         """Run a preflight of the new version next to the old one, then update the service."""
         self.require_ready()
         with self.operations.hold("deploy", spec.name), self._engine.errors():
             return self._roll_out(
-                spec, about, with_release_command=with_release_command, url_check=url_check
+                spec,
+                about,
+                with_release_command=with_release_command,
+                workers=workers,
+                url_check=url_check,
             )
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
@@ -260,6 +265,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         *,
         back_to: int = 0,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check: UrlCheck | None = None,
     ) -> Deployment:
         running = version_update.running_version(self._engine, self._services.named(spec.name))
@@ -278,6 +284,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
                     self.operations,
                     network=self.network,
                     with_release_command=with_release_command,
+                    workers=workers,
                     url_check=url_check,
                 )
 

@@ -16,7 +16,7 @@ class SwarmLeftovers:
         self._engine = engine
 
     def release_state(self, name: str) -> ReleaseState:
-        return release_command.release_state(self._engine, name)
+        return stop_first.awaited_release_state(self._engine, name)
 
     def is_stopped(self, name: str) -> bool:
         service = Services(self._engine).named(name)

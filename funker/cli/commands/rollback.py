@@ -235,11 +235,14 @@ class _Rollback(NamedTuple):
                 output.note(f"undoing the last change, from {age(time.time() - last.at)} ago")
             if code := self._apply(plan, histories):
                 return code
-            for name in sorted(unfinished.keys() - {*plan.targets, *plan.created}):
-                if operations.leftovers.is_stopped(name):
-                    operations.leftovers.clear_release(name)
-                    operations.leftovers.recover(name)
-                    output.warn(f"a release command may have changed the data of {name}")
+            kept = sorted(unfinished.keys() - {*plan.targets, *plan.created})
+            stopped = [name for name in kept if operations.leftovers.is_stopped(name)]
+            for name in stopped:  # first, because a worker waits for the command of its app
+                operations.leftovers.clear_release(name)
+            for name in stopped:
+                operations.leftovers.recover(name)
+                output.warn(f"a release command may have changed the data of {name}")
+            for name in kept:
                 output.note(f"{name} keeps its version, because the last deploy hadn't replaced it")
         # If the deploy has failed halfway, the app is no longer incomplete.
         owners = {owner_of(function.labels) for function in functions if function.name in names}

@@ -7,7 +7,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
@@ -134,6 +134,7 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         *,
         about: DeployInfo = NO_DEPLOY_INFO,
         with_release_command: bool = False,
+        workers: Sequence[str] = (),
         url_check=None,
     ) -> Deployment:
         return self._deploy(spec, about=about)

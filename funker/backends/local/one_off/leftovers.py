@@ -19,6 +19,11 @@ class LocalLeftovers:
         self._state = state
 
     def release_state(self, name: str) -> ReleaseState:
+        record = self._record(name)
+        app = self._record(record.stopped_for) if record and record.stopped_for else None
+        return self._own_release_state(app.spec.name if app and app.is_stopped else name)
+
+    def _own_release_state(self, name: str) -> ReleaseState:
         path = self._state.releases / f"{name}.lock"
         with (
             self._state.translate_errors(),

@@ -109,11 +109,15 @@ class ServiceChange:
         ):
             desired_spec["UpdateConfig"] = UPDATE  # the other two apply to a single update only
 
-    def stop(self) -> None:
-        """Scale the service to zero, and wait until its replicas have exited."""
+    def stop(self, *, app: str = "") -> None:
+        """Scale the service to zero, and wait until its replicas have exited.
+
+        A worker stops for the release command of its `app`.
+        """
         assert self.before is not None
         before, services = self.before, self._services
-        services.change_spec(reread(services, before), stop_first.stopped_spec)
+        stopped = functools.partial(stop_first.stopped_spec, app=app)
+        services.change_spec(reread(services, before), stopped)
 
         def fetch() -> list[Task]:
             if not stop_first.is_stopped(reread(services, before)):

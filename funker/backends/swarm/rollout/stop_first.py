@@ -18,6 +18,7 @@ import time
 from typing import NamedTuple
 
 from funker.backends.errors import BackendError
+from funker.backends.operations.manager import ReleaseState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout.release_command import release_state
@@ -47,6 +48,8 @@ class _Stop(NamedTuple):
     has_command: bool
     #: Whether that command has an operation record.
     has_record: bool = True
+    #: The app for whose release command a worker has stopped.
+    app: str = ""
 
 
 def applies_to(*specs: ServiceSpec) -> bool:
@@ -63,11 +66,20 @@ def is_stopped(service: Service) -> bool:
     return has_stop(service) and desired_replicas(service["Spec"]) == 0
 
 
-def stopped_spec(spec: ServiceSpec, *, has_command: bool = True) -> ServiceSpec:
+def awaited_release_state(engine: Engine, name: str) -> ReleaseState:
+    """Return the state of the function's release command, or of one that it has stopped for."""
+    services = Services(engine)
+    service = services.named(name)
+    stop = _stop_of(service["Spec"]) if service else None
+    app = services.named(stop.app) if stop and stop.app else None
+    return release_state(engine, app["Spec"]["Name"] if app and is_stopped(app) else name)
+
+
+def stopped_spec(spec: ServiceSpec, *, has_command: bool = True, app: str = "") -> ServiceSpec:
     """Return the spec without replicas, and with what `resume` needs to undo that."""
     spec = resumed_spec(spec)
     policies = policies_of({"Spec": spec})
-    stop = _Stop(desired_replicas(spec) or 0, policies.pinned, has_command)
+    stop = _Stop(desired_replicas(spec) or 0, policies.pinned, has_command, app=app)
     spec["Labels"][STOPPED_LABEL] = json.dumps({"format": _FORMAT, **stop._asdict()})
     if policies.scale is not None:
         spec["Labels"][PINNED_LABEL] = "true"
@@ -86,11 +98,12 @@ def awake_spec(spec: ServiceSpec) -> ServiceSpec:
 
 def scaled_spec(spec: ServiceSpec, replicas: int) -> ServiceSpec:
     """Return the spec after `funker scale`, whose count outlasts any stop."""
+    stop = _stop_of(spec)
     spec = resumed_spec(spec)
     spec["Mode"] = {"Replicated": {"Replicas": replicas}}
     if policies_of({"Spec": spec}).scale is not None:
         spec["Labels"][PINNED_LABEL] = "true"
-    return spec if replicas else stopped_spec(spec)
+    return spec if replicas else stopped_spec(spec, app=stop.app if stop else "")
 
 
 def resume(engine: Engine, name: str) -> None:
@@ -103,7 +116,7 @@ def resume(engine: Engine, name: str) -> None:
         services.wait_for_surplus(service, lambda: _tasks_while_stopped(services, name))
         if stop.has_command and not stop.has_record:
             time.sleep(UNRECORDED_COMMAND_TIMEOUT_S)
-        if release_state(engine, name) != "none":
+        if awaited_release_state(engine, name) != "none":
             return
 
     def start(spec: ServiceSpec) -> ServiceSpec:
@@ -141,6 +154,7 @@ def _stop_of(spec: ServiceSpec) -> _Stop | None:
             bool(fields["was_pinned"]),
             bool(fields["has_command"]),
             bool(fields.get("has_record")),
+            str(fields.get("app", "")),
         )
     except (ValueError, KeyError, TypeError):  # manually edited
         return None

@@ -130,6 +130,11 @@ class ServiceRollout:
             warnings=warnings + self._distribute_image(desired_spec, only_missing=not restarted),
         )
 
+    def stop_worker(self, name: str) -> None:
+        worker = self._services.existing(name)
+        with self._engine.errors():
+            ServiceChange(self._engine, worker, worker["Spec"]).stop(app=self._spec.name)
+
     def stop(self) -> None:
         self._run(self._change.stop)
         self._has_stopped = True

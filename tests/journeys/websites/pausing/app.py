@@ -43,6 +43,9 @@ except BlockingIOError:
     step("overlap")
 if is_migration:
     step("migrate")
+elif "work" in sys.argv:
+    step("work")
+    signal.pause()
 else:
     step("start")
     signal.signal(signal.SIGTERM, stop)

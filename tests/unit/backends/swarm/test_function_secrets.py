@@ -164,7 +164,7 @@ def test_a_replacement_does_not_start_an_app_that_is_stopped_for_its_migration(s
     for spec in (stopped_spec(app(1)), release()):
         (swarm.add_user if spec["Name"] == user else swarm.add)(spec)
     swarm.task_overrides["node-1"] = ("complete", "")
-    with pytest.raises(NameTaken, match="app is stopped for its release command"):
+    with pytest.raises(NameTaken, match="app is stopped for a release command"):
         Swarm(swarm.engine).set_secret("token", b"new", replace=True, force=True)
     assert (swarm.written, swarm.changes) == (set(), [])
 
