@@ -41,4 +41,5 @@ def test_the_documented_labels_enable_autoscaling_without_warnings(text):
     for service in services:
         adoption = adoptions[service.name]
         assert (adoption.obstacles, adoption.warnings) == ((), ())
-        assert adoption.scale.min == int(service.labels.get("funker.scale.min", 0))
+        default = 0 if adoption.kind == "companion" else 1
+        assert adoption.scale.min == int(service.labels.get("funker.scale.min", default))
