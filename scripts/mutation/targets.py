@@ -130,6 +130,16 @@ AREAS: dict[str, list[Group]] = {
         Group(f"{RUNTIME}/replay_check", "verdicts", ""),
         Group("funker/deploy", "replay_check", ""),
     ],
+    # These modules aren't pure. Their tests use the fake engine.
+    "swarm": [
+        Group("funker/backends/swarm", "adopted/fleet exec_command/service node_exclusion", ""),
+        Group("funker/backends/swarm/rollout", "stop_first release_command outside_changes", ""),
+        Group(
+            "funker/backends/swarm/volumes",
+            "keeper claim",
+            "unit/backends/swarm/volumes/test_homes.py",
+        ),
+    ],
 }
 
 

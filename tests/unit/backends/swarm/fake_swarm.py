@@ -87,7 +87,7 @@ class FakeSwarm:
         }
 
     def handle_request(self, method: str, path: str, filters: Mapping[str, Any], body):
-        """Return JSON, bytes, or the status of an error. None means 404."""
+        """Return JSON, bytes, or an error or its status. None means 404."""
         match method, path.strip("/").split("/"):
             case "GET", ["version"]:
                 return {"ApiVersion": API}
@@ -131,6 +131,8 @@ class FakeSwarm:
                 self.add(body)
                 return {"ID": next(reversed(self.services))}
             case "POST", ["services", name, "update"] if (service := self._find(name)) is not None:
+                if filters["version"] != [str(service["Version"]["Index"])]:
+                    return ValueError("update out of sequence")
                 service["Spec"] = body
                 return {}
             case "DELETE", ["services", name] if (service := self._find(name)) is not None:
@@ -139,7 +141,7 @@ class FakeSwarm:
                 return b""
             case "GET", ["tasks"]:
                 services = [self._find(name) for name in filters.get("service", ())]
-                services = services if filters else [*self.services.values()]
+                services = services if filters.keys() - {"name"} else [*self.services.values()]
                 if None in services:
                     return None
                 return [task for item in services if item for task in self._tasks(item)]
@@ -225,7 +227,8 @@ def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHa
         def do_GET(self) -> None:
             request_body = self.rfile.read(int(self.headers.get("content-length") or 0))
             url = urlsplit(self.path)
-            filters = json.loads(parse_qs(url.query).get("filters", ["{}"])[0])
+            query = parse_qs(url.query)
+            filters = json.loads(query["filters"][0]) if "filters" in query else query
             path = unquote(url.path).removeprefix(f"/v{API}")
             result = handle_request(self.command, path, filters, json.loads(request_body or "null"))
             status = HTTPStatus.OK
@@ -233,6 +236,8 @@ def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHa
                 status = result or HTTPStatus.NOT_FOUND
                 is_image = status == HTTPStatus.NOT_FOUND and path.startswith("/images/")
                 result = {"message": "No such image" if is_image else status.phrase}
+            elif isinstance(result, ValueError):
+                status, result = HTTPStatus.INTERNAL_SERVER_ERROR, {"message": str(result)}
             body = result if isinstance(result, bytes) else json.dumps(result).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
