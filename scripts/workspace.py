@@ -188,7 +188,7 @@ def engine() -> Iterator[dict[str, str]]:
 
 
 @contextmanager
-def disposable_engine(named: str = "") -> Iterator[dict[str, str]]:
+def disposable_engine(named: str = "", *, nodes: int = 1) -> Iterator[dict[str, str]]:
     """Yield the environment for an engine on which the caller may start and remove a controller.
 
     This is the engine at the address `named`, or else the lab's. Raises NotAllowed if Funker is in
@@ -199,19 +199,21 @@ def disposable_engine(named: str = "") -> Iterator[dict[str, str]]:
         say(f"using the swarm at {named}")
         yield {"DOCKER_HOST": named}
         return
-    with _lab_in_use() as lab:
+    with _lab_in_use(nodes) as lab:
         if not lab.temporary:  # a person has started this lab, and may be working in it
             ownership.require_disposable(lab.node(1).host)
         yield private_engine.environment(lab)
 
 
 @contextmanager
-def disposable_engines(limit: int, named: str = "") -> Iterator[tuple[dict[str, str], list[str]]]:
+def disposable_engines(
+    limit: int, named: str = "", *, nodes: int = 1
+) -> Iterator[tuple[dict[str, str], list[str]]]:
     """Like `disposable_engine`, but also yield the addresses of up to `limit` separate swarms.
 
-    Only a lab can provide more than one.
+    Only a lab can provide more than one, or several `nodes` in the first.
     """
-    with disposable_engine(named) as env, ExitStack() as others:
+    with disposable_engine(named, nodes=nodes) as env, ExitStack() as others:
         addresses = [env["DOCKER_HOST"]]
         if not named:
             lab = Lab.load()
@@ -258,7 +260,7 @@ def stop_on_signals() -> None:
 
 
 @contextmanager
-def _lab_in_use() -> Iterator[Lab]:
+def _lab_in_use(nodes: int = 1) -> Iterator[Lab]:
     """Yield the lab. If a script has started it, the last script that uses it takes it down."""
     lab = Lab.load()
     if not private_engine.is_up(lab):
@@ -267,7 +269,7 @@ def _lab_in_use() -> Iterator[Lab]:
     with lab.users.open("w") as users:
         fcntl.flock(users, fcntl.LOCK_SH)
         try:
-            yield private_engine.up(temporary=True)
+            yield private_engine.up(nodes=nodes, temporary=True)
         finally:
             if Lab.load().temporary and _last_user(users.fileno()):
                 private_engine.down()

@@ -8,7 +8,7 @@ tiers          the plans of the quick tier, of `changed` and of `ci`, from the f
 execution      installs tools, starts engines, runs a plan, and prints the summary
 reruns         the second attempt of failed tests, and the list of flaky ones
 release        runs the release jobs, and stores their results
-records        the checked-in tables of durations and of passed cases
+records        the checked-in table of durations
 reports        what a pytest session did
 pytest_plugin  writes that report and lists the slowest files, inside pytest
 leftovers      stops the local controllers and labs of an interrupted run

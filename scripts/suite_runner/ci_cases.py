@@ -3,31 +3,61 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby
+import math
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
-from suite_runner.plan import LOCAL, SELECTION, SWARM
-from suite_runner.records import PassedCase
-from suite_runner.reports import file_of
+from suite_runner.plan import LOCAL, SELECTION, SWARM, is_below
+from suite_runner.records import Duration
 
 #: By place, the sum of the recorded seconds of a slice. The place's processes share it.
-SLICE_S = {LOCAL.name: 400, SWARM.name: 240}
+#: A part takes longer than recorded, because it needs all of its file's fixtures.
+SLICE_S = {LOCAL.name: 330, SWARM.name: 170}
 #: A slice consists of parts of files, because the cases of a file share fixtures.
 MAX_PART_S = 45
+#: Stands for the cases of a file without a recorded duration, so that a part has only one.
+_UNKNOWN_CASES = 1000
 
 
-def choose_slice(cases: Sequence[PassedCase], seed: str) -> list[PassedCase]:
-    """Return as many parts of files as fit into each place's time, in the order of the seed."""
+class Part(NamedTuple):
+    """One of the equal, consecutive parts of a file's cases in a place."""
 
-    def rank(part: tuple[list[PassedCase], float]) -> bytes:
-        return hashlib.sha256(f"{seed} {part[0][0].test}".encode()).digest()
+    file: str
+    place: str
+    number: int
+    parts: int
+
+    def of(self, tests: Sequence[str]) -> Sequence[str]:
+        """Return its share of the file's tests, which is at least one."""
+        start, end = (
+            len(tests) * number // self.parts for number in (self.number, self.number + 1)
+        )
+        return tests[start : max(end, start + 1)]
+
+
+def choose_slice(files: Sequence[str], durations: Sequence[Duration], seed: str) -> list[Part]:
+    """Return as many parts of the files as fit into each place's time, in the order of the seed."""
+
+    def rank(item: object) -> int:
+        return int.from_bytes(hashlib.sha256(f"{seed} {item}".encode()).digest())
+
+    seconds: dict[Part, float] = {}
+    for row in (row for row in durations if row.file in files):
+        parts = max(1, min(row.cases, math.ceil(row.seconds / MAX_PART_S)))
+        for number in range(parts):
+            seconds[Part(row.file, row.place, number, parts)] = row.seconds / parts
+    for file in {*files} - {row.file for row in durations}:
+        for place in (place for place in (LOCAL, SWARM) if is_below(file, place.suites)):
+            seconds[Part(file, place.name, rank(file) % _UNKNOWN_CASES, _UNKNOWN_CASES)] = (
+                MAX_PART_S
+            )
 
     chosen = []
-    remaining_s = {place: float(seconds) for place, seconds in SLICE_S.items()}
-    for part, seconds in sorted(_parts(cases), key=rank):
-        if seconds <= remaining_s[part[0].place]:
-            remaining_s[part[0].place] -= seconds
-            chosen += part
+    remaining_s = {place: float(limit) for place, limit in SLICE_S.items()}
+    for part in sorted(seconds, key=rank):
+        if seconds[part] <= remaining_s[part.place]:
+            remaining_s[part.place] -= seconds[part]
+            chosen.append(part)
     return chosen
 
 
@@ -40,21 +70,3 @@ def promises_not_shown(shown: Mapping[str, Sequence[str]]) -> list[str]:
         for name, promise in promises.items()
         if name not in shown.get(place, ())
     ]
-
-
-def _parts(cases: Sequence[PassedCase]) -> Iterator[tuple[list[PassedCase], float]]:
-    """Yield consecutive cases of one file and place, and the seconds that they take alone."""
-    for _, grouped in groupby(cases, key=lambda case: (file_of(case.test), case.place)):
-        of_file = [*grouped]
-        # Any part may need the file's most expensive fixture.
-        shared_setup_s = max(case.setup_seconds for case in of_file)
-        part: list[PassedCase] = []
-        seconds = 0.0
-        for case in of_file:
-            case_s = case.seconds + case.setup_seconds
-            if part and seconds + case_s > MAX_PART_S:
-                yield part, seconds + shared_setup_s
-                part, seconds = [], 0.0
-            part.append(case)
-            seconds += case_s
-        yield part, seconds + shared_setup_s

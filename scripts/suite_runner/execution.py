@@ -145,7 +145,9 @@ def _provide_engines(plan: Plan, named: str, cleanup: ExitStack) -> Engines:
     if not plan.engines:
         return Engines()
     try:
-        env, addresses = cleanup.enter_context(workspace.disposable_engines(plan.engines, named))
+        env, addresses = cleanup.enter_context(
+            workspace.disposable_engines(plan.engines, named, nodes=plan.nodes)
+        )
     except (NotPossible, NotAllowed) as error:
         if named or in_ci() or not plan.may_skip:
             raise

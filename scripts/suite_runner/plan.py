@@ -83,6 +83,8 @@ class Plan:
     env: Mapping[str, str] = field(default_factory=ENGINE_TUNING.copy)
     #: By command, the Debian packages to install.
     tools: Mapping[str, str] = field(default_factory=dict)
+    #: The size of the first swarm.
+    nodes: int = 1
     #: Whether `scripts/check` runs, too.
     with_check: bool = False
     #: Whether the tests run in a copy of the clone whose router and gateway are compiled.

@@ -5,22 +5,24 @@ Only pytest imports this module.
 
 from __future__ import annotations
 
+import json
 import os
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 
-from suite_runner import reports
+from suite_runner import plan, reports
+from suite_runner.ci_cases import Part
 from suite_runner.reports import Report
 
 SLOWEST_FILE_COUNT = 15
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--promises-and", metavar="FILE", help="only promises, and FILE's test IDs")
+    parser.addoption("--promises-and", metavar="FILE", help="only promises, and FILE's parts")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -51,9 +53,16 @@ def pytest_configure(config: pytest.Config) -> None:
         sys.addaudithook(on_event)
 
 
+@pytest.hookimpl(trylast=True)  # other hooks add the marks
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if file := config.getoption("--promises-and"):
-        listed = {*Path(file).read_text().splitlines()}
+        tests = defaultdict(list)
+        for item in items:
+            if not item.get_closest_marker("nodes"):
+                place = plan.SWARM if item.get_closest_marker("swarm") else plan.LOCAL
+                tests[reports.file_of(item.nodeid), place.name].append(item.nodeid)
+        parts = map(Part._make, json.loads(Path(file).read_text()))
+        listed = {test for part in parts for test in part.of(tests[part.file, part.place])}
         unlisted = (item for item in items if item.nodeid not in listed)
         others = {item for item in unlisted if not item.get_closest_marker("promise")}
         config.hook.pytest_deselected(items=[*others])

@@ -33,6 +33,7 @@ class Job:
     is_compiled: bool = False
     #: Options of pytest that leave out some tests of the targets.
     filters: tuple[str, ...] = ()
+    nodes: int = 1
     #: The command of a job without targets.
     script: str = ""
 
@@ -43,7 +44,9 @@ class Job:
         selected = plan.parallel(
             targets, self.places, cores=cores, filters=[*others, *self.filters]
         )
-        return replace(selected, env=self.env, is_compiled=self.is_compiled, may_skip=False)
+        return replace(
+            selected, env=self.env, is_compiled=self.is_compiled, nodes=self.nodes, may_skip=False
+        )
 
     def is_affected_by(self, file: str, opened: Collection[str], imported: Collection[str]) -> bool:
         """Whether a change of this file of the clone voids the job's result.
@@ -80,6 +83,7 @@ JOBS = {
         *PARTITION,
         # Without the tuning, so that this engine runs as users' engines do.
         Job("next-engine", SWARM.suites, (SWARM,), env=NEXT_ENGINE, filters=ON_THE_NEXT_ENGINE),
+        Job("partitions", ("tests/faults/test_partitions.py",), (SWARM,), nodes=3),
         Job("lowest-versions", script="env FUNKER_VENV_VERSIONS=lowest scripts/test"),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
         Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),

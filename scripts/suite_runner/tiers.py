@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 import workspace
@@ -9,10 +10,10 @@ from private_engine.errors import LabError
 
 from suite_runner import changes, ci_cases, plan, records
 from suite_runner.plan import IN_PROCESS, LOCAL, SWARM, Plan
-from suite_runner.reports import file_of, is_test_file
+from suite_runner.reports import is_test_file
 
 #: Relative to the clone.
-SLICE_FILE = "build/ci-slice.txt"
+SLICE_FILE = "build/ci-slice.json"
 LEFT_OUT_BY_QUICK = (
     "not run unless PostgreSQL is installed: the unit tests on PostgreSQL",
     "not run: lint, types, and tests with browsers and swarms: `scripts/test ci` or `changed`",
@@ -31,16 +32,12 @@ def quick(*, cores: int) -> Plan:
 
 def ci(seed: str, *, cores: int) -> Plan:
     """Return the plan for `scripts/check`, the promises, and the slice that the seed chooses."""
-    existing = {*_test_files()}
-    passed = [
-        case for case in records.passed_cases(workspace.ROOT) if file_of(case.test) in existing
-    ]
-    chosen = [case.test for case in ci_cases.choose_slice(passed, seed)]
-    print(f"seed {seed}: the slice has {len(chosen)} of {len(passed)} recorded cases", flush=True)
+    chosen = ci_cases.choose_slice(_test_files(), records.durations(workspace.ROOT), seed)
+    print(f"seed {seed}: the slice has {len(chosen)} parts of files", flush=True)
     listing = workspace.ROOT / SLICE_FILE
     listing.parent.mkdir(exist_ok=True)
-    listing.write_text("".join(f"{test}\n" for test in chosen))
-    files = sorted({*map(file_of, chosen), *_files_with_mark("promise")})
+    listing.write_text(json.dumps(chosen))
+    files = sorted({*(part.file for part in chosen), *_files_with_mark("promise")})
     places = (LOCAL, replace(SWARM, marks="swarm"))  # a promise may need a second engine
     cases = plan.parallel(files, places, cores=cores, filters=[f"--promises-and={listing}"])
     return replace(cases, with_check=True, may_skip=False)

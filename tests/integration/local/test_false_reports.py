@@ -1,4 +1,4 @@
-"""Commands don't report success while the fact that they claim is false. See `tests/claims.py`."""
+"""Commands don't report success while the fact that they claim is false."""
 
 from __future__ import annotations
 

@@ -45,16 +45,18 @@ def test_changed_says_last_that_a_shared_file_may_affect_other_tests(project):
     assert (code, lines[-1].startswith("tests/waiting.py may affect any test")) == (0, True)
 
 
-def test_a_case_joins_the_slice_once_it_has_passed_on_main(project):
-    project.write(ROUTER_TESTS, TESTS)
-    assert "needs a commit of main" in project.run(ROUTER_TESTS, "--record")[1][0]
-    project.git("switch", "-qc", "feature")
-    project.commit()
-    assert "needs a commit of main" in project.run(ROUTER_TESTS, "--record")[1][0]
-    assert listed(project, "ci") == [f"{ROUTER_TESTS}::test_promise"]
-
-    project.git("branch", "--force", "main")
+def test_a_slice_has_one_case_of_a_new_file_and_the_new_cases_of_a_recorded_one(project):
+    project.write(ROUTER_TESTS, "def test_one(): pass\ndef test_two(): pass\n")
+    assert len(listed(project, "ci")) == 1
     assert project.run(ROUTER_TESTS, "--record")[0] == 0
     project.write(ROUTER_TESTS, TESTS + "def test_new(): pass\n")
-    assert listed(project, "ci") == [f"{ROUTER_TESTS}::test_old", f"{ROUTER_TESTS}::test_promise"]
+    assert listed(project, "ci") == [
+        f"{ROUTER_TESTS}::test_{name}" for name in ("old", "promise", "new")
+    ]
     assert project.run("ci", "abc", "--list")[1][0].startswith("seed abc: ")
+
+
+def test_only_the_promise_runs_of_a_file_whose_cases_are_longer_than_a_slice(project):
+    project.write(ROUTER_TESTS, TESTS)
+    project.write("tests/records/durations.tsv", f"header\n{ROUTER_TESTS}\tlocal\t2\t9000\n")
+    assert listed(project, "ci") == [f"{ROUTER_TESTS}::test_promise"]

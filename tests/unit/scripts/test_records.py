@@ -1,4 +1,4 @@
-"""What `scripts/test --record` writes into the tables of durations and of passed cases."""
+"""What `scripts/test --record` writes into the table of durations."""
 
 from dataclasses import replace
 
@@ -12,37 +12,29 @@ A, B = "tests/contract/test_a.py", "tests/contract/test_b.py"
 BOTH_FILES = Run(plan.LOCAL, ("tests/contract",))
 
 
-def report(*passed, failed=(), skipped=(), **fields):
-    seconds = {test: [1.0, 2.0] for test in (*passed, *failed, *skipped)}
-    return Report([*passed], [*failed], seconds=seconds, **fields)
+def report(*passed, **fields):
+    return Report([*passed], seconds={test: [1.0, 2.0] for test in passed}, **fields)
 
 
 def recorded(clone):
-    return [case.test for case in records.passed_cases(clone)]
+    return {row.file: row.cases for row in records.durations(clone)}
 
 
 @pytest.fixture
 def clone(tmp_path):
-    for file in (A, B, records.DURATIONS, records.PASSED):
+    for file in (A, B, records.DURATIONS):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / file).touch()
     records.record(tmp_path, BOTH_FILES, report(f"{B}::one", f"{A}::two", f"{A}::one"))
     return tmp_path
 
 
-def test_each_file_has_its_duration_and_its_cases_in_their_order(clone):
+def test_each_file_has_its_duration(clone):
     assert (clone / records.DURATIONS).read_text().splitlines() == [
         "file\tplace\tcases\tseconds",
         f"{A}\tlocal\t2\t6.0",
         f"{B}\tlocal\t1\t3.0",
     ]
-    assert recorded(clone) == [f"{A}::two", f"{A}::one", f"{B}::one"]
-
-
-def test_a_case_joins_only_by_passing_and_does_not_leave_by_failing(clone):
-    now = report(f"{A}::new", failed=[f"{A}::one", f"{A}::broken"], skipped=[f"{A}::skipped"])
-    records.record(clone, Run(plan.LOCAL, (A,)), now)
-    assert recorded(clone) == [f"{A}::one", f"{A}::new", f"{B}::one"]
 
 
 @pytest.mark.parametrize(
@@ -51,7 +43,7 @@ def test_a_case_joins_only_by_passing_and_does_not_leave_by_failing(clone):
 )
 def test_rows_of_other_places_and_of_ignored_files_stay(clone, run):
     records.record(clone, run, report())
-    assert len(recorded(clone)) == 3
+    assert recorded(clone) == {A: 2, B: 1}
 
 
 @pytest.mark.parametrize(
@@ -63,20 +55,19 @@ def test_rows_of_other_places_and_of_ignored_files_stay(clone, run):
     ],
 )
 def test_a_run_that_left_out_tests_changes_nothing(clone, run, partial):
-    before = [(clone / table).read_text() for table in (records.DURATIONS, records.PASSED)]
     records.record(clone, run, partial)
-    assert [(clone / table).read_text() for table in (records.DURATIONS, records.PASSED)] == before
+    assert recorded(clone) == {A: 2, B: 1}
 
 
 def test_the_rows_of_a_deleted_file_go(clone):
     (clone / A).unlink()
     records.record(clone, Run(plan.LOCAL, (B,)), report(f"{B}::one"))
-    assert recorded(clone) == [f"{B}::one"]
+    assert recorded(clone) == {B: 1}
 
 
-@pytest.mark.parametrize("line", ["<<<<<<< HEAD", f"{A}::one\tlocal\tabc\t1.0", ""])
+@pytest.mark.parametrize("line", ["<<<<<<< HEAD", f"{A}\tlocal\tabc\t1.0", ""])
 def test_a_damaged_row_is_refused_with_its_line(clone, line):
-    with (clone / records.PASSED).open("a") as table:
+    with (clone / records.DURATIONS).open("a") as table:
         table.write(f"{line}\n")
-    with pytest.raises(LabError, match=r"line 5 of .*passed\.tsv"):
-        records.passed_cases(clone)
+    with pytest.raises(LabError, match=r"line 4 of .*durations\.tsv"):
+        records.durations(clone)
