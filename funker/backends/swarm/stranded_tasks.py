@@ -15,7 +15,7 @@ from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Tas
 from funker.backends.swarm.services.components import component_of
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import constraints_of, is_updating
+from funker.backends.swarm.services.service_reader import is_updating
 from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
 from funker.backends.swarm.temporary_service import poll_tasks
 
@@ -84,7 +84,7 @@ def _replace_pending(engine: Engine, service: Service, running: int) -> None:
 
     So the last constraint is repeated for a moment, which is harmless if it stays.
     """
-    if not (usual := constraints_of(service["Spec"])):
+    if not (usual := _all_constraints(service["Spec"])):
         return
     repeated = [*usual, usual[-1]]
     swap_constraints(engine, service, usual, repeated)
@@ -94,9 +94,14 @@ def _replace_pending(engine: Engine, service: Service, running: int) -> None:
         swap_constraints(engine, service, repeated, usual)
 
 
+def _all_constraints(spec: ServiceSpec) -> list[str]:
+    """Unlike `constraints_of`, this includes those for the homes of volumes."""
+    return (spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or []
+
+
 def swap_constraints(engine: Engine, service: Service, old: list[str], new: list[str]) -> None:
     def swap(spec: ServiceSpec) -> ServiceSpec:
-        if constraints_of(spec) == old:  # otherwise a command has just changed them
+        if _all_constraints(spec) == old:  # otherwise a command has just changed them
             spec["TaskTemplate"]["Placement"]["Constraints"] = new
         return spec
 

@@ -70,13 +70,14 @@ def awaited_release_state(engine: Engine, name: str) -> ReleaseState:
     """Return the state of the function's release command, or of one that it has stopped for."""
     services = Services(engine)
     service = services.named(name)
-    stop = _stop_of(service["Spec"]) if service else None
-    app = services.named(stop.app) if stop and stop.app else None
-    return release_state(engine, app["Spec"]["Name"] if app and is_stopped(app) else name)
+    app_name = _app_of(service["Spec"]) if service else ""
+    app = services.named(app_name) if app_name else None
+    return release_state(engine, app_name if app and is_stopped(app) else name)
 
 
 def stopped_spec(spec: ServiceSpec, *, has_command: bool = True, app: str = "") -> ServiceSpec:
     """Return the spec without replicas, and with what `resume` needs to undo that."""
+    app = app or _app_of(spec)
     spec = resumed_spec(spec)
     policies = policies_of({"Spec": spec})
     stop = _Stop(desired_replicas(spec) or 0, policies.pinned, has_command, app=app)
@@ -98,12 +99,12 @@ def awake_spec(spec: ServiceSpec) -> ServiceSpec:
 
 def scaled_spec(spec: ServiceSpec, replicas: int) -> ServiceSpec:
     """Return the spec after `funker scale`, whose count outlasts any stop."""
-    stop = _stop_of(spec)
+    app = _app_of(spec)
     spec = resumed_spec(spec)
     spec["Mode"] = {"Replicated": {"Replicas": replicas}}
     if policies_of({"Spec": spec}).scale is not None:
         spec["Labels"][PINNED_LABEL] = "true"
-    return spec if replicas else stopped_spec(spec, app=stop.app if stop else "")
+    return spec if replicas else stopped_spec(spec, app=app)
 
 
 def resume(engine: Engine, name: str) -> None:
@@ -140,6 +141,10 @@ def restore_spec(engine: Engine, service: Service, spec: ServiceSpec) -> bool:
         raise BackendError("another update is stopping its replicas")
     stop = functools.partial(stopped_spec, has_command=False)
     return services.restore_spec(service, awake_spec(spec), stop)
+
+
+def _app_of(spec: ServiceSpec) -> str:
+    return stop.app if (stop := _stop_of(spec)) else ""
 
 
 def _stop_of(spec: ServiceSpec) -> _Stop | None:

@@ -224,8 +224,9 @@ class Keeper:
         def problem(node_id: str, source: str) -> str:
             if (node_id, source) not in found:
                 return problems[node_id] if source in local else ""
-            has_no_stamp = found[node_id, source][1].endswith(holder.NO_BIRTH_TIME)
-            return f"the file system of {source} doesn't show if that is replaced" * has_no_stamp
+            if found[node_id, source][1].endswith(holder.NO_BIRTH_TIME):
+                return f"the file system of {source} doesn't show if that is replaced"
+            return ""
 
         self.unheld = {
             name: max((problem(node_id, mount["Source"]) for node_id, mount in own), default="")
@@ -268,9 +269,8 @@ class Keeper:
             holder.create(self._engine, spec)
         if is_held or node_state(node) in ("down", "drain"):
             return ""
-        if reason := "the node is paused" * (node_state(node) == "pause") or crash_loop_reason(
-            tasks
-        ):
+        reason = "the node is paused" if node_state(node) == "pause" else crash_loop_reason(tasks)
+        if reason:
             return f"nothing protects its volumes on {hostname(node)} from a prune: {reason}"
         return STARTING
 

@@ -231,7 +231,7 @@ class Homes:
             return
         for record in records:
             if len(record.homes) > 1 or record.user:
-                where = f"on {_names(record)}" + ", unlike its other users" * bool(record.user)
+                where = f"on {_names(record)}" + (", unlike its other users" if record.user else "")
                 yield (
                     f"each node has a {describe(record.source)} of its own, and {spec['Name']} "
                     f"uses it {where}. `funker volume home {record.source} NODE` chooses one. If "
