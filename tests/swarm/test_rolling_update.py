@@ -204,7 +204,9 @@ def test_one_of_two_gateways_always_responds_during_updates(
     unchanged = run.ok("up", "--image", slow).stdout
     assert unchanged == "The controller is up already; nothing was changed.\n"
     tasks = task_ids(manager, "router", "gateway")
-    run.ok("up", "--gateways", "1", "--image", slow, timeout=300)
+    with under_load(node_addresses(manager), PORT, "/function/web/", rate=5) as load:
+        run.ok("up", "--gateways", "1", "--image", slow, timeout=300)
+    assert load.errors == []
     assert task_ids(manager, "router", "gateway") < tasks
     assert run.ok("up", "--image", slow).stdout == unchanged
 
