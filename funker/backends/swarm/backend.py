@@ -69,6 +69,7 @@ from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes.claim import claimed
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.rule import Homes, local_mounts
+from funker.backends.swarm.volumes.survey import Survey
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import AccessState
 from funker.spec.adoption.inventory import Inventory
@@ -414,6 +415,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             if wait and mounts:
                 Keeper(self._engine, mounts).settle()
                 holder.wait_until_released(self._engine, [service, *holders])
+                with self._engine.errors():
+                    Survey(self._engine).wait_for_removal([service, *holders])
             function_keys.remove(self._engine, name)
             self.remove_rollouts(name)
             self.hold_awake(name, 0)

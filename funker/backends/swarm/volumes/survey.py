@@ -35,6 +35,15 @@ for name in (volume["Name"] for volume in api.volumes()["Volumes"] or ()):
     print(json.dumps([name, [writer for volume, writer in writers if volume == name]]))
 print("end")
 """
+#: Ends once the node has no container of the services whose IDs are its arguments.
+_AWAIT_REMOVAL = """
+import sys, time, docker
+api = docker.from_env().api
+for id in sys.argv[1:]:
+    while api.containers(all=True, filters={"label": f"com.docker.swarm.service.id={id}"}):
+        time.sleep(0.1)
+print("end")
+"""
 _LOOK = 'first=$(find /volumes -mindepth 2 -print -quit) && echo "content: ${first:+files}"'
 
 
@@ -52,14 +61,22 @@ class Survey:
         api, nodes = self._engine.api, self._engine.api.nodes()
         own: dict[str, list[str]] = {each["Name"]: [] for each in api.volumes()["Volumes"] or ()}
         volumes = {api.info()["Swarm"]["NodeID"]: own}
-        if self._reconciler and len(nodes) > 1:
-            template = container_of(self._reconciler)
-            socket = template["Mounts"]
-            job: ContainerSpec = {"Command": ["python3", "-c", _LIST], "Mounts": socket}
-            for node_id, lines in self._run(container_like(template) | job, nodes).items():
+        if len(nodes) > 1:
+            for node_id, lines in self._ask_engines(nodes, _LIST).items():
                 if lines[-1] == "end":
                     volumes[node_id] = dict(json.loads(text) for text in lines if text[:1] == "[")
         return volumes
+
+    def wait_for_removal(self, known: Sequence[Service]) -> None:
+        """Wait until other nodes have deleted the containers of those services that are removed.
+
+        A manager forgets an exited task before that, and its container still has its volumes.
+        """
+        api = self._engine.api
+        own_id = api.info()["Swarm"]["NodeID"]
+        removed = {each["ID"] for each in known} - {each["ID"] for each in api.services()}
+        others = [node for node in api.nodes() if node["ID"] != own_id]
+        self._ask_engines(others, _AWAIT_REMOVAL, *removed)
 
     def content(self, mount: MountSpec, nodes: Sequence[Node]) -> dict[str, Content]:
         """Return what each node has, by its ID. Creates the volume only on a single given node."""
@@ -92,6 +109,14 @@ class Survey:
     @functools.cached_property
     def _reconciler(self) -> Service | None:
         return components.services_by_component(self._engine).get("reconciler")
+
+    def _ask_engines(self, nodes: Sequence[Node], *program: str) -> dict[str, list[str]]:
+        """Run a Python program with each node's Docker socket. That needs a controller."""
+        if self._reconciler is None:
+            return {}
+        template = container_of(self._reconciler)
+        job: ContainerSpec = {"Command": ["python3", "-c", *program], "Mounts": template["Mounts"]}
+        return self._run(container_like(template) | job, nodes)
 
     def _run(self, container: ContainerSpec, nodes: Sequence[Node]) -> dict[str, list[str]]:
         if not (nodes := eligible_nodes({}, nodes)):
