@@ -86,6 +86,10 @@ class OperationRecord:
     def priority(self) -> int:
         return KINDS[self.kind].priority if self.kind in KINDS else NORMAL_PRIORITY
 
+    @property
+    def is_automatic(self) -> bool:
+        return self.kind in KINDS and KINDS[self.kind].is_automatic
+
     def blocks(self, other: OperationRecord) -> bool:
         """Whether the other change has to wait for this one."""
         is_preemptible = self.kind not in KINDS or KINDS[self.kind].is_preemptible

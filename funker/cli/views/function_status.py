@@ -138,8 +138,10 @@ class LiveStatus(NamedTuple):
             notes.insert(
                 0, f"gets {weight:.0%} of the calls of {function_of_canary(function.name)}"
             )
-        if self.operation:
-            notes.insert(0, f"{'' if self.operation.expires else 'interrupted '}{self.operation}")
+        if change := self.operation:
+            # A user's change explains the conditions, while they explain an automatic one.
+            position = len(notes) if change.is_automatic else 0
+            notes.insert(position, f"{'' if change.expires else 'interrupted '}{change}")
         if function.pinned and not function.is_stopped_for_update:
             notes.append(f"pinned at {function.wanted}")
         if self.outdated:
