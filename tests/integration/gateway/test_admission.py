@@ -17,9 +17,10 @@ import zmq
 
 from funker.client.call_encoding import request
 from funker.client.transport.threaded import Routed
-from funker.gateway.request.admitter import Admitter, Verdicts
+from funker.gateway.request.admitter import BUDGETS_BYTES, Admitter, Budgets, Verdicts
 from funker.gateway.request.cache_refresh import MIN_REFRESH_INTERVAL_S, FunctionCacheRefresher
 from funker.gateway.request.errors import Denial
+from funker.gateway.request.forwarded import ClientAddresses
 from funker.protocol.http_tokens import credential
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key
@@ -236,8 +237,10 @@ def test_a_second_verdict_never_replaces_a_denial():
     verdicts = Verdicts()
     verdicts.denials["shop"] = Denial(413, "too_large", "refused when it would run", hint="")
     verdicts.tags["shop"] = "later"
-    admitter = Admitter(None, FunctionCacheRefresher(None), None, None)
+    addresses, budgets = ClientAddresses((), b""), Budgets(bytearray(BUDGETS_BYTES))
+    admitter = Admitter(None, FunctionCacheRefresher(None), addresses, budgets)
+    client = admitter.client("192.0.2.1", [], "")
     asked_again = Error(**AdmissionRequired.of(AdmissionRequest({"shop": 0})).fields())
     with pytest.raises(Denial, match="when it would run"):
-        asyncio.run(admitter.admit_jobs(asked_again, None, verdicts))
+        asyncio.run(admitter.admit_jobs(asked_again, client, verdicts))
     assert verdicts.to_json() == {"shop": DENIED}

@@ -22,7 +22,8 @@ from tests.integration.local.conftest import TemporaryMachine
 from tests.waiting import WAIT_TIMEOUT_S
 
 INPUT = {"function", "value", "body", "content_type"}
-OPTIONS = sorted(Submit.model_fields.keys() - INPUT)
+#: `manual_run` is no option of users. It marks the jobs of `funker jobs run`.
+OPTIONS = sorted(Submit.model_fields.keys() - INPUT - {"manual_run"})
 YEAR_S = 365 * 86400
 #: By option: an ordinary value, and the extremes with which a job still runs at once.
 VALUES = {
