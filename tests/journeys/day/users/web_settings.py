@@ -10,6 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.journeys.day.user import User
 from tests.journeys.echo_app import EchoApp
 
+#: All nodes are on this machine, so each has the apps' directories.
+ON_ANY_NODE = ("--label", "funker.shared-volumes=true")
+
 
 class GitServerOwner(User):
     """Updates an app that locks and migrates its data, while a webhook keeps arriving."""
@@ -24,6 +27,7 @@ class GitServerOwner(User):
     def set_up(self) -> None:
         self.uses("forge")
         self._app = EchoApp(self.soak.hosting.platform, "forge")
+        self._app.arguments += ON_ANY_NODE if "--mount" in self._app.arguments else ()
         self._versions = itertools.count(1)
         self._deploy(next(self._versions))
 
@@ -57,6 +61,7 @@ class StickyVisitor(User):
     def set_up(self) -> None:
         self.uses("salon")
         self._app = EchoApp(self.soak.hosting.platform, "salon")
+        self._app.arguments += ON_ANY_NODE if "--mount" in self._app.arguments else ()
         self.run("deploy", *self._app.arguments, "--public", "--sticky", "--replicas", "2")
         self._cookie = self._server = ""
 
