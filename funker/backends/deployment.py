@@ -194,7 +194,7 @@ def deploy(
                 while_stopped.enter_context(interrupt_guard(_STOPPED_WARNING.format(name=name)))
                 for worker in workers:
                     enter_phase(worker, "paused")
-                    report_progress(f"{worker}: stopping for the release command of {name}")
+                    report_progress(f"{name}: stopping its worker {worker} for the release command")
                     rollout.stop_worker(worker)
                 report_progress(f"{name}: stopping the old version for the release command")
                 rollout.stop()

@@ -8,11 +8,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
+import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from funker.protocol.key_permissions import DEPLOY
 from tests.backend_cases import local, on_backends, swarm
 from tests.journeys.echo_app import EchoApp
 from tests.ports import free_port
@@ -307,6 +309,36 @@ def test_an_app_s_workers_stop_for_its_migration(platform, ending):
         app.until(lambda: app.worker_starts()[1:])
         assert {*app.worker_starts()[1:]} == {3 if ending == "succeeds" else 2}
         assert not [event for event in app.events() if "overlap" in event], app.events()
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_project_s_worker_with_other_code_stops_too_and_starts_with_its_new_version(
+    platform, has_key
+):
+    app = AppWithWorker(platform, "release command")
+    other_source = shutil.copytree(app.source, platform.sources / f"{app.name}-worker")
+    file, key = app.data / "funker.yaml", app.data / "key"
+    options = ["--file", file, "--registry", "127.0.0.1:1"]  # the local backend contacts none
+    if has_key:
+        app.funker.ok("up", "--remote-deploy")
+        key.write_text(app.funker.ok("keys", "create", app.name, "--call", DEPLOY).stdout)
+        options += ["--key", key]
+    for version in (1, 2):
+        worker = {"source": str(other_source), "command": "python3 app.py work", "worker": True}
+        web = {"source": str(app.source), "command": "python3 app.py", "port": free_port()}
+        web |= {
+            "update_order": "stop-first",
+            "release_command": f"python3 app.py migrate {version}",
+        }
+        env = {"DATA": str(app.data), "VERSION": str(version)}
+        functions = {other_source.name: worker, app.name: web}
+        file.write_text(
+            json.dumps({"name": app.name, "defaults": {"env": env}, "functions": functions})
+        )
+        app.funker.ok("deploy", *options, env={"FUNKER_BACKEND": "local"})
+    app.funker.ok("rm", "-y", *functions)
+    assert (app.worker_starts().count(1), app.worker_starts()[-1]) == (1, 2)
+    assert not [event for event in app.events() if "overlap" in event], app.events()
 
 
 def test_an_interrupt_reaches_all_threads_of_a_project_s_deploy(platform):

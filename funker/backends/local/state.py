@@ -116,7 +116,7 @@ class Record:
     rotated: float = 0.0
     #: Old public keys that replicas may still be using.
     retired: tuple[str, ...] = ()
-    #: The revision that was rolled back. Its replicas must not accept another call.
+    #: The revision that was rolled back or migrated. Its replicas must not accept another call.
     given_up: str = ""
     #: The replica count and the pin to restore, while it is stopped for a release command.
     stopped: tuple[int, bool] | None = None
