@@ -3,12 +3,16 @@
 import contextlib
 import functools
 
+import pytest
+
 from funker.backends.swarm.services.exclusion_label import home_constraints, labels_on
 from funker.backends.swarm.volumes import store
 from tests import releases
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401
 from tests.swarm.volume_lab import VolumeLab, Writer
 from tests.waiting import until
+
+pytestmark = [pytest.mark.swarm, pytest.mark.nodes]
 
 
 def test_every_acknowledged_record_stays_and_no_request_sees_an_empty_volume(shared_lab, tmp_path):  # noqa: F811
