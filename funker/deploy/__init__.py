@@ -14,8 +14,7 @@ rollback_target       chooses what an automatic rollback deploys
 rollback              rollbacks that a user requests
 app_rollback          plans the rollback of an app's last deploy
 secret_values         compares and copies the secret values of two versions
-paused_workers        the workers that stop for a `stop-first` migration
-procfile_workers      finds the deployed workers of a Procfile
+workers               the background workers that belong to an app
 smoke_tests           calls that a new version must pass before it gets traffic
 replay_check          finds the waiting jobs that a new version would break
 ownership             decides whether a deploy may replace an existing function

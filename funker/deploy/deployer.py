@@ -21,7 +21,7 @@ from funker.backends.operations.held import require_held
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
 from funker.backends.url_check import UrlCheck, url_check_of
-from funker.deploy import paused_workers, pending_deploys, stale_deploys
+from funker.deploy import pending_deploys, stale_deploys
 from funker.deploy.app_url import with_url
 from funker.deploy.controller_support import require_support
 from funker.deploy.data_warnings import database_warnings
@@ -32,6 +32,7 @@ from funker.deploy.rollback import withdraw_canary
 from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_fallback import config_without_image
 from funker.deploy.source_warnings import warnings_of
+from funker.deploy.workers import paused_workers
 from funker.images.errors import SourceError
 from funker.images.source.build_inputs import located, without_secrets
 from funker.images.source.reader import Source

@@ -16,8 +16,8 @@ from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, config_from_image
 from funker.deploy.pipeline import build_spec, open_source, without_build_settings
-from funker.deploy.procfile_workers import Workers
 from funker.deploy.source_warnings import warnings_of
+from funker.deploy.workers.procfile_workers import Workers
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_progress
 from funker.project import last_applied, origins

@@ -338,7 +338,7 @@ def _check_pruning(project: Project, *, is_named: bool) -> None:
 
 def _orphans(deployer: Deployer, selection: Selection, *, prune: bool) -> list[str]:
     """Return the functions that the deploy removes, and warn of the orphans that it leaves."""
-    from funker.deploy.procfile_workers import other_workers
+    from funker.deploy.workers.procfile_workers import other_workers
 
     project = None if selection.app else selection.project
     if project and selection.is_named:

@@ -176,7 +176,7 @@ def _project(session: Session, file: Path | None, environment: str | None) -> Pr
 def _app_functions(backend: Backend, project: Project | None, environment: str | None) -> list[str]:
     """Return the deployed functions of the project, or else of the app in this directory."""
     from funker.deploy.ownership import NO_OWNER, owner_of
-    from funker.deploy.procfile_workers import other_workers
+    from funker.deploy.workers.procfile_workers import other_workers
     from funker.spec.canary import is_canary
 
     hint = "Run this where you deployed, or name a function: `funker rollback NAME`."

@@ -195,7 +195,7 @@ class OtherWorkers(FleetRequest):
     names: tuple[str, ...]
 
     def handle(self, fleet: FleetContext) -> object:
-        from funker.deploy.procfile_workers import other_workers
+        from funker.deploy.workers.procfile_workers import other_workers
 
         return other_workers(fleet.backend, fleet.backend.deployed(), self.names)._asdict()
 

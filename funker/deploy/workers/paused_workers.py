@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator
 from funker.backends.interfaces.combined import DeployBackend
 from funker.backends.operations.held import held_records
 from funker.deploy.ownership import owner_of
-from funker.deploy.procfile_workers import other_workers
+from funker.deploy.workers.procfile_workers import other_workers
 from funker.spec import FunctionSpec
 from funker.spec.labels import temporary_owner
 
