@@ -40,13 +40,11 @@ def deploy_all(
     orphans: Sequence[str],
     output_format: Format,
     *,
-    left_out: Collection[str] = (),
     on_change: Callable[[str], object] = str,
 ) -> int:
     """Validate all functions, deploy them, then remove the `orphans`. Return the exit code.
 
-    `left_out` names the project's functions that aren't part of this deploy. `on_change` gets the
-    name of each function that has changed.
+    `on_change` gets the name of each function that has changed.
     """
     from funker.backends.propagation import wait_for_removal
 
@@ -60,7 +58,7 @@ def deploy_all(
         functions,
         output_format,
         on_change=on_change,
-        within=deployer.applying(plans.values(), left_out),
+        within=deployer.applying(plans.values()),
     )
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
         deployer.backend.prune_contents()
@@ -90,7 +88,10 @@ def deploy_all_by_key(
     left_out: Collection[str] = (),
     on_change: Callable[[str], object] = str,
 ) -> int:
-    """Like `deploy_all`, but through the admin API instead of the Docker engine."""
+    """Like `deploy_all`, but through the admin API instead of the Docker engine.
+
+    `left_out` names the project's functions that aren't part of this deploy.
+    """
     plans, errors = _plan_each(deployer.plan, functions)
     if not errors and len(plans) > 1:
         errors = deployer.begin([*plans.values()], left_out, warn=output.warn)

@@ -70,6 +70,14 @@ class Selection(NamedTuple):
         others = self.project.functions if self.project else ()
         return [function.name for function in others if function.key not in keys]
 
+    @property
+    def workers(self) -> dict[str, bool]:
+        """Whether each worker of the project is selected, by its name."""
+        declared = self.project.functions if self.project else ()
+        return {
+            each.name: each.name not in self.left_out for each in declared if each.config.worker
+        }
+
     def only(self) -> DesiredFunction:
         """Return the function, for commands that take one. Raises `UsageError` for several."""
         if len(self.functions) != 1 and not self.findings:  # the others are a Procfile's workers

@@ -127,6 +127,8 @@ class Deployer:
     is_guarded: bool = True
     #: Functions that are deployed or removed together, so that one can take over another's address.
     together: Collection[str] = ()
+    #: The other functions of the project file.
+    left_out: Collection[str] = ()
     #: Called with a function's name once its operation record is held. Raises to cancel its deploy.
     precondition: Callable[[str], None] = field(default=lambda _: None)
     #: The initial traffic weight of a new version's canary. 0 for no canary.
@@ -211,10 +213,9 @@ class Deployer:
         self.backend.preview(_without(spec, new_contents))
         return True
 
-    def begin(
-        self, specs: Sequence[FunctionSpec], changing: Collection[str], left_out: Collection[str]
-    ) -> None:
+    def begin(self, specs: Sequence[FunctionSpec], changing: Collection[str]) -> None:
         """Mark the functions that a project deploy will change. See `pending_deploys.begin`."""
+        left_out = self.left_out
         if len(specs) == 1:  # a single function can't be half deployed: only keep an earlier marker
             left_out = {*left_out, *changing}
             changing = ()
@@ -224,12 +225,12 @@ class Deployer:
             self._pending.update(changing)
 
     @contextlib.contextmanager
-    def applying(self, plans: Collection[Plan], left_out: Collection[str]) -> Iterator[None]:
+    def applying(self, plans: Collection[Plan]) -> Iterator[None]:
         """Take all operation records at once, so that two deploys of a project don't interleave."""
         self._busy |= self.backend.operations.unfinished().keys()
         changing = [plan.name for plan in plans if plan.is_change or plan.name in self._busy]
         with self.backend.operations.hold("deploy", *changing, deploy_id=self.about.deploy_id):
-            self.begin([plan.spec for plan in plans], changing, left_out)
+            self.begin([plan.spec for plan in plans], changing)
             yield
 
     def apply(self, plan: Plan) -> Deployment:
@@ -377,7 +378,8 @@ class Deployer:
                 return self._start_canary(spec, about, replay_check)
             workers = []
             if with_release_command and spec.stops_first and current:
-                workers = paused_workers.workers_of(self.backend, spec, self.together)
+                declared = {*self.together, *self.left_out}
+                workers = paused_workers.workers_of(self.backend, spec, declared)
             with paused_workers.holding(self.backend, workers, about.deploy_id):
                 deployment = self.backend.deploy(
                     spec,
@@ -392,7 +394,13 @@ class Deployer:
             raise
         if checks:
             self._remove_canary(canary_name)
-        return deployment
+        warnings = [
+            f"the worker {worker} isn't part of this deploy, and starts again with its old code. "
+            "Deploy it too if the release command has changed its data"
+            for worker in workers
+            if worker not in self.together
+        ]
+        return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
     def _canary_warnings(self, spec: FunctionSpec) -> tuple[str, ...]:
         """Return a warning if the spec's canary would narrow the function's access."""

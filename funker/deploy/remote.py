@@ -19,7 +19,7 @@ from funker.deploy.pipeline import build_spec, open_source, without_build_settin
 from funker.deploy.source_warnings import warnings_of
 from funker.deploy.workers.procfile_workers import Workers
 from funker.images.source.reader import Source
-from funker.progress_log import progress_prefix, report_progress
+from funker.progress_log import progress_prefix, report_progress, report_warning
 from funker.project import last_applied, origins
 from funker.project.lost_options import Losses
 from funker.project.reader import DesiredFunction
@@ -52,6 +52,8 @@ class KeyPlan(NamedTuple):
     subject: str = ""
     #: The options for a Dockerfile, without values. The controller isn't told of them.
     dockerfile_options: Collection[str] = ()
+    #: Whether workers stop for its release command.
+    stops_workers: bool = False
 
 
 class KeyDeployer:
@@ -66,9 +68,11 @@ class KeyDeployer:
         about: DeployInfo = NO_DEPLOY_INFO,
         is_named: bool = False,
         update: bool = False,
+        workers: Mapping[str, bool] | None = None,
     ) -> None:
         """`open_builder` opens the backend that builds images.
 
+        `workers` says for each worker of the project whether it is deployed, too.
         Raises `FunkerError` for an invalid key file.
         """
         try:
@@ -81,6 +85,7 @@ class KeyDeployer:
         self._about = about
         self._is_named = is_named
         self._update = update
+        self._workers = dict(workers or {})
 
     def plan(self, function: DesiredFunction) -> KeyPlan:
         """Build and push the function's image. Raises `FunkerError`."""
@@ -128,6 +133,7 @@ class KeyDeployer:
             last_applied.dropped_options(
                 function.settings, {}, paths=DOCKERFILE_FIELDS, with_values=False
             ),
+            stops_workers=bool(config.stops_first and config.release_command and self._workers),
         )
 
     def losses(self, plans: Mapping[str, KeyPlan]) -> dict[str, Losses]:
@@ -173,9 +179,13 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
-        # Controllers refuse what they don't know: the grouping up to release 0.3.0, and the
-        # subject up to release 0.2.0-4.
-        optional = self._about.grouping() | ({"subject": plan.subject} if plan.subject else {})
+        # Controllers refuse what they don't know: the grouping and the workers up to release
+        # 0.3.0, and the subject up to release 0.2.0-4.
+        optional: dict[str, object] = {**self._about.grouping()}
+        if plan.subject:
+            optional["subject"] = plan.subject
+        if plan.stops_workers:
+            optional["workers"] = self._workers
         while True:
             fields = cast("fleet_api.DeployFields", {**plan.fields, **optional})
             try:
@@ -184,6 +194,11 @@ class KeyDeployer:
                 refused = error.message.partition(": no such setting")[0].replace("-", "_")
                 if not optional.pop(refused, None):
                     raise
+                if refused == "workers":
+                    report_warning(
+                        f"the controller is too old to stop {', '.join(self._workers)} for a "
+                        "release command: run `funker up` there"
+                    )
             else:
                 url_error = UrlCheckFailed(**result["url_error"]) if "url_error" in result else None
                 warnings = (*result["warnings"], *plan.warnings)

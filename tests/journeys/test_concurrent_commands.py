@@ -311,9 +311,11 @@ def test_an_app_s_workers_stop_for_its_migration(platform, ending):
         assert not [event for event in app.events() if "overlap" in event], app.events()
 
 
-@pytest.mark.parametrize("has_key", [False, True])
-def test_a_project_s_worker_with_other_code_stops_too_and_starts_with_its_new_version(
-    platform, has_key
+@pytest.mark.parametrize("has_key", [False, True], ids=["engine", "key"])
+@pytest.mark.parametrize("has_name", [False, True], ids=["unnamed", "named"])
+@pytest.mark.parametrize("is_left_out", [False, True], ids=["whole", "app alone"])
+def test_a_project_s_worker_with_other_code_stops_too_and_starts_again(
+    platform, has_key, has_name, is_left_out
 ):
     app = AppWithWorker(platform, "release command")
     other_source = shutil.copytree(app.source, platform.sources / f"{app.name}-worker")
@@ -332,12 +334,15 @@ def test_a_project_s_worker_with_other_code_stops_too_and_starts_with_its_new_ve
         }
         env = {"DATA": str(app.data), "VERSION": str(version)}
         functions = {other_source.name: worker, app.name: web}
-        file.write_text(
-            json.dumps({"name": app.name, "defaults": {"env": env}, "functions": functions})
-        )
-        app.funker.ok("deploy", *options, env={"FUNKER_BACKEND": "local"})
+        project = {"name": app.name} if has_name else {}
+        file.write_text(json.dumps(project | {"defaults": {"env": env}, "functions": functions}))
+        names = [app.name] if is_left_out and version == 2 else []
+        deploy = app.funker.ok("deploy", *names, *options, env={"FUNKER_BACKEND": "local"})
+    app.until(lambda: app.worker_starts()[1:])
     app.funker.ok("rm", "-y", *functions)
-    assert (app.worker_starts().count(1), app.worker_starts()[-1]) == (1, 2)
+    assert ("starts again with its old code" in deploy.stderr) == is_left_out
+    starts = app.worker_starts()
+    assert (starts.count(1), starts[-1]) == ((2, 1) if is_left_out else (1, 2))
     assert not [event for event in app.events() if "overlap" in event], app.events()
 
 

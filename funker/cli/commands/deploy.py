@@ -216,6 +216,7 @@ def deploy(
         _check_kept_settings(deployer, kept_settings)
         orphans = _orphans(deployer, selection, prune=prune)
         deployer.together = {*orphans, *(function.name for function in functions)}
+        deployer.left_out = selection.left_out
         for function in functions:
             _warn_of_lost_options(deployer, function, project, keep=keep)
         if dry_run:
@@ -223,14 +224,7 @@ def deploy(
                 show_dry_run(deployer, functions, orphans, output_format, show_secrets=show_secrets)
             )
         changed: list[str] = []
-        code = deploy_all(
-            deployer,
-            functions,
-            orphans,
-            output_format,
-            left_out=selection.left_out,
-            on_change=changed.append,
-        )
+        code = deploy_all(deployer, functions, orphans, output_format, on_change=changed.append)
         if deployer.canaries:
             code = watch_canaries(backend, deployer.canaries, weight) or code
         if not (code or deployer.unconfirmed):
@@ -296,6 +290,7 @@ def _deploy_by_key(
         ),
         is_named=selection.is_named,
         update=update,
+        workers=selection.workers,
     )
     changed: list[str] = []
     with contextlib.closing(deployer):

@@ -17,8 +17,11 @@ from funker.spec import FunctionSpec
 from funker.spec.labels import temporary_owner
 
 
-def workers_of(backend: DeployBackend, app: FunctionSpec, together: Collection[str]) -> list[str]:
-    """Return the workers of the app's Procfile, or of its project and environment."""
+def workers_of(backend: DeployBackend, app: FunctionSpec, declared: Collection[str]) -> list[str]:
+    """Return the workers of the app's Procfile, or of its project and environment.
+
+    `declared` has the functions of the project file. No label groups them if that has no name.
+    """
     workers = {
         name: spec
         for name, spec in backend.deployed().items()
@@ -27,7 +30,7 @@ def workers_of(backend: DeployBackend, app: FunctionSpec, together: Collection[s
         and owner_of(spec.labels).matches(owner_of(app.labels))
         and temporary_owner(spec.labels) == temporary_owner(app.labels)
     }
-    related = {*together, *other_workers(backend, workers, [app.name]).known}
+    related = {*declared, *other_workers(backend, workers, [app.name]).known}
     related |= {name for name, spec in workers.items() if owner_of(spec.labels).project}
     return sorted(related & workers.keys())
 

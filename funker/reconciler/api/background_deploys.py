@@ -70,6 +70,8 @@ class DeployOptions(Request):
     subject: str = ""
     deploy_id: str = Field(default="", max_length=64)
     app: str = Field(default="", max_length=64)
+    #: The workers that stop for a `stop-first` release command, and whether each is deployed next.
+    workers: dict[str, bool] = Field(default_factory=dict)
 
     def metadata(self) -> DeployInfo:
         message = self.message or ("" if self.subject else f"by a call of {FLEET}")
@@ -212,7 +214,7 @@ class BackgroundDeploys:
         from funker.deploy.deployer import Deployer
         from funker.deploy.smoke_tests import check, encode_without_files
 
-        name = deploy.config.name
+        name, workers = deploy.config.name, deploy.request.workers
         if not deploy.request.wait and (client := requester.get()):
             requester.set(Requester(client.name))  # the call's deadline doesn't apply
         try:
@@ -222,6 +224,8 @@ class BackgroundDeploys:
                     about=deploy.request.metadata(),
                     is_named=deploy.request.named,
                     is_guarded=False,
+                    together=[worker for worker in workers if workers[worker]],
+                    left_out=[worker for worker in workers if not workers[worker]],
                     precondition=deploy.require_wanted,
                     check=functools.partial(check, read=encode_without_files),
                 )

@@ -152,6 +152,7 @@ class Begin(SeveralDeploys):
             fleet.backend,
             is_named=all(request.named for request in requests),
             is_guarded=False,
+            left_out=self.left_out,
         )
 
         def validate(request: Deploy) -> tuple[FunctionSpec, bool]:
@@ -177,7 +178,7 @@ class Begin(SeveralDeploys):
             if is_change:
                 changing.append(name)
         if not errors:
-            deployer.begin(specs, changing, self.left_out)
+            deployer.begin(specs, changing)
         return {"errors": errors}
 
 
