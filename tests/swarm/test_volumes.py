@@ -123,7 +123,7 @@ def test_no_prune_takes_the_volume_of_a_sleeping_app_until_that_is_removed(lab):
         assert "CapEff:\t0000000000000000" in status
         routes = lab.docker("node2", "exec", container, "cat", "/proc/net/route").splitlines()
         assert "00000000" not in [route.split()[1] for route in routes], "a default route"
-        lab.funker.ok("rm", "-y", name)
+        assert "hasn't confirmed" not in lab.funker.ok("rm", "-y", name).stderr
         lab.docker("node2", "volume", "rm", name)
         assert lab.numbers(other) == ["1"]
         lab.funker.ok(*lab.words(name, name))
@@ -245,17 +245,44 @@ def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble, cause):
         assert until(lambda: lab.numbers(name)) == ["1"]
 
 
-def test_an_adopted_service_moves_only_with_its_owners_constraint(lab):
-    image = lab.api.inspect_service("funker_anchor")["Spec"]["TaskTemplate"]["ContainerSpec"][
-        "Image"
-    ]
-    pinned = "node.hostname==node2"
+def adopt(lab, name, constraint):
+    """Create an adopted service that logs its starts on a volume of the same name."""
+    anchor = lab.api.inspect_service("funker_anchor")["Spec"]["TaskTemplate"]["ContainerSpec"]
     lab.docker(
-        *("node1", "service", "create", "-d", "--name=db", "--label=funker.enable=true", "--init"),
-        *("--mount=source=db,target=/data", f"--constraint={pinned}", "--user=0"),
-        *("--entrypoint=sh", image, "-c", "echo start >> /data/log; exec sleep infinity"),
+        *("node1", "service", "create", "-d", f"--name={name}", "--label=funker.enable=true"),
+        *(f"--mount=source={name},target=/data", f"--constraint={constraint}", "--user=0"),
+        *("--init", "--entrypoint=sh", anchor["Image"]),
+        *("-c", "echo start >> /data/log; exec sleep infinity"),
     )
-    until(lambda: lab.running("db.") and store.load(lab.engine).record("db"), "its home")
+    until(lambda: lab.running(f"{name}.") and store.load(lab.engine).record(name), "its home")
+
+
+def test_an_adopted_service_that_was_written_during_a_drain_returns_with_the_same_spec(lab):
+    adopt(lab, "cache", "node.hostname==node3")
+    with lab.fault("drain", "node3"):
+        until(lambda: "no suitable node" in lab.docker("node1", "service", "ps", "cache"))
+        lab.docker("node1", "service", "update", "-d", "--label-add=team=shop", "cache")
+        spec = lab.api.inspect_service("cache")["Spec"]
+        with lab.availability("node2", "pause"):  # the scheduler runs, and drops the task
+            until(lambda: not lab.docker("node3", "ps", "-q"), "an empty node")
+            lab.funker.ok("nodes")
+    log = lab.directory("node3", "cache") / "log"
+    until(lambda: log.read_text() == "start\n" * 2, "its second start")
+    service = lab.api.inspect_service("cache")
+    assert service["PreviousSpec"] == spec | {"Mode": {"Replicated": {"Replicas": 0}}}
+    assert service["Spec"] == spec
+    lab.api.remove_service("cache")
+
+
+def test_rm_names_a_node_that_could_not_release_the_volume(lab):
+    with lab.app("node3") as name, lab.fault("partition", "node3"):
+        message = lab.funker.ok("rm", "-y", name).stderr
+    assert f"node3 hasn't confirmed that it has released {name}" in message
+
+
+def test_an_adopted_service_moves_only_with_its_owners_constraint(lab):
+    pinned = "node.hostname==node2"
+    adopt(lab, "db", pinned)
     constraint = lab.volume("db")["constraint"]
     assert lab.says("volume move db node3", f"use the placement constraint {constraint}")
     change = (f"--constraint-rm={pinned}", f"--constraint-add={constraint}")
@@ -280,8 +307,9 @@ def test_the_job_store_moves_with_its_jobs(lab):
 def test_down_lets_go_of_volumes_and_up_notices_one_that_is_gone(lab):
     with lab.app("node2", *SLEEPS) as name:
         until(lambda: not lab.running(name), "sleep")
-        lab.funker.ok("down", "-y")
+        down = lab.funker.ok("down", "-y")
         try:
+            assert "hasn't confirmed" not in down.stderr
             lab.docker("node2", "volume", "rm", name)
         finally:
             lab.start(lab.funker.ok)

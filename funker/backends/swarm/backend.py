@@ -64,12 +64,11 @@ from funker.backends.swarm.services.service_status import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import old_replicas
-from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes.claim import claimed
-from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
+from funker.backends.swarm.volumes.removal import releasing_volumes
 from funker.backends.swarm.volumes.rule import Homes, local_mounts
-from funker.backends.swarm.volumes.survey import Survey
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import AccessState
 from funker.spec.adoption.inventory import Inventory
@@ -290,7 +289,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
                 )
 
         result = access_change.deploy(self, spec, run)
-        if spec.mounts and (service := self._services.named(spec.name)):
+        service = self._services.named(spec.name) if spec.mounts else None
+        if service and needs_keeper(service["Spec"]):
             Keeper(self._engine, local_mounts(service["Spec"])).settle()
             warnings = self._homes([service]).warnings(service["Spec"])
             return replace(result, warnings=(*result.warnings, *warnings))
@@ -303,7 +303,7 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         return with_owners(sorted(functions, key=lambda function: function.name))
 
     def _homes(self, services: Sequence[Service]) -> Homes:
-        has_volumes = any(local_mounts(service["Spec"]) for service in services)
+        has_volumes = any(needs_keeper(service["Spec"]) for service in services)
         return volume_store.load(self._engine) if has_volumes else Homes()
 
     def _with_warnings(self, service: Service, homes: Homes) -> DeployedFunction:
@@ -409,14 +409,8 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
             # Delete the version history first. If the rest is interrupted, a new function with
             # this name must not inherit it.
             self._versions.remove_all(name)
-            mounts = local_mounts(service["Spec"])
-            holders = holder.services(self._engine) if mounts else []
-            self._services.remove(service, wait=wait)
-            if wait and mounts:
-                Keeper(self._engine, mounts).settle()
-                holder.wait_until_released(self._engine, [service, *holders])
-                with self._engine.errors():
-                    Survey(self._engine).wait_for_removal([service, *holders])
+            with releasing_volumes(self._engine, service) if wait else contextlib.nullcontext():
+                self._services.remove(service, wait=wait)
             function_keys.remove(self._engine, name)
             self.remove_rollouts(name)
             self.hold_awake(name, 0)

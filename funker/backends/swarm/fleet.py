@@ -62,8 +62,8 @@ from funker.backends.swarm.temporary_service import remove_ended_commands
 from funker.backends.swarm.usage.meter import Meter
 from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes import survey
-from funker.backends.swarm.volumes.keeper import STARTING, Keeper
-from funker.backends.swarm.volumes.rule import Homes, local_mounts
+from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
+from funker.backends.swarm.volumes.rule import Homes
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import RouterKeys
 from funker.protocol.key_permissions import Key
@@ -77,6 +77,9 @@ from funker.spec.settings_table import POLICY_SETTINGS
 _MISSING_GRACE_S = 2.0
 #: Interval between task requests for a function whose replicas are still missing.
 _TASK_POLL_INTERVAL_S = 5.0
+#: Minimum interval between the keeper's passes while only other services change, because each
+#: lists all services. It is shorter than the reconciler's interval between idle observations.
+_KEEPER_INTERVAL_S = 1.5
 #: How long the list of nodes is cached. Nodes rarely change.
 _NODE_CACHE_TTL_S = 30.0
 #: How long the addresses of Docker's NAT are cached. They change only with the ingress network.
@@ -113,6 +116,9 @@ class SwarmFleet:
         #: Reading a holder's log blocks for as long as its node is cut off, but not yet down.
         self._keeper_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-volumes")
         self._keeper_pass: Future[None] | None = None
+        self._next_keeper_pass_at = 0.0
+        #: The functions with volumes, and their homes, when the last pass was queued.
+        self._keeper_inputs: tuple[list[Service], Homes] = ([], Homes())
         self._homes = Homes()
         self._adopted = AdoptedFleet(
             engine, lambda: self._events.count, trusted_traefiks, keeper=self._keeper
@@ -174,11 +180,15 @@ class SwarmFleet:
         return [observation.function for observation in self._observations.values()]
 
     def _observe_volumes(self) -> None:
-        has_volumes = any(local_mounts(each["Spec"]) for each in self._observed_services.values())
-        self._homes = volume_store.load(self._engine) if has_volumes else Homes()
+        users = [each for each in self._observed_services.values() if needs_keeper(each["Spec"])]
+        self._homes = volume_store.load(self._engine) if users else Homes()
+        now, inputs = time.monotonic(), (users, self._homes)
+        if inputs == self._keeper_inputs and now < self._next_keeper_pass_at:
+            return
         latest = self._keeper_pass
         is_queued = latest is not None and not (latest.running() or latest.done())
-        if not is_queued and (has_volumes or self._adopted.has_volumes or self._keeper.has_work):
+        if not is_queued and (users or self._adopted.has_volumes or self._keeper.has_work):
+            self._keeper_inputs, self._next_keeper_pass_at = inputs, now + _KEEPER_INTERVAL_S
             self._keeper_pass = self._keeper_thread.submit(self._keep_volumes)
 
     def _keep_volumes(self) -> None:

@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
+from funker.backends.swarm.adopted.reader import is_locked
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import is_updating
+from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
 from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
-from funker.backends.swarm.temporary_service import poll_tasks
 
 log = logging.getLogger(__name__)
 
@@ -44,30 +45,72 @@ def is_stranded(service: Service, tasks: Sequence[Task], nodes: Sequence[Node]) 
     )
 
 
+class _Undo(NamedTuple):
+    """The second write of a repair. It is due once more tasks run, or at the monotonic deadline."""
+
+    write: Callable[[], object]
+    running: int = 0
+    deadline: float = 0.0
+
+
 class StrandedTasks:
-    def __init__(self, engine: Engine) -> None:
+    def __init__(
+        self, engine: Engine, may_wake: Callable[[ServiceSpec], bool] = lambda _: True
+    ) -> None:
+        """`may_wake` says whether an adopted service may get a new task."""
         self._engine = engine
+        self._may_wake = may_wake
         #: By service ID, on the monotonic clock.
         self._since: dict[str, float] = {}
+        self._undos: dict[str, _Undo] = {}
 
     def replace(
         self, services: Iterable[Service], tasks: Sequence[Task], nodes: Sequence[Node]
     ) -> None:
-        """Replace the tasks that have been stranded in all calls of the last `GRACE_S`."""
+        """Replace the tasks that were stranded in all calls of the last `GRACE_S`. Never waits."""
         now = time.monotonic()
         earlier, self._since = self._since, {}
         for service in services:
-            own = [task for task in tasks if task["ServiceID"] == service["ID"]]
-            if not is_stranded(service, own, nodes):
-                continue
-            if now < (since := earlier.get(service["ID"], now)) + GRACE_S:
-                self._since[service["ID"]] = since
-                continue
-            log.info("replacing the pending tasks of %s", service["Spec"]["Name"])
-            if any(is_wanted(task) and task.get("NodeID") for task in own):
-                _replace_pending(self._engine, service, _running(own))
-            else:
-                Services(self._engine).change_spec(service, _forced)
+            id = service["ID"]
+            own = [task for task in tasks if task["ServiceID"] == id]
+            if id not in self._undos and is_stranded(service, own, nodes):
+                if now < (since := earlier.get(id, now)) + GRACE_S:
+                    self._since[id] = since
+                elif undo := self._repair(service, own):
+                    self._undos[id] = undo
+            undo = self._undos.get(id)
+            if undo and (now >= undo.deadline or _running(own) > undo.running):
+                undo.write()  # after an error, the next call tries again
+                del self._undos[id]
+
+    def _repair(self, service: Service, tasks: Sequence[Task]) -> _Undo | None:
+        is_adopted = is_adopted_service(service)
+        if is_adopted and (is_locked(service) or not self._may_wake(service["Spec"])):
+            return None
+        log.info("replacing the pending tasks of %s", service["Spec"]["Name"])
+        assigned = sum(is_wanted(task) and bool(task.get("NodeID")) for task in tasks)
+        if is_adopted:
+            return _scale_down(self._engine, service, assigned)
+        if assigned:
+            return _repeat_constraint(self._engine, service, _running(tasks))
+        Services(self._engine).change_spec(service, _forced)
+        return None
+
+
+def _scale_down(engine: Engine, service: Service, assigned: int) -> _Undo | None:
+    """Only an adopted service's count may change. The swarm first removes tasks without a node."""
+    replicas = desired_replicas(service["Spec"]) or 0
+
+    def scale(old: int, new: int) -> bool:
+        services = Services(engine)
+        latest = services.existing(service["Spec"]["Name"])
+        return services.set_replicas_if(
+            latest, new, lambda each: desired_replicas(each["Spec"]) == old
+        )
+
+    if assigned < replicas and scale(replicas, assigned):
+        return _Undo(lambda: scale(assigned, replicas))
+    return None
 
 
 def _forced(spec: ServiceSpec) -> ServiceSpec:
@@ -79,19 +122,17 @@ def _running(tasks: Sequence[Task]) -> int:
     return sum(is_wanted(task) and state_of(task) == "running" for task in tasks)
 
 
-def _replace_pending(engine: Engine, service: Service, running: int) -> None:
+def _repeat_constraint(engine: Engine, service: Service, running: int) -> _Undo | None:
     """A change of the constraints replaces a pending task, but none whose node still matches.
 
     So the last constraint is repeated for a moment, which is harmless if it stays.
     """
     if not (usual := _all_constraints(service["Spec"])):
-        return
+        return None
     repeated = [*usual, usual[-1]]
     swap_constraints(engine, service, usual, repeated)
-    try:
-        poll_tasks(engine, service, lambda tasks: _running(tasks) > running, _START_TIMEOUT_S)
-    finally:
-        swap_constraints(engine, service, repeated, usual)
+    deadline = time.monotonic() + _START_TIMEOUT_S
+    return _Undo(lambda: swap_constraints(engine, service, repeated, usual), running, deadline)
 
 
 def _all_constraints(spec: ServiceSpec) -> list[str]:

@@ -45,8 +45,7 @@ from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
-from funker.backends.swarm.volumes.keeper import STARTING, Keeper
-from funker.backends.swarm.volumes.rule import local_mounts
+from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ADOPTING_LABELS
 from funker.spec.adoption.record import AdoptionRecord
@@ -124,7 +123,7 @@ class AdoptedFleet:
 
     @property
     def has_volumes(self) -> bool:
-        return any(local_mounts(each.service["Spec"]) for each in self._observed.values())
+        return any(needs_keeper(each.service["Spec"]) for each in self._observed.values())
 
     def by_service_id(self) -> dict[str, DeployedFunction]:
         observed = self._observed.values()
@@ -291,7 +290,7 @@ class AdoptedFleet:
     def _current(self, observed: _Observed, now: float) -> DeployedFunction:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
-        unchecked = STARTING if local_mounts(observed.service["Spec"]) else ""
+        unchecked = STARTING if needs_keeper(observed.service["Spec"]) else ""
         setups = observed.setups_by_traefik
         adopted = replace(
             function.adopted,

@@ -48,6 +48,7 @@ from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.usage import sleep_memory
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.removal import remove_holders
 from funker.progress_log import report_progress
 from funker.protocol.key_files import CLIENT_FILE
 
@@ -68,6 +69,7 @@ def down(engine: Engine) -> list[str]:
         existing = engine.api.services()
     registry_users = builtin_registry.dependent_services(existing)
     all_services = components.services(engine)
+    reconciler = components.services_by_component(engine).get("reconciler")
     registry = [
         service
         for service in all_services
@@ -105,7 +107,7 @@ def down(engine: Engine) -> list[str]:
         node_affinity.clear(engine)
         node_labels.assign(engine, *homes.GATEWAY, node_ids=())
         node_exclusion.lift_all(engine)  # without a reconciler, they would never end
-        Keeper(engine).release()
+        remove_holders(engine, reconciler)
         _remove_network(engine, holder.NAME)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:

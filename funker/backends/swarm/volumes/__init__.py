@@ -10,5 +10,6 @@ first_home    chooses the home of a volume without a record (pure)
 claim         gives a service's volumes their homes, and its spec their constraints
 holder        an idle task on each node, which keeps volumes in use and identifies them
 keeper        makes labels, constraints and holders match the records
+removal       waits until nodes have released the volumes of removed services
 survey        finds out which nodes have a volume
 """

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 from collections.abc import Iterable
 from http import HTTPStatus
 
@@ -22,18 +21,13 @@ from funker.backends.swarm.services.components import HOLDER_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.placement import is_down
 from funker.backends.swarm.services.service_reader import container_of, stack_of
-from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.backends.swarm.volumes.record import key_of
 
 #: The prefix of the services' names, and the name of their network.
 NAME = "funker-volumes"
 #: Ends the stamp on a file system that has no birth times.
 NO_BIRTH_TIME = ".0"
-#: A node removes a container within this time after its task is gone.
-_REMOVAL_DELAY_S = 1.0
-_RELEASE_TIMEOUT_S = 30.0
 #: A volume that isn't in Docker's own directory was created with options, and has no stamp.
 _SCRIPT = """cd /volumes && for name in *; do
   echo "$name $(grep -qF "/_data /volumes/$name " /proc/self/mountinfo && stat -c %i.%W "$name")"
@@ -110,17 +104,3 @@ def read_stamps(engine: Engine, holder: Service, task: Task) -> dict[str, str]:
 def services(engine: Engine) -> list[Service]:
     with engine.errors():
         return [*engine.api.services(filters={"label": HOLDER_LABEL})]
-
-
-def wait_until_released(engine: Engine, known: Iterable[Service]) -> None:
-    """Wait until those of the services that are removed have no containers on reachable nodes."""
-    api, deadline = engine.api, time.monotonic() + _RELEASE_TIMEOUT_S
-    with engine.errors():
-        removed = {each["ID"] for each in known} - {each["ID"] for each in api.services()}
-        nodes = {node["ID"] for node in api.nodes() if not is_down(node)}
-        while removed and time.monotonic() < deadline:
-            left = {task["ServiceID"] for task in api.tasks() if task.get("NodeID") in nodes}
-            containers = api.containers(all=True)
-            left |= {each["Labels"].get("com.docker.swarm.service.id") for each in containers}
-            removed &= left
-            time.sleep(POLL_INTERVAL_S if removed or len(nodes) == 1 else _REMOVAL_DELAY_S)

@@ -51,6 +51,12 @@ _SETTLE_TIMEOUT_S = 45.0
 STARTING = "nothing protects its volumes from a prune yet"
 
 
+def needs_keeper(spec: ServiceSpec) -> bool:
+    """Whether a service has a volume to hold or to give a home, or a constraint for one."""
+    is_held = any(map(holder.is_plain, local_mounts(spec).values()))
+    return is_held or bool(governed_mounts(spec) or exclusion_label.home_constraints(spec))
+
+
 class Keeper:
     """Only `unheld`, `wake_problem` and `require_checked` are for other threads."""
 
@@ -58,7 +64,7 @@ class Keeper:
         """With `sources`, it looks after the holders of these volumes only."""
         self._engine = engine
         self._sources = sources
-        self._stranded = StrandedTasks(engine)
+        self._stranded = StrandedTasks(engine, self._may_wake)
         self._homes = Homes()
         self._users: list[Service] = []
         self._holders: list[Service] = []
@@ -136,11 +142,16 @@ class Keeper:
         self._observe()
         for service in self._holders:
             self._remove(service)
-        holder.wait_until_released(self._engine, self._holders)
         running = {task["ServiceID"] for task in self._tasks if _is_running(task)}
         for record in self._homes.records.values():
             if running & {user["ID"] for user in self.users_of(record.source)}:
                 self._save_homes(record, map(_unstamped, record.homes))
+
+    def _may_wake(self, spec: ServiceSpec) -> bool:
+        with contextlib.suppress(BackendError):
+            self.require_checked(spec)
+            return True
+        return False
 
     def _observe(self) -> Service | None:
         """Read the swarm, and return the controller's anchor."""
@@ -151,7 +162,7 @@ class Keeper:
         self._users = [
             each
             for each in services
-            if local_mounts(each["Spec"]) and (is_function(each) or is_adopted_service(each))
+            if needs_keeper(each["Spec"]) and (is_function(each) or is_adopted_service(each))
         ]
         ids = [each["ID"] for each in (*self._users, *self._holders)]
         self._tasks = api.tasks(filters={"service": ids}) if ids else []

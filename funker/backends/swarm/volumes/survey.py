@@ -22,6 +22,8 @@ from funker.backends.swarm.temporary_service import container_like, output_of_no
 from funker.backends.swarm.volumes import holder
 
 Content = Literal["missing", "empty", "files"]
+#: As for `docker ps --filter`.
+ContainerFilters = dict[str, list[str]]
 
 _JOB_KIND = "volumes"
 _TIMEOUT_S = 60.0
@@ -35,13 +37,12 @@ for name in (volume["Name"] for volume in api.volumes()["Volumes"] or ()):
     print(json.dumps([name, [writer for volume, writer in writers if volume == name]]))
 print("end")
 """
-#: Ends once the node has no container of the services whose IDs are its arguments.
+#: Ends once no container of the node matches the filters in its argument.
 _AWAIT_REMOVAL = """
-import sys, time, docker
+import docker, json, sys, time
 api = docker.from_env().api
-for id in sys.argv[1:]:
-    while api.containers(all=True, filters={"label": f"com.docker.swarm.service.id={id}"}):
-        time.sleep(0.1)
+while api.containers(all=True, filters=json.loads(sys.argv[1])):
+    time.sleep(0.1)
 print("end")
 """
 _LOOK = 'first=$(find /volumes -mindepth 2 -print -quit) && echo "content: ${first:+files}"'
@@ -50,10 +51,13 @@ _LOOK = 'first=$(find /volumes -mindepth 2 -print -quit) && echo "content: ${fir
 class Survey:
     """Nodes that are unavailable, or can't run a container, are missing from each result."""
 
-    def __init__(self, engine: Engine, image: str = "") -> None:
-        """`image` is used to look into a volume if there is no controller."""
+    def __init__(
+        self, engine: Engine, image: str = "", *, reconciler: Service | None = None
+    ) -> None:
+        """Without a controller, it uses a former `reconciler`, or `image` to look into a volume."""
         self._engine = engine
         self._image = image
+        self._former_reconciler = reconciler
 
     @functools.cached_property
     def volumes(self) -> dict[str, dict[str, list[str]]]:
@@ -67,16 +71,10 @@ class Survey:
                     volumes[node_id] = dict(json.loads(text) for text in lines if text[:1] == "[")
         return volumes
 
-    def wait_for_removal(self, known: Sequence[Service]) -> None:
-        """Wait until other nodes have deleted the containers of those services that are removed.
-
-        A manager forgets an exited task before that, and its container still has its volumes.
-        """
-        api = self._engine.api
-        own_id = api.info()["Swarm"]["NodeID"]
-        removed = {each["ID"] for each in known} - {each["ID"] for each in api.services()}
-        others = [node for node in api.nodes() if node["ID"] != own_id]
-        self._ask_engines(others, _AWAIT_REMOVAL, *removed)
+    def wait_for_removal(self, nodes: Sequence[Node], filters: ContainerFilters) -> set[str]:
+        """Wait until the nodes have no such container. Return the IDs of those that confirm it."""
+        outputs = self._ask_engines(nodes, _AWAIT_REMOVAL, json.dumps(filters))
+        return {node_id for node_id, lines in outputs.items() if lines[-1] == "end"}
 
     def content(self, mount: MountSpec, nodes: Sequence[Node]) -> dict[str, Content]:
         """Return what each node has, by its ID. Creates the volume only on a single given node."""
@@ -108,7 +106,9 @@ class Survey:
 
     @functools.cached_property
     def _reconciler(self) -> Service | None:
-        return components.services_by_component(self._engine).get("reconciler")
+        return components.services_by_component(self._engine).get(
+            "reconciler", self._former_reconciler
+        )
 
     def _ask_engines(self, nodes: Sequence[Node], *program: str) -> dict[str, list[str]]:
         """Run a Python program with each node's Docker socket. That needs a controller."""

@@ -133,7 +133,7 @@ class FakeSwarm:
             case "POST", ["services", name, "update"] if (service := self._find(name)) is not None:
                 if filters["version"] != [str(service["Version"]["Index"])]:
                     return ValueError("update out of sequence")
-                service["Spec"] = body
+                service["PreviousSpec"], service["Spec"] = service["Spec"], body
                 return {}
             case "DELETE", ["services", name] if (service := self._find(name)) is not None:
                 self.changes.append(f"removed {service['Spec']['Name']}")

@@ -1,0 +1,85 @@
+"""Waits until nodes have deleted the containers that keep volumes in use.
+
+A manager forgets a task before its node deletes the container, so each node has to be asked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Collection, Iterator
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.services.components import HOLDER_LABEL
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import container_of, labels_of
+from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
+from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
+from funker.backends.swarm.volumes.rule import local_mounts
+from funker.backends.swarm.volumes.survey import ContainerFilters, Survey
+from funker.progress_log import report_warning
+
+TIMEOUT_S = 30.0
+
+
+@contextlib.contextmanager
+def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
+    """After the block has removed the service, release the volumes that no other service mounts."""
+    if not needs_keeper(service["Spec"]):
+        yield
+        return
+    mounts = local_mounts(service["Spec"])
+    volumes = _volumes_of(service) & mounts.keys()
+    holders = [each for each in holder.services(engine) if _volumes_of(each) & volumes]
+    node_ids = {labels_of(each)[HOLDER_LABEL] for each in holders}
+    node_ids |= {task.get("NodeID", "") for task in Services(engine).tasks(service)}
+    yield
+    Keeper(engine, mounts).settle()
+    with engine.errors():
+        users = (each for each in engine.api.services() if HOLDER_LABEL not in labels_of(each))
+        if unused := sorted(volumes.difference(*map(_volumes_of, users))):
+            filters = {"volume": unused, "label": ["com.docker.swarm.task.id"]}
+            _wait(engine, Survey(engine), node_ids, filters, ", ".join(unused))
+
+
+def remove_holders(engine: Engine, reconciler: Service | None) -> None:
+    """Release all volumes, after the controller with this reconciler has been removed."""
+    node_ids = {labels_of(each)[HOLDER_LABEL] for each in holder.services(engine)}
+    Keeper(engine).release()
+    survey = Survey(engine, reconciler=reconciler)
+    _wait(engine, survey, node_ids, {"network": [holder.NAME]}, "its volumes")
+
+
+def _volumes_of(service: Service) -> set[str]:
+    mounts = container_of(service).get("Mounts") or ()
+    return {mount.get("Source", "") for mount in mounts if mount.get("Type") == "volume"}
+
+
+def _wait(
+    engine: Engine, survey: Survey, node_ids: Collection[str], filters: ContainerFilters, what: str
+) -> None:
+    """Wait until the nodes have no such container, and name those for which that is unknown."""
+    api = engine.api
+    own_id = api.info()["Swarm"]["NodeID"]
+    nodes = [node for node in api.nodes() if node["ID"] in node_ids]
+    confirmed = survey.wait_for_removal([node for node in nodes if node["ID"] != own_id], filters)
+    if own_id in node_ids and _wait_on_own_node(engine, filters):
+        confirmed.add(own_id)
+    for name in sorted(hostname(node) for node in nodes if node["ID"] not in confirmed):
+        # No error: the removal is done, and must also be possible while a node is away.
+        report_warning(
+            f"{name} hasn't confirmed that it has released {what}, so `docker volume rm` may "
+            "fail there. Check the node with `funker nodes`"
+        )
+
+
+def _wait_on_own_node(engine: Engine, filters: ContainerFilters) -> bool:
+    deadline = time.monotonic() + TIMEOUT_S
+    while engine.api.containers(all=True, filters=filters):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True
