@@ -47,7 +47,7 @@ from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response import streaming
 from funker.gateway.response.error_filter import ErrorFilter
-from funker.gateway.response.from_outcome import respond, respond_denied
+from funker.gateway.response.from_outcome import SHUTDOWN_ERROR, respond, respond_denied
 from funker.gateway.response.intercepts import intercept
 from funker.protocol.errors import (
     CallError,
@@ -81,7 +81,6 @@ _ASYNC_PREFIX = "/async-function/"
 _REPEATED_CODES = (STALE_ACCESS, AdmissionRequired.code)
 #: The built-in functions that run or describe other functions, and so heed their policies.
 _CLIENT_AWARE_FUNCTIONS = frozenset((ASYNC, JOBS, DASHBOARD_FUNCTION, SIGNATURES))
-_SHUTDOWN_ERROR = Error(code="router_unavailable", message="the gateway is shutting down")
 
 
 async def healthz(_: StarletteRequest) -> StarletteResponse:
@@ -168,7 +167,7 @@ class App:
             except asyncio.CancelledError:
                 if cycle.is_finished:
                     raise
-                error = _SHUTDOWN_ERROR
+                error = SHUTDOWN_ERROR
             if error is None and cycle.try_reroute():
                 return
             target = self._cache.target(head.headers, path)
@@ -320,7 +319,7 @@ class App:
             except asyncio.CancelledError:
                 if cycle.is_finished:
                     raise
-                outcome = _SHUTDOWN_ERROR
+                outcome = SHUTDOWN_ERROR
             visible = outcome
             if isinstance(outcome, Error):
                 visible = await self._errors.for_request(outcome, request)

@@ -14,6 +14,9 @@ class Addresses(Protocol):
     def gateways(self) -> list[str]:
         """Return the `HOST:PORT` of each gateway. Unlike `gateway`, a failover changes none."""
 
+    def expects_gateway_address(self) -> bool:
+        """Return whether the settings give the gateway an address, even if it has none just now."""
+
     def https(self) -> int:
         """Return the HTTPS port for functions with a host name, or 0 if HTTPS is off."""
 

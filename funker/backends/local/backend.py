@@ -535,6 +535,10 @@ class Local(StoreBackend, RolloutStore, HoldStore):
     def gateways(self) -> list[str]:
         return [address] if (address := self.gateway()) else []
 
+    def expects_gateway_address(self) -> bool:
+        options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
+        return options.http not in ("", saved_settings.OFF)
+
     def has_gateway(self) -> bool:
         return bool(self.gateway())
 

@@ -508,6 +508,10 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
 
         return keeper.gateway_addresses(self._engine)
 
+    def expects_gateway_address(self) -> bool:
+        gateway = components.services_by_component(self._engine).get("gateway")
+        return bool(gateway and components.ports(gateway))
+
     def has_gateway(self) -> bool:
         return True
 

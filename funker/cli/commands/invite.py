@@ -102,6 +102,7 @@ def web_apps(backend: FunctionReader) -> list[DeployedFunction]:
 
 def url_of(app: DeployedFunction, backend: FunctionLocator) -> str:
     """Return the app's preferred URL for browsers. Raises `UsageError` or `NoController`."""
+    from funker.backends.errors import NoController
     from funker.spec.function_url import urls_of
 
     def read_urls() -> Sequence[str]:
@@ -111,6 +112,9 @@ def url_of(app: DeployedFunction, backend: FunctionLocator) -> str:
         # A controller that is down or restarting reports no address either, whatever its settings.
         with backend.controller():
             urls = read_urls()
+    if not urls and backend.expects_gateway_address():
+        hint = "Try again in a moment, or run `funker up`."
+        raise NoController("the gateway isn't listening", hint=hint)
     if not urls:
         raise UsageError(f"{app.name} has no address", hint="`funker up --http 8080` gives one.")
     return urls[0]

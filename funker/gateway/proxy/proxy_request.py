@@ -32,11 +32,11 @@ from funker.gateway.request import user_agents
 from funker.gateway.request.headers import USER_HEADER, hop_by_hop
 from funker.gateway.response import service_worker
 from funker.gateway.response.error_filter import ErrorFilter
-from funker.gateway.response.from_outcome import finalize_headers, respond
+from funker.gateway.response.from_outcome import SHUTDOWN_ERROR, finalize_headers, respond
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.affinity import affinity_id
 from funker.protocol.call_record import MAX_PATH_CHARS
-from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
+from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_RESERVATIONS, STALE_ACCESS, RequestRecord
 
@@ -453,15 +453,15 @@ class ProxyRequest(RequestHandler):
             self._release_reservation(CANCELLED, "the client disconnected")
 
     def stop(self) -> None:
-        code = RouterUnavailable.code
-        message = "the gateway is shutting down"
+        code, message = SHUTDOWN_ERROR.code, SHUTDOWN_ERROR.message
         if self.is_waiting:
             self._stop_waiting()
-            self._send_error(Error(code=code, message=message))
+            self._send_error(SHUTDOWN_ERROR)
         elif self._serializer.is_started:
             self._abort(code, message)
         elif self._upstream is not None:
-            self._fail(code, message)
+            self._release_reservation(code, message)
+            self._send_error(SHUTDOWN_ERROR)
 
     def _reset_timeout(self) -> None:
         """Restart the upstream's timeout after progress, up to the client's deadline."""

@@ -21,6 +21,12 @@ from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
 from funker.telemetry.proxy_stats import ASLEEP
 
+#: The hint repeats the cause, because a browser's error page has no message.
+SHUTDOWN_ERROR = Error(
+    code="router_unavailable",
+    message="the gateway is shutting down",
+    hint="Try again in a moment: the gateway is shutting down.",
+)
 #: Default hints by error code, for errors that have none.
 _HINTS = {
     "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",

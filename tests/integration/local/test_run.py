@@ -10,7 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from funker.backends.local import agent_api
+from funker.backends.local.state import StateDirectory
 from tests.integration.local.test_requirements import BUILD, PROJECT
+from tests.ports import free_port
 from tests.waiting import until
 
 ADD = """
@@ -269,10 +272,15 @@ def test_invite_distinguishes_a_missing_controller_from_a_missing_gateway(comman
         source = command.write("", "wiki")
         assert command.run("deploy", source, "--port", "8000", "--command", server).code == 0
         without_gateway = command.run("invite", "ada", "--call", "wiki")
+        assert command.run("up", "--backend", "local", "--http", str(free_port())).code == 0
+        # As in a restart, before `up` has told the new agent to listen.
+        agent_api.send_request(StateDirectory.of(command.environ), "http", address="")
+        while_starting = command.run("invite", "ada", "--call", "wiki")
     finally:
         assert command.run("down", "--backend", "local", "-y").code == 0
     without_controller = command.run("invite", "ada", "--call", "wiki", FUNKER_BACKEND="local")
 
     assert (without_gateway.code, without_controller.code) == (2, 125)
+    assert (while_starting.code, "isn't listening" in while_starting.stderr) == (125, True)
     assert "wiki has no address" in without_gateway.stderr
     assert "no local controller is up" in without_controller.stderr

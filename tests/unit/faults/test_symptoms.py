@@ -8,7 +8,7 @@ import urllib.error
 import pytest
 from websockets import Headers, InvalidStatus, Response
 
-from funker.gateway.response.from_outcome import _HINTS, hint_for
+from funker.gateway.response.from_outcome import _HINTS, SHUTDOWN_ERROR, hint_for
 from funker.gateway.response.html_pages import error_section
 from funker.mcp.messages import INTERNAL_ERROR, Message, Refused
 from funker.mcp.tool_calls import tool_result
@@ -103,3 +103,8 @@ def test_the_symptom_of_a_failed_tool_is_its_code_whatever_its_text(code) -> Non
 def test_only_its_own_error_page_counts_as_an_unavailable_router(code) -> None:
     page = error_section("shop", code, hint_for(Error(code=code, message=""), "shop"))
     assert (symptoms.of_response(503, page) == symptoms.NO_ROUTER) == (code == "router_unavailable")
+
+
+def test_a_browser_s_error_page_shows_that_the_gateway_is_stopping():
+    page = error_section("app", SHUTDOWN_ERROR.code, SHUTDOWN_ERROR.hint)
+    assert symptoms.of_response(503, page) == DISCONNECTED
