@@ -235,9 +235,14 @@ def _wait_for_handler(
         # The first ping also waits for the relay to start, which takes seconds on a busy node.
         started = min(started, time.monotonic())
         if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
-            watch.observe(fetch(), time.monotonic())
+            tasks = fetch()
+            watch.observe(tasks, time.monotonic())
             if is_one_shot and watch.has_served:
                 return None
+            if watch.is_moving(tasks):
+                watch.start_over(tasks, time.monotonic())
+                wait_for_tasks(watch, fetch)
+                started = time.monotonic()
         if is_new(pong):
             has_replied = has_replied or pong.state != "absent"
             if pong.state in _LOADED_STATES:

@@ -328,6 +328,19 @@ class TaskWatch:
         self._raise_if_failed(new, now, has_stopping_tasks=bool(stopping_tasks(tasks)))
         return False
 
+    def is_moving(self, tasks: Sequence[Task]) -> bool:
+        """Whether all replicas are starting again although none has exited, as after a drain."""
+        states = {state_of(task) for task in tasks if task["ID"] in self.tasks and is_wanted(task)}
+        is_starting = "running" not in states and not states.isdisjoint(ACTIVE_STATES)
+        return is_starting and not (self.failures or self.has_served)
+
+    def start_over(self, tasks: Sequence[Task], now: float) -> None:
+        """Require each slot to come up again. Tasks that the swarm has given up no longer count."""
+        given_up = {task["ID"] for task in tasks if not is_wanted(task)}
+        self._history = given_up.union(self._history or ())
+        self.up_slots.clear()
+        self.last_progress_at = now
+
     def summary(self, tasks: Sequence[Task], total: int | None = None) -> str:
         """`total` is the service's number of replicas, if the watch only waits for some of them."""
         total = self.desired if total is None else total

@@ -11,6 +11,7 @@ import pytest
 
 from funker.backends.errors import BackendError, DeployFailed, Unverified
 from funker.backends.swarm.rollout import preflight, replica_readiness
+from funker.backends.swarm.services.tasks import TaskWatch
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.messages import Pong
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
@@ -97,6 +98,29 @@ def test_the_start_of_the_relay_does_not_count_against_the_replica(swarm, monkey
     monkeypatch.setattr(replica_readiness, "open_relay", lambda *_: relay)
     swarm.task_overrides["node-1"] = ("running", "")
     assert preflight.run_preflight(swarm.engine, function(), stable_s=0.0) == LOADED
+
+
+@pytest.mark.parametrize("old_state", ["shutdown", "running"], ids=["drained", "lost"])
+def test_the_move_of_a_replica_to_another_node_does_not_count_against_it(monkeypatch, old_state):
+    template = function()["TaskTemplate"]
+
+    def task(id, state, desired="running"):
+        status = {"State": state}
+        return {"ID": id, "Slot": 1, "Spec": template, "DesiredState": desired, "Status": status}
+
+    watch = TaskWatch("add", template, desired=1)
+    assert watch.observe([task("old", "running")], time.monotonic())
+    states = ["running", *["preparing"] * 5]
+
+    def fetch():
+        return [task("old", old_state, "shutdown"), task("new", states.pop())]
+
+    def ping():
+        return ABSENT if states else LOADED
+
+    monkeypatch.setattr(replica_readiness, "POLL_INTERVAL_S", 0.1)
+    monkeypatch.setattr(replica_readiness, "_FIRST_PONG_TIMEOUT_S", 0.25)
+    assert replica_readiness._wait_for_handler(watch, ping, fetch, last_output=str) == LOADED
 
 
 def test_a_slow_pong_is_no_crash(run_preflight):

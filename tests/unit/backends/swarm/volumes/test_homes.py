@@ -20,7 +20,7 @@ from funker.backends.swarm.services.service_spec import service_spec, specs_equa
 from funker.backends.swarm.volume_commands.switch import record_home
 from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.claim import claim
-from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.spec import FunctionSpec, canary
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
@@ -356,3 +356,21 @@ def test_listing_functions_takes_no_request_for_each_of_them(swarm):
         Swarm(swarm.engine).functions()
         counts.add(len(requests))
     assert counts == {5}
+
+
+@pytest.mark.parametrize(
+    ("mount", "is_shared", "expected"),
+    [(VOLUME, False, True), (VOLUME, True, True), (BIND, False, True), (BIND, True, False)],
+)
+def test_the_keeper_ignores_only_a_shared_path(mount, is_shared, expected):
+    labels = {"funker.shared-volumes": "true"} if is_shared else {}
+    assert needs_keeper(app(mounts=[mount], labels=labels)) == expected
+
+
+def test_a_path_that_becomes_shared_loses_its_constraint(swarm):
+    swarm.run(app(mounts=[BIND]), "b")
+    swarm.play()
+    assert swarm.allowed() == "b"
+    swarm.spec()["Labels"]["funker.shared-volumes"] = "true"
+    swarm.play()
+    assert swarm.allowed() == "abc"
