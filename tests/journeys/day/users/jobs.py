@@ -6,7 +6,8 @@ import json
 import math
 import time
 
-from tests.faults.kinds import BAD_VERSION
+from tests.faults.judge.excuses import recovered_at
+from tests.faults.kinds import BAD_VERSION, NODE_LOSS
 from tests.faults.ledger import CallResult, Fault
 from tests.journeys.day.user import User
 
@@ -138,9 +139,8 @@ class Clock(User):
     def set_up(self) -> None:
         if (second := time.time() % 60) > 30:  # the deploy has to end before the next minute
             self.pause(60 - second)
-        code = "import time\n" + NOTE.replace(
-            "begin(key)", 'begin(f"clock-{int(time.time() / 60)}")'
-        )
+        minute = "int(funker.job_info().scheduled_at.timestamp() / 60)"
+        code = "import funker\n" + NOTE.replace("begin(key)", f'begin(f"clock-{{{minute}}}")')
         words = ("--schedule", "* * * * *", "--schedule-missed", "all", "--isolation", "process")
         self.deploy("tick", code, *words)
         self._last = int(time.time() / 60)
@@ -157,6 +157,14 @@ class Clock(User):
             self.pause((10 - second) % 60)
         self.run("rm", "-y", "tick")
         self.step()
+        ledger = self.soak.snapshot()
+        # Only a lost node may delay a run beyond its minute.
+        losses = [fault for fault in ledger.faults if fault.kind == NODE_LOSS]
+        with self.operation(runs=0):
+            for run in (run for run in ledger.runs if run.key.startswith("clock-")):
+                due = 60 * int(run.key.removeprefix("clock-"))
+                ends = [recovered_at(loss) for loss in losses if loss.began < due + 60]
+                assert due <= run.at < max([due + 60, *ends]), f"{run.key} began at {run.at:.0f}"
 
 
 class Publisher(User):
