@@ -11,13 +11,12 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from funker.backends.swarm.adopted.reader import is_locked
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
+from funker.backends.swarm.services.service_reader import desired_replicas, is_locked, is_updating
 from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
 
 log = logging.getLogger(__name__)

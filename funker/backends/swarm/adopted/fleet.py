@@ -26,7 +26,7 @@ from funker.backends.swarm.adopted.docker_checks import docker_check
 from funker.backends.swarm.adopted.inspector import Inspector
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, LeavingServices
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
-from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
+from funker.backends.swarm.adopted.reader import adopted_function, describe
 from funker.backends.swarm.adopted.traefiks import (
     has_hidden_selection,
     missing_setup,
@@ -44,7 +44,7 @@ from funker.backends.swarm.services.adoption_records import (
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.references import image_config
-from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.backends.swarm.services.service_reader import desired_replicas, is_locked, labels_of
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ADOPTING_LABELS

@@ -23,6 +23,8 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
     image_of,
+    is_locked,
+    is_update_paused,
     is_updating,
     labels_of,
     network_aliases,
@@ -146,19 +148,6 @@ def _data_mounts(container: ContainerSpec) -> Iterator[DataMount]:
         )
 
 
-def is_locked(service: Service) -> bool:
-    """Whether a write would disturb an update.
-
-    The swarm rolls back to the spec before the last write, and any write resumes a paused update.
-    """
-    is_unfinished = is_updating(service) or _is_paused(service)
-    return is_unfinished and bool(desired_replicas(service["Spec"]))
-
-
-def _is_paused(service: Service) -> bool:
-    return (service.get("UpdateStatus") or {}).get("State") in ("paused", "rollback_paused")
-
-
 def adopted_function(
     service: Service, adoption: Adoption, tasks: Sequence[Task], layout: SwarmLayout
 ) -> DeployedFunction:
@@ -176,7 +165,7 @@ def adopted_function(
     running = sum(task.is_running for task in live)
     replicas = desired_replicas(spec)
     wanted = sum(task.is_wanted for task in live) if replicas is None else replicas
-    is_paused = adoption.scale is not None and is_locked(service) and _is_paused(service)
+    is_paused = adoption.scale is not None and is_locked(service) and is_update_paused(service)
     findings = (*adoption.obstacles, *adoption.warnings, *[_PAUSED_UPDATE] * is_paused)
     warnings = tuple(map(str, findings))
     # During a wake-up, the only tasks may be those that the last sleep is still removing.

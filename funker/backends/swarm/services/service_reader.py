@@ -109,6 +109,19 @@ def is_updating(service: Service) -> bool:
     return (service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started")
 
 
+def is_locked(service: Service) -> bool:
+    """Whether a write would disturb an update.
+
+    The swarm rolls back to the spec before the last write, and any write resumes a paused update.
+    """
+    is_unfinished = is_updating(service) or is_update_paused(service)
+    return is_unfinished and bool(desired_replicas(service["Spec"]))
+
+
+def is_update_paused(service: Service) -> bool:
+    return (service.get("UpdateStatus") or {}).get("State") in ("paused", "rollback_paused")
+
+
 def created_at(service: Service) -> str:
     """Return when the function was first deployed, possibly on another swarm, in RFC 3339."""
     restored = labels_of(service).get(CREATED_LABEL, "")

@@ -7,7 +7,8 @@ from funker.backends.swarm.adopted.leaving import (
     TRAEFIK_DISCOVERY_S,
     LeavingServices,
 )
-from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe, is_locked
+from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
+from funker.backends.swarm.services.service_reader import is_locked
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 from funker.spec.adoption.settings import read_adoptions
 
