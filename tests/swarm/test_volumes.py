@@ -113,7 +113,7 @@ def test_simultaneous_first_deploys_agree_on_one_home(lab):
 
 def test_no_prune_takes_the_volume_of_a_sleeping_app_until_that_is_removed(lab):
     with lab.app("node2", *SLEEPS) as name, lab.app("node2") as other:
-        until(lambda: not lab.running(name), "sleep")
+        until(lambda: lab.is_asleep(name), "sleep")
         lab.prune("node2")
         assert lab.numbers(name) == ["1"]
         container = lab.docker("node2", "ps", "-ql", f"--filter=name={holder.NAME}")
@@ -133,7 +133,7 @@ def test_no_prune_takes_the_volume_of_a_sleeping_app_until_that_is_removed(lab):
 @pytest.mark.parametrize("options", [SLEEPS, ("--replicas=1",)], ids=["asleep", "awake"])
 def test_nothing_starts_on_a_volume_that_was_pruned_on_a_drained_node(lab, options):
     with lab.app("node3", *options) as name:
-        until(lambda: options != SLEEPS or not lab.running(name), "sleep")
+        until(lambda: options != SLEEPS or lab.is_asleep(name), "sleep")
         with lab.fault("drain", "node3"):
             until(lambda: not lab.docker("node3", "ps", "-q"), "an empty node")
             lab.prune("node3")
@@ -306,10 +306,11 @@ def test_the_job_store_moves_with_its_jobs(lab):
 
 def test_down_lets_go_of_volumes_and_up_notices_one_that_is_gone(lab):
     with lab.app("node2", *SLEEPS) as name:
-        until(lambda: not lab.running(name), "sleep")
+        until(lambda: lab.is_asleep(name), "sleep")
         down = lab.funker.ok("down", "-y")
         try:
             assert "hasn't confirmed" not in down.stderr
+            assert not lab.docker("node2", "ps", "-a", f"--filter=volume={name}").splitlines()[1:]
             lab.docker("node2", "volume", "rm", name)
         finally:
             lab.start(lab.funker.ok)

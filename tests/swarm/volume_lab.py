@@ -156,6 +156,11 @@ class VolumeLab:
         tasks = self.api.tasks(filters={"name": name})
         return {task["ID"] for task in tasks if task["Status"]["State"] == "running"}
 
+    def is_asleep(self, name):
+        """A waking replica can respond before its task counts as running."""
+        replicas = self.api.inspect_service(name)["Spec"]["Mode"]["Replicated"]["Replicas"]
+        return not (replicas or self.running(name))
+
     def volume(self, name):
         listed = self.funker.ok("volume", "ls", "--json").json
         return next(each for each in listed if each["name"] == name)

@@ -310,7 +310,9 @@ class Swarm(StoreBackend, RolloutStore, HoldStore):
         """Return the function, with the warnings that depend on its nodes or its image."""
         function = deployed_function(service)
         warnings = (*function.warnings, *homes.warnings(service["Spec"]))
-        if not function.running and (obstacle := homes.obstacle(service["Spec"])):
+        # A replica on a drained node also counts as running, but is stopping and gets no calls.
+        is_serving = function.running and homes.is_paused(service["Spec"])
+        if not is_serving and (obstacle := homes.obstacle(service["Spec"])):
             warnings += (str(obstacle),)
         if function.stack and function.spec.secret_variables:  # its image may be too old for them
             with self._engine.errors():

@@ -109,6 +109,10 @@ class Homes:
         records = self.records_of(spec)
         return [n for n in self.allowed(spec) if all(n["ID"] in each.node_ids for each in records)]
 
+    def is_paused(self, spec: ServiceSpec) -> bool:
+        """Whether a node with its data starts no replicas, but keeps those that it has."""
+        return any(node_state(node) == "pause" for node in self.with_data(spec))
+
     def without_data(self, spec: ServiceSpec) -> tuple[str, ...]:
         """Return the host names of the nodes whose replicas must get no calls."""
         names: set[str] = set()

@@ -374,3 +374,12 @@ def test_a_path_that_becomes_shared_loses_its_constraint(swarm):
     swarm.spec()["Labels"]["funker.shared-volumes"] = "true"
     swarm.play()
     assert swarm.allowed() == "abc"
+
+
+@pytest.mark.parametrize(("event", "is_reported"), [("drain", True), ("pause", False)])
+def test_a_replica_that_is_still_stopping_does_not_hide_the_obstacle(swarm, event, is_reported):
+    swarm.run(app(), "b")
+    swarm.play(event)
+    swarm._find("app")["ServiceStatus"] = {"RunningTasks": 1, "DesiredTasks": 1}
+    (function,) = Swarm(swarm.engine).functions()
+    assert (function.running, "is on b" in function.problem) == (1, is_reported)
