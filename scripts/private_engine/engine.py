@@ -27,6 +27,10 @@ from private_engine.surroundings import LABEL
 
 #: Seconds for an engine or the registry to start. Two are usual.
 START_TIMEOUT_S = 60
+#: An engine exits with this if containerd takes 15 s to start, as on a busy machine. On a real
+#: node, systemd then starts the engine again.
+CONTAINERD_TIMEOUT = "timeout waiting for containerd to start"
+RESTART_ATTEMPTS = 3
 SWARM_PORT = 2377
 #: Log lines to print after an engine has crashed.
 LAST_LINES = 60
@@ -108,10 +112,21 @@ def restart(number: int) -> None:
     """Kill a node's engine and containers, then start the engine again with its stored data."""
     with locked():
         node = Lab.load().node(number)
-        processes.kill_node(node)
-        for file in (node.directory / "dockerd.pid", *(node.directory / "exec").rglob("*.pid")):
-            file.unlink(missing_ok=True)  # another process may have this ID now
-        _launch(node)
+        for attempt in range(1, RESTART_ATTEMPTS + 1):
+            try:
+                _relaunch(node)
+                return
+            except LabError as error:
+                if CONTAINERD_TIMEOUT not in str(error) or attempt == RESTART_ATTEMPTS:
+                    raise
+                say(f"starting the engine of {node.name} again: {CONTAINERD_TIMEOUT}")
+
+
+def _relaunch(node: Node) -> None:
+    processes.kill_node(node)
+    for file in (node.directory / "dockerd.pid", *(node.directory / "exec").rglob("*.pid")):
+        file.unlink(missing_ok=True)  # another process may have this ID now
+    _launch(node)
 
 
 def start_registry() -> Lab:
