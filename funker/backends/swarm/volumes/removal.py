@@ -9,6 +9,7 @@ import contextlib
 import time
 from collections.abc import Collection, Iterator
 
+from funker.backends.errors import Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.components import HOLDER_LABEL
@@ -22,7 +23,7 @@ from funker.backends.swarm.volumes.rule import local_mounts
 from funker.backends.swarm.volumes.survey import ContainerFilters, Survey
 from funker.progress_log import report_warning
 
-TIMEOUT_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 @contextlib.contextmanager
@@ -35,7 +36,8 @@ def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
     volumes = _volumes_of(service) & mounts.keys()
     holders = [each for each in holder.services(engine) if _volumes_of(each) & volumes]
     node_ids = {labels_of(each)[HOLDER_LABEL] for each in holders}
-    node_ids |= {task.get("NodeID", "") for task in Services(engine).tasks(service)}
+    with engine.errors(), contextlib.suppress(Removed):
+        node_ids |= {task.get("NodeID", "") for task in Services(engine).tasks(service)}
     yield
     Keeper(engine, mounts).settle()
     with engine.errors():
@@ -77,7 +79,7 @@ def _wait(
 
 
 def _wait_on_own_node(engine: Engine, filters: ContainerFilters) -> bool:
-    deadline = time.monotonic() + TIMEOUT_S
+    deadline = time.monotonic() + _TIMEOUT_S
     while engine.api.containers(all=True, filters=filters):
         if time.monotonic() > deadline:
             return False
