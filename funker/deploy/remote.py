@@ -179,8 +179,8 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
-        # Controllers refuse what they don't know: the grouping and the workers up to release
-        # 0.3.0, and the subject up to release 0.2.0-4.
+        # Controllers refuse what they don't know: the grouping and the workers
+        # up to release 0.3.0, and the subject up to release 0.2.0-4.
         optional: dict[str, object] = {**self._about.grouping()}
         if plan.subject:
             optional["subject"] = plan.subject
