@@ -193,7 +193,7 @@ class SwarmFleet:
 
     def _keep_volumes(self) -> None:
         with self._errors.attempt("keep services with their volumes"):
-            self._keeper.update()
+            self._keeper.update(repair=True)
 
     def observe_adopted(self) -> AdoptedObservation:
         observation = self._adopted.observe()

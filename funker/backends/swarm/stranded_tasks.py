@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from funker.backends.swarm import lowered_counts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import desired_replicas, is_locked, is_updating
+from funker.backends.swarm.services.service_reader import is_locked, is_updating
 from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
 
 log = logging.getLogger(__name__)
@@ -48,8 +49,8 @@ class _Undo(NamedTuple):
     """The second write of a repair. It is due once more tasks run, or at the monotonic deadline."""
 
     write: Callable[[], object]
-    running: int = 0
-    deadline: float = 0.0
+    running: int
+    deadline: float
 
 
 class StrandedTasks:
@@ -62,13 +63,23 @@ class StrandedTasks:
         #: By service ID, on the monotonic clock.
         self._since: dict[str, float] = {}
         self._undos: dict[str, _Undo] = {}
+        #: True at first, because the previous reconciler may have died during a repair.
+        self._may_have_lowered = True
+
+    def restore_counts(self) -> None:
+        """Finish the repairs of adopted services that an error or a crash has interrupted."""
+        if self._may_have_lowered:
+            lowered_counts.restore_all(self._engine)
+            self._may_have_lowered = False
 
     def replace(
-        self, services: Iterable[Service], tasks: Sequence[Task], nodes: Sequence[Node]
+        self, services: Collection[Service], tasks: Sequence[Task], nodes: Sequence[Node]
     ) -> None:
         """Replace the tasks that were stranded in all calls of the last `GRACE_S`. Never waits."""
         now = time.monotonic()
         earlier, self._since = self._since, {}
+        ids = {service["ID"] for service in services}
+        self._undos = {id: undo for id, undo in self._undos.items() if id in ids}
         for service in services:
             id = service["ID"]
             own = [task for task in tasks if task["ServiceID"] == id]
@@ -89,27 +100,15 @@ class StrandedTasks:
         log.info("replacing the pending tasks of %s", service["Spec"]["Name"])
         assigned = sum(is_wanted(task) and bool(task.get("NodeID")) for task in tasks)
         if is_adopted:
-            return _scale_down(self._engine, service, assigned)
-        if assigned:
+            # Only its count may change. The swarm first removes the tasks without a node.
+            self._may_have_lowered = True
+            lowered_counts.lower(self._engine, service, assigned)
+            self.restore_counts()
+        elif assigned:
             return _repeat_constraint(self._engine, service, _running(tasks))
-        Services(self._engine).change_spec(service, _forced)
+        else:
+            Services(self._engine).change_spec(service, _forced)
         return None
-
-
-def _scale_down(engine: Engine, service: Service, assigned: int) -> _Undo | None:
-    """Only an adopted service's count may change. The swarm first removes tasks without a node."""
-    replicas = desired_replicas(service["Spec"]) or 0
-
-    def scale(old: int, new: int) -> bool:
-        services = Services(engine)
-        latest = services.existing(service["Spec"]["Name"])
-        return services.set_replicas_if(
-            latest, new, lambda each: desired_replicas(each["Spec"]) == old
-        )
-
-    if assigned < replicas and scale(replicas, assigned):
-        return _Undo(lambda: scale(assigned, replicas))
-    return None
 
 
 def _forced(spec: ServiceSpec) -> ServiceSpec:

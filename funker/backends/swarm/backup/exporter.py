@@ -25,6 +25,7 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
+from funker.backends.swarm.lowered_counts import COUNT_LABEL
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.availability import require_active
@@ -60,6 +61,7 @@ _TRANSIENT_LABELS = {
     MOVE_LABEL,
     OPERATION_LABEL,
     RECORD_LABEL,
+    COUNT_LABEL,
 }
 
 

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Sequence
 import docker.errors
 
 from funker.backends.errors import BackendError, Removed
-from funker.backends.swarm import node_exclusion
+from funker.backends.swarm import lowered_counts, node_exclusion
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import exclusion_label
@@ -87,10 +87,15 @@ class Keeper:
         while not self.update() and time.monotonic() < deadline:
             time.sleep(POLL_INTERVAL_S)
 
-    def update(self) -> bool:
-        """Make one pass, and return whether no holder is starting."""
+    def update(self, *, repair: bool = False) -> bool:
+        """Make one pass, and return whether no holder is starting.
+
+        Only the reconciler may `repair` stranded tasks, because a repair can outlast a command.
+        """
         # If a service has just been removed, the next pass does without it.
         with self._engine.errors(), contextlib.suppress(Removed, docker.errors.NotFound):
+            if repair:
+                self._stranded.restore_counts()
             anchor = self._observe()
             self._record_volumes_in_use()
             store.write_labels(self._engine, self._homes, {})
@@ -98,7 +103,9 @@ class Keeper:
                 self._constrain(function)
             is_settled = self._hold(anchor)
             self._check_stamps()
-            self._stranded.replace([*self._holders, *self._users], self._tasks, self._homes.nodes)
+            if repair:
+                services = [*self._holders, *self._users]
+                self._stranded.replace(services, self._tasks, self._homes.nodes)
             self.has_work = bool(self._users or self._holders)
             return is_settled
         return False
@@ -139,6 +146,7 @@ class Keeper:
 
     def release(self) -> None:
         """Remove all holders, after the controller. Users are then free to replace a volume."""
+        lowered_counts.restore_all(self._engine)
         self._observe()
         for service in self._holders:
             self._remove(service)

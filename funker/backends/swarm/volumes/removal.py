@@ -15,7 +15,7 @@ from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.components import HOLDER_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname
-from funker.backends.swarm.services.service_reader import container_of, labels_of
+from funker.backends.swarm.services.service_reader import labels_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
@@ -32,17 +32,20 @@ def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
     if not needs_keeper(service["Spec"]):
         yield
         return
-    mounts = local_mounts(service["Spec"])
-    volumes = _volumes_of(service) & mounts.keys()
+    volumes = _volumes_of(service)
     holders = [each for each in holder.services(engine) if _volumes_of(each) & volumes]
     node_ids = {labels_of(each)[HOLDER_LABEL] for each in holders}
     with engine.errors(), contextlib.suppress(Removed):
         node_ids |= {task.get("NodeID", "") for task in Services(engine).tasks(service)}
     yield
-    Keeper(engine, mounts).settle()
+    Keeper(engine, local_mounts(service["Spec"])).settle()
     with engine.errors():
+        # Docker gives a volume like `data-{{.Task.Slot}}` another name in each container.
+        if templates := sorted(name for name in volumes if "{{" in name):
+            filters = {"label": [f"com.docker.swarm.service.id={service['ID']}"]}
+            _wait(engine, Survey(engine), node_ids, filters, ", ".join(templates))
         users = (each for each in engine.api.services() if HOLDER_LABEL not in labels_of(each))
-        if unused := sorted(volumes.difference(*map(_volumes_of, users))):
+        if unused := sorted(volumes.difference(templates, *map(_volumes_of, users))):
             filters = {"volume": unused, "label": ["com.docker.swarm.task.id"]}
             _wait(engine, Survey(engine), node_ids, filters, ", ".join(unused))
 
@@ -56,8 +59,8 @@ def remove_holders(engine: Engine, reconciler: Service | None) -> None:
 
 
 def _volumes_of(service: Service) -> set[str]:
-    mounts = container_of(service).get("Mounts") or ()
-    return {mount.get("Source", "") for mount in mounts if mount.get("Type") == "volume"}
+    mounts = local_mounts(service["Spec"])
+    return {source for source, mount in mounts.items() if mount.get("Type") != "bind"}
 
 
 def _wait(

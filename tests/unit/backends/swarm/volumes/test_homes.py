@@ -18,7 +18,7 @@ from funker.backends.swarm.services.placement import eligible_nodes, matching_no
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.backends.swarm.volume_commands.switch import record_home
-from funker.backends.swarm.volumes import holder, store
+from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.spec import FunctionSpec, canary
@@ -383,3 +383,26 @@ def test_a_replica_that_is_still_stopping_does_not_hide_the_obstacle(swarm, even
     swarm._find("app")["ServiceStatus"] = {"RunningTasks": 1, "DesiredTasks": 1}
     (function,) = Swarm(swarm.engine).functions()
     assert (function.running, "is on b" in function.problem) == (1, is_reported)
+
+
+@pytest.mark.parametrize(
+    ("mount", "awaited"),
+    [
+        ({"Type": "volume", "Source": "data"}, ["data"]),
+        ({"Source": "data"}, ["data"]),
+        ({"Type": "volume", "Source": "{{.Service.Name}}-data"}, ["app-data"]),
+        ({"Type": "volume", "Source": "data-{{.Task.Slot}}"}, ["data-{{.Task.Slot}}"]),
+        ({"Type": "volume", "Source": "other-data"}, []),
+        ({"Type": "bind", "Source": "/srv/app"}, []),
+    ],
+)
+def test_rm_waits_for_each_volume_that_no_other_service_mounts(swarm, monkeypatch, mount, awaited):
+    for name, own in (("app", mount), ("other", {"Source": "{{.Service.Name}}-data"})):
+        container = {"Image": "app", "Mounts": [own | {"Target": "/data"}]}
+        swarm.run({"Name": name, "Labels": {}, "TaskTemplate": {"ContainerSpec": container}}, "b")
+    warnings = []
+    monkeypatch.setattr(removal, "report_warning", warnings.append)
+    swarm.play("down")
+    with removal.releasing_volumes(swarm.engine, swarm.engine.api.inspect_service("app")):
+        swarm.engine.api.remove_service("app")
+    assert re.findall(r"b hasn't confirmed that it has released (.+?),", str(warnings)) == awaited
