@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -157,14 +158,12 @@ def test_the_installed_wheel_can_start_the_controller(installed: Environment) ->
         assert "removed the service funker_router\n" in installed("funker", "down", "-y")
 
 
-def test_a_released_wheel_runs_the_image_that_was_published_with_it(
-    engine: DockerClient,
-    lab_registry: str,
-    new_environment: Callable[[], Environment],
-    name: str,
-    tmp_path: Path,
-) -> None:
-    repository = f"{lab_registry}/owner/name"
+@pytest.fixture
+def released_wheel(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The wheel in FUNKER_WHEEL, or one whose image is published in the lab's registry."""
+    if path := os.environ.get("FUNKER_WHEEL"):
+        return Path(path)
+    repository = f"{request.getfixturevalue('lab_registry')}/owner/name"
 
     def release(*arguments: str | Path) -> None:
         command = [ROOT / "scripts" / "release", *arguments]
@@ -175,13 +174,28 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
     architecture = "arm64" if os.uname().machine == "aarch64" else "amd64"
     options = ("--insecure", "--outdir", tmp_path)
     release("package", f"v{__version__}", repository, architecture, *options)
+    (found,) = tmp_path.glob("*.whl")
+    assert image_of(found).startswith(f"{repository}@sha256:")
+    return found
+
+
+def image_of(wheel: Path) -> str:
+    with zipfile.ZipFile(wheel) as files:
+        return files.read("funker/packaged/controller-image").decode().strip()
+
+
+def test_a_released_wheel_runs_the_image_that_was_published_with_it(
+    engine: DockerClient,
+    released_wheel: Path,
+    new_environment: Callable[[], Environment],
+    name: str,
+) -> None:
     environment = new_environment()
-    environment.pip_install("-c", CONSTRAINTS, *tmp_path.glob("*.whl"))
+    environment.pip_install("-c", CONSTRAINTS, released_wheel)
     try:
         environment("funker", "up", "--reset", FUNKER_BASE="")  # with a base, it builds the image
         (anchor,) = engine.containers.list(filters={"name": "funker_anchor"})
-        digests = anchor.image.attrs["RepoDigests"]
-        assert repository in {digest.partition("@")[0] for digest in digests}
+        assert image_of(released_wheel) in anchor.image.attrs["RepoDigests"]
         environment("funker", "new", name)
         environment("funker", "deploy", name)
         assert environment("funker", "call", name, "name=Ada") == "Hello, Ada!"
