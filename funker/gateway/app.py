@@ -161,7 +161,7 @@ class App:
         path = head.path.decode("latin-1")
         target = self._cache.target(head.headers, path)
         error = None
-        if target is None or not self._cache.function_for(target).is_listed:
+        if target is None or not (function := self._cache.function_for(target)).is_listed:
             try:
                 error = await self._complete_cache(head, path)
             except asyncio.CancelledError:
@@ -171,6 +171,8 @@ class App:
             if error is None and cycle.try_reroute():
                 return
             target = self._cache.target(head.headers, path)
+        elif function.is_proxied and cycle.try_reroute():
+            return  # its settings have arrived between the dispatch and the start of this task
         if self._cache.hosts.is_cross_function_request(head.headers, path):
             _isolate_cross_function_request(cycle)
         if target is None and path.startswith(_ASYNC_PREFIX):

@@ -46,16 +46,14 @@ class Dispatcher:
         return self._cache.target(head.headers, head.path.decode("latin-1"))
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
-        return self._proxy_handler(incoming, is_looked_up=False) or self._app_handler(incoming)
-
-    def _app_handler(self, incoming: IncomingRequest) -> RequestHandler:
-        return RequestCycle(incoming, self._app, self._proxy_handler)
+        proxy = self._proxy_handler(incoming, is_looked_up=False)
+        return proxy or RequestCycle(incoming, self._app, self._proxy_handler)
 
     def _fallback(self, incoming: IncomingRequest, code: str) -> RequestHandler:
         """Return the handler for a request whose reservation failed with this error code."""
         if code == STALE_ACCESS:
             return RequestCycle(incoming, self._start_over, self._proxy_handler)
-        return self._app_handler(incoming)
+        return RequestCycle(incoming, self._app, lambda _: None)  # proxying would fail again
 
     async def _start_over(self, cycle: RequestCycle) -> None:
         """Handle a request again, with the function's current settings."""
