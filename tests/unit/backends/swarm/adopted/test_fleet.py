@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from funker.backends.errors import BackendError, Removed
-from funker.backends.swarm.adopted.fleet import AdoptedFleet
+from funker.backends.swarm.adopted.fleet import FAST_POLL_INTERVAL_S, AdoptedFleet
 from funker.backends.swarm.services.adoption_records import load_records
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper
@@ -83,3 +83,13 @@ def test_a_service_does_not_wake_before_its_volumes_are_checked(service, fleet):
     with pytest.raises(BackendError, match="haven't been checked"):
         fleet.scale("web", 1)
     assert desired_replicas(service["Spec"]) == 0
+
+
+def test_a_service_reports_why_its_volume_cannot_be_checked(fleet, monkeypatch):
+    monkeypatch.setattr(Keeper, "wake_problem", lambda _, spec: f"no holder for {spec['Name']}")
+    assert fleet.observe().services[0].adopted.wake_obstacle == "no holder for web"
+
+
+def test_the_tasks_of_a_changed_service_are_polled_within_the_fast_interval(service, fleet):
+    service["Spec"] = spec(replicas=2)
+    assert 0 < fleet.observe().valid_for_s <= FAST_POLL_INTERVAL_S

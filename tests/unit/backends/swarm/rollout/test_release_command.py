@@ -6,7 +6,7 @@ import tempfile
 
 import pytest
 
-from funker.backends.errors import ReleaseCommandFailed
+from funker.backends.errors import BackendError, ReleaseCommandFailed
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout import release_command, stop_first
 from funker.backends.swarm.rollout.release_command import (
@@ -14,6 +14,7 @@ from funker.backends.swarm.rollout.release_command import (
     release_state,
     run_release_command,
 )
+from funker.backends.swarm.services import tasks
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_ENTRYPOINT
 from funker.images.runtime import SECRET_SUPPORT
 from funker.progress_log import progress_handler
@@ -177,3 +178,11 @@ def test_output_that_no_runtime_has_masked_goes_only_to_a_private_file(
         (file,) = tmp_path.glob("funker-release-*")
         assert raised.value.output_tail == f"The last lines are in {file}"
         assert (file.read_text(), file.stat().st_mode & 0o777) == ("bad password\n", 0o600)
+
+
+def test_a_release_command_that_no_node_can_run_fails_before_its_timeout(swarm, monkeypatch):
+    monkeypatch.setattr(tasks, "_SCHEDULING_TIMEOUT_S", 0)
+    pending = {"State": "pending", "Err": "no suitable node (insufficient resources on 1 node)"}
+    swarm.statuses = [pending] * 5 + [{"State": "complete"}]
+    with pytest.raises(BackendError, match="insufficient resources"):
+        run_release_command(swarm.engine, app(2), ["migrate"])

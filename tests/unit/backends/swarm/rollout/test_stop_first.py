@@ -265,3 +265,11 @@ def test_a_restart_does_not_overwrite_a_deploy_that_ran_during_its_preflight(swa
     with pytest.raises(Overtaken, match="changed by another client"):
         edit.write()
     assert_runs(swarm, app(2))
+
+
+@pytest.mark.parametrize("fields", [{}, AUTOSCALED])
+def test_scale_starts_a_stopped_app_and_pins_it_if_it_is_autoscaled(fields):
+    scaled = stop_first.scaled_spec(stop_first.stopped_spec(app(1, **fields)), 2)
+    assert desired_replicas(scaled) == 2
+    assert STOPPED_LABEL not in scaled["Labels"]
+    assert (PINNED_LABEL in scaled["Labels"]) == bool(fields)

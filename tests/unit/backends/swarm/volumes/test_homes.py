@@ -21,6 +21,7 @@ from funker.backends.swarm.volume_commands.switch import record_home
 from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
+from funker.backends.swarm.volumes.survey import Survey
 from funker.spec import FunctionSpec, canary
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
@@ -246,8 +247,39 @@ def test_a_new_user_goes_to_the_home_and_is_refused_while_that_is_away(swarm, ne
     claim(swarm.engine, new)
     assert swarm.allowed(new) == "b"
     swarm.play("down")
-    with pytest.raises(VolumeUnavailable, match="on b, which is down"):
+    with pytest.raises(VolumeUnavailable, match="on b, which is down") as raised:
         claim(swarm.engine, new)
+    assert "`funker volume home data NODE`" in raised.value.hint
+
+
+@pytest.mark.parametrize(
+    ("content", "home"), [({"b": "files"}, "b"), ({}, "b"), ({"b": "empty"}, "a")]
+)
+def test_an_unused_volume_gets_another_home_only_if_it_is_known_to_be_empty(
+    swarm, monkeypatch, content, home
+):
+    claim(swarm.engine, app(constraints=["node.hostname==b"]))
+    monkeypatch.setattr(Survey, "content", lambda *_: content)
+    claim(swarm.engine, app(constraints=["node.hostname==a"]), starts_now=False)
+    assert swarm.homes.record("data").node_ids == {home}
+
+
+@pytest.mark.parametrize("node", "bc")
+def test_the_label_of_an_earlier_release_decides_between_two_copies(swarm, monkeypatch, node):
+    monkeypatch.setattr(Survey, "content", lambda *_: {"b": "files", "c": "files"})
+    with pytest.raises(VolumeUnavailable, match="b and c each have files"):
+        claim(swarm.engine, app())
+    swarm.old_record("app", node)
+    claim(swarm.engine, app())
+    assert swarm.homes.record("data").node_ids == {node}
+
+
+def test_down_removes_the_holders_and_keeps_the_home(swarm):
+    swarm.run(app(), "b")
+    swarm.play()
+    assert swarm.held() == "b"
+    Keeper(swarm.engine).release()
+    assert (swarm.held(), swarm.allowed()) == ("", "b")
 
 
 @pytest.mark.parametrize(
