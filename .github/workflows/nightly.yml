@@ -30,7 +30,7 @@ jobs:
       matrix:
         job: ${{ fromJSON(needs.list.outputs.jobs) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60  # the longest job, and the setup of a new machine
+    timeout-minutes: 150  # the job `local` takes about two hours on two slow cores
     env:
       JOB: ${{ matrix.job }}
     steps:
