@@ -74,9 +74,8 @@ class Selection(NamedTuple):
     def workers(self) -> dict[str, bool]:
         """Whether each worker of the project is selected, by its name."""
         declared = self.project.functions if self.project else ()
-        return {
-            each.name: each.name not in self.left_out for each in declared if each.config.worker
-        }
+        left_out = {*self.left_out}
+        return {each.name: each.name not in left_out for each in declared if each.config.worker}
 
     def only(self) -> DesiredFunction:
         """Return the function, for commands that take one. Raises `UsageError` for several."""
