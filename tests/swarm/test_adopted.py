@@ -67,7 +67,7 @@ HTTP_POLLING = "--providers.http.pollinterval=2s"
 NOTICED_S = 2 * SWARM_POLL_INTERVAL_S
 CYCLES = 2
 #: With more, busy engines can take longer than `WAIT_TIMEOUT_S` to start or stop a task.
-MAX_CONCURRENT_TESTS = 14
+MAX_CONCURRENT_TESTS = 7
 #: Seconds in which a service would have gone to sleep, if nothing kept it awake.
 AWAKE_S = 3 * IDLE_S
 #: Seconds until Traefik has to bypass a dead gateway.

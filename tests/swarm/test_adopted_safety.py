@@ -55,7 +55,7 @@ NOTICED_S = 6
 AWAKE_S = 15
 #: The ports of the entry points with a login from a file, and with one from a service's labels.
 FILE_LOGIN_PORT, LABEL_LOGIN_PORT = 84, 85
-MAX_CONCURRENT_TESTS = 8
+MAX_CONCURRENT_TESTS = 5
 MONITOR = {"user-agent": "Uptime-Kuma/1.23.16"}
 ADMIN = "/admin"
 
