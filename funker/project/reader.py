@@ -811,7 +811,7 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
             hint = suggest_setting(key, kind.model_fields)
             if key == "services":
                 hint = "Deploy a Compose file with `docker stack deploy`, and see `funker adopt`."
-            if key == _DEV:
+            if key == _DEV or (key in FunctionConfig.model_fields and key != "name"):
                 hint = "Move it into a function's entry, or into `defaults`."
             raise document.error_at((*path, key), "no such setting", hint=hint, at_key=True)
     try:

@@ -9,7 +9,7 @@ from funker.admin.fleet_api import Endpoint
 
 #: The number of upcoming runs that are shown for a schedule.
 UPCOMING_RUNS = 3
-_NO_GATEWAY = "There are no URLs yet. `funker up --http 8080` serves HTTP."
+_NO_URL = "A URL needs `funker up --http 8080`, or `funker up --https` and an `--http-host`."
 
 
 def url_lines(endpoints: Sequence[Endpoint], *, with_names: bool) -> list[str]:
@@ -21,7 +21,7 @@ def url_lines(endpoints: Sequence[Endpoint], *, with_names: bool) -> list[str]:
         name = f"{endpoint['name']}: " if with_names else ""
         lines.append(f"  {endpoint['url']:{width}}   # {name}{_describe_access(endpoint)}")
     if len(reachable) < len(endpoints):
-        lines.append(f"  {_NO_GATEWAY}")
+        lines.append(f"  {_NO_URL}")
         lines += [
             f"  {endpoint['name']} will be {_describe_access(endpoint)}"
             for endpoint in endpoints
