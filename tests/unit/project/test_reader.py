@@ -225,7 +225,7 @@ def test_a_missing_variable_gets_a_warning_unless_only_another_environment_needs
         ("  thumb:", "  Thumb:", "functions.Thumb:"),
         ("  resize:", "  thumb:", "13:3: functions.thumb: given twice"),
         ("x-note", "nota", "2:1: nota: no such setting"),
-        ("x-note", "networks", "2:1: networks: no such setting | or into `defaults`"),
+        ("x-note", "networks", "2:1: networks: no such setting | Move it into"),
         ("{REGION: eu", "{REGION: ${R}", "5:18: invalid YAML"),
         ("    source:", "\tsource:", "invalid YAML: found character '\\t'"),
         ("name: shop", "name:\xa0shop", "Line 1 has a no-break space"),
