@@ -34,10 +34,20 @@ _SCRIPT = """cd /volumes && for name in *; do
 done && exec sleep infinity"""
 
 
-def is_plain(mount: MountSpec) -> bool:
-    """Whether it is a volume with a fixed name and no options. A prune spares those with some."""
+def is_prunable(mount: MountSpec) -> bool:
+    """Whether it is a volume without options. A prune spares those with some."""
     options = ((mount.get("VolumeOptions") or {}).get("DriverConfig") or {}).get("Options")
-    return not (mount.get("Type") == "bind" or options or "{{" in mount["Source"])
+    return not (mount.get("Type") == "bind" or options)
+
+
+def is_template(source: str) -> bool:
+    """Whether Docker fills in the name for each task, as in `data-{{.Task.Slot}}`."""
+    return "{{" in source
+
+
+def is_plain(mount: MountSpec) -> bool:
+    """Whether it is a volume with a fixed name and no options."""
+    return is_prunable(mount) and not is_template(mount["Source"])
 
 
 def mounted(mount: MountSpec, *, read_only: bool = True) -> MountSpec:

@@ -247,8 +247,10 @@ class Keeper:
                 return f"the file system of {source} doesn't show if that is replaced"
             return ""
 
+        specs = {user["Spec"]["Name"]: user["Spec"] for user in self._users}
         self.unheld = {
             name: max((problem(node_id, mount["Source"]) for node_id, mount in own), default="")
+            or _template_problem(specs[name])
             for name, own in places.items()
         }
         return STARTING not in problems.values()
@@ -327,6 +329,13 @@ def _is_running(task: Task) -> bool:
 
 def _unstamped(home: Home) -> Home:
     return Home(node_id=home.node_id, hostname=home.hostname)
+
+
+def _template_problem(spec: ServiceSpec) -> str:
+    for source, mount in governed_mounts(spec).items():
+        if holder.is_template(source) and holder.is_prunable(mount):
+            return f"nothing protects its volume {source} from a prune: give it a fixed name"
+    return ""
 
 
 def _constrained(homes: Homes, spec: ServiceSpec) -> ServiceSpec:

@@ -40,8 +40,7 @@ def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
     yield
     Keeper(engine, local_mounts(service["Spec"])).settle()
     with engine.errors():
-        # Docker gives a volume like `data-{{.Task.Slot}}` another name in each container.
-        if templates := sorted(name for name in volumes if "{{" in name):
+        if templates := sorted(filter(holder.is_template, volumes)):
             filters = {"label": [f"com.docker.swarm.service.id={service['ID']}"]}
             _wait(engine, Survey(engine), node_ids, filters, ", ".join(templates))
         users = (each for each in engine.api.services() if HOLDER_LABEL not in labels_of(each))

@@ -344,6 +344,19 @@ def test_a_volume_without_a_holder_or_a_birth_time_is_reported(swarm, change, pr
     assert swarm.allowed() == "b"
 
 
+@pytest.mark.parametrize("field", ["Service.Name", "Service.ID", "Node.Hostname", "Task.Slot"])
+@pytest.mark.parametrize("kind", [app, adopted])
+def test_a_volume_with_a_placeholder_is_either_held_or_reported(swarm, kind, field):
+    spec = kind()
+    mount = {"Type": "volume", "Source": "data-{{." + field + "}}", "Target": "/data"}
+    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = [mount]
+    swarm.run(spec, "b")
+    swarm.play()
+    assert bool(swarm.held()) == (field == "Service.Name")
+    assert ("give it a fixed name" in swarm.keeper.unheld["app"]) == (not swarm.held())
+    swarm.keeper.require_checked(swarm.spec())  # one that is asleep already can still wake
+
+
 def test_a_wake_up_needs_the_holder_that_has_seen_the_volume(swarm):
     swarm.run(app(), "b")
     with pytest.raises(BackendError, match="checked"):
