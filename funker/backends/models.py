@@ -265,6 +265,8 @@ class DeployedFunction:
     placement_problem: str = ""
     #: Whether that problem is a volume's, so that calls needn't wait for a replica.
     waits_for_volume: bool = False
+    #: Whether a volume could be lost while it has no replica. `warnings` says why.
+    has_unprotected_volume: bool = False
     #: The host names of the nodes that aren't the home of its volumes.
     nodes_without_data: tuple[str, ...] = ()
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.

@@ -333,7 +333,12 @@ class SwarmFleet:
         function = deployed_function(service)
         if (unheld := self._keeper.unheld.get(name, "")) not in ("", STARTING):
             warnings = (*function.warnings, unheld)
-            function = replace(function, warnings=warnings, problem="; ".join(warnings))
+            function = replace(
+                function,
+                warnings=warnings,
+                problem="; ".join(warnings),
+                has_unprotected_volume=True,
+            )
         obstacle = str(self._homes.obstacle(service["Spec"]) or "")
         if not (obstacle or function.wanted):
             obstacle = self._keeper.wake_problem(service["Spec"])

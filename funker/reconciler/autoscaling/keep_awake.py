@@ -1,5 +1,6 @@
 """Gives functions and adopted services a floor during their awake hours and their holds. Pure.
 
+A running function also gets one while only its replica protects a volume from a prune.
 A floor counts as use, so the idle time begins when it ends. Times are Unix times in seconds.
 """
 
@@ -19,21 +20,21 @@ class KeepAwake:
         #: When each hold of `funker wake` ends, by name.
         self.holds: Mapping[str, float] = {}
         self._functions: dict[str, DeployedFunction] = {}
-        self._with_hours: set[str] = set()
+        self._may_have_floor: set[str] = set()
 
     def observe(self, function: DeployedFunction) -> None:
         self._functions[function.name] = function
-        if function.spec.awake_hours:
-            self._with_hours.add(function.name)
+        if function.spec.awake_hours or function.has_unprotected_volume:
+            self._may_have_floor.add(function.name)
         else:
-            self._with_hours.discard(function.name)
+            self._may_have_floor.discard(function.name)
 
     def forget(self, name: str) -> None:
         del self._functions[name]
-        self._with_hours.discard(name)
+        self._may_have_floor.discard(name)
 
     def floors(self, unix: float) -> dict[str, Floor]:
-        names = {*self._with_hours, *self.holds} & self._functions.keys()
+        names = {*self._may_have_floor, *self.holds} & self._functions.keys()
         return {name: self._floor(name, unix) for name in names}
 
     def report(self, name: str, unix: float) -> dict[str, Any]:
@@ -49,9 +50,10 @@ class KeepAwake:
         return fields
 
     def _floor(self, name: str, unix: float) -> Floor:
-        if not (fields := self.report(name, unix)):
-            return NO_FLOOR
         function = self._functions[name]
+        if not (fields := self.report(name, unix)):
+            must_stay = function.has_unprotected_volume and function.wanted
+            return Floor(1, "its volumes aren't safe during sleep") if must_stay else NO_FLOOR
         replicas = function.adopted.settings.awake_replicas if function.adopted else 1
         if until := fields.get("held_until"):
             end = rfc3339(utc_datetime(until), "seconds")

@@ -57,6 +57,13 @@ def test_an_inactive_function_wakes_when_its_hours_begin_and_idles_after_they_en
     assert fleet.entry is None
 
 
+def test_an_unprotected_volume_keeps_a_function_awake_but_does_not_wake_it():
+    assert Fleet(has_unprotected_volume=True).run_until(290).writes == []
+    fleet = Fleet(has_unprotected_volume=True, wanted=1, running=1).run_until(149)
+    fleet.function = deployed(fleet.function, has_unprotected_volume=False)
+    assert fleet.run_until(290).writes == [(150 + IDLE_S, 0)]
+
+
 def test_hours_that_are_removed_no_longer_keep_it_awake():
     fleet = Fleet(awake_hours=HOURS).run_until(149)
     fleet.function = deployed(fleet.function, awake_hours="")
