@@ -9,7 +9,7 @@ from funker.admin.fleet_api import Endpoint
 
 #: The number of upcoming runs that are shown for a schedule.
 UPCOMING_RUNS = 3
-_NO_URL = "A URL needs `funker up --http 8080`, or `funker up --https` and an `--http-host`."
+_NO_URL = "For a URL, use `funker up --http 8080`, or `funker up --https` and an `--http-host`."
 
 
 def url_lines(endpoints: Sequence[Endpoint], *, with_names: bool) -> list[str]:

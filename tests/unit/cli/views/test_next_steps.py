@@ -60,7 +60,7 @@ def test_each_deploy_of_a_project_ends_with_its_urls_and_runs(run_cli, fake_back
 
 def test_without_a_gateway_a_deploy_still_lists_what_is_public(run_cli, fake_backend, project):
     err = run_cli("deploy")[2]
-    assert err.count("A URL needs `funker up --http 8080`") == 1
+    assert err.count("For a URL, use `funker up --http 8080`") == 1
     assert "web will be public\n  hook will be public at /hook" in err
 
 
