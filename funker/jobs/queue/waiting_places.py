@@ -30,7 +30,7 @@ _VARIABLE_PART = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b|\d+")
 _has_steps = sa.exists().where(steps.c.job == jobs.c.id, steps.c.kind != "")
 #: One query for each state, because each has its own index.
 _workflows = [
-    sa.select(jobs.c.id, jobs.c.due_at, jobs.c.state).where(
+    sa.select(jobs.c.id, jobs.c.due_at, jobs.c.state, jobs.c.is_in_canary).where(
         *in_state, jobs.c.function == sa.bindparam("of_function")
     )
     for in_state in (
@@ -56,6 +56,8 @@ class Workflow(NamedTuple):
     #: What else a replay compares, by name: the kinds, the children's functions, and the patches.
     details: frozenset[tuple[str, ...]] = frozenset()
     is_running: bool = False
+    #: Such a job passes the check of its canary's promotion, so it can't represent the others.
+    is_in_canary: bool = False
 
 
 class Place(NamedTuple):
@@ -72,7 +74,10 @@ def workflows(store: Store, function: str) -> list[Workflow]:
     """Return a function's oldest unfinished workflows, without their outlines."""
     rows = (row for query in _select_jobs for row in store.execute(query, of_function=function))
     by_id = {row.id: row for row in rows}  # a job may change its state between two queries
-    return [Workflow(id, at, is_running=state == State.RUNNING) for id, at, state in by_id.values()]
+    return [
+        Workflow(id, at, is_running=state == State.RUNNING, is_in_canary=bool(is_in_canary))
+        for id, at, state, is_in_canary in by_id.values()
+    ]
 
 
 def count(store: Store, function: str) -> int:
@@ -100,7 +105,8 @@ def places(unfinished: Iterable[Workflow]) -> list[Place]:
     groups: dict[object, list[Workflow]] = {}
     for job in unfinished:
         pattern = dict.fromkeys((_pattern(name), state) for name, state in job.outline)
-        groups.setdefault((*pattern, job.details, job.is_running), []).append(job)
+        key = (*pattern, job.details, job.is_running, job.is_in_canary)
+        groups.setdefault(key, []).append(job)
     first_by_name: dict[str, Place] = {}
     others = []
     for group in sorted(groups.values(), key=len, reverse=True):

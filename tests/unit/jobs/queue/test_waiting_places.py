@@ -74,6 +74,19 @@ def test_jobs_with_the_same_names_differ_in_patches_kinds_and_the_functions_of_c
     assert sorted(place.jobs for place in places) == [1, 1, 1, 1, 2]
 
 
+def test_a_canarys_job_never_represents_one_of_the_current_version(store):
+    ids = set()
+    for names in (["check 2"], ["check 2", "check 3"]):
+        (job,) = store.begin(store.add([NewJob("order")], NOW), NOW, {})
+        reached = [journal.Reached(name, "step", number) for number, name in enumerate(names)]
+        journal.update(store, job, NOW, "a", [], reached)
+        store.record_version(job.id, is_canary="check 3" in names)
+        ids.add(job.id)
+    jobs = waiting_places.workflows(store, "order")
+    places = waiting_places.places(waiting_places.with_outline(store, job) for job in jobs)
+    assert {place.id for place in places} == ids
+
+
 def test_a_frozen_journal_hides_a_signal_that_the_handler_has_not_seen(store, order):
     steps.complete(store, order, NOW, name="approved", content_type="application/json", body=b"2")
     before = step_rows.of_job(store, order.id)
