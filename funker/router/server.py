@@ -568,7 +568,7 @@ class RouterServer:
             jobs_age_s=self._job_service_health.age_s(now),
             facts=[
                 *self._reports.health_reports(now),
-                *self._job_service_health.health_reports(now),
+                *self._job_service_health.health_reports(),
             ],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
             settings=[*SETTINGS, SECRET_VARIABLES],

@@ -35,7 +35,9 @@ class JobServiceHealth:
         ages = [now - at for at, _ in self._reports.values()]
         return round(min(ages), 1) if ages else None
 
-    def health_reports(self, now: float) -> list[HealthReport]:
-        return [
-            report.aged_by(now - at) for at, reports in self._reports.values() for report in reports
-        ]
+    def health_reports(self) -> list[HealthReport]:
+        """Return the reports with the ages that their senders have observed.
+
+        They don't age here: a killed process can't report that its problem has ended.
+        """
+        return [report for _, reports in self._reports.values() for report in reports]
