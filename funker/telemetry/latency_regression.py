@@ -124,7 +124,10 @@ def compare_latency(
     slower = _is_slower(now, before, margin_factor)
     since = version
     baseline = before
-    if not slower and (slower_than_earlier := _is_slower(now, earlier, margin_factor)) is not None:
+    slower_than_earlier = _is_slower(now, earlier, margin_factor)
+    # A version that began as fast as its predecessor isn't to blame for a later slowdown.
+    began_later = slower_than_earlier and _is_slower(earlier, before, margin_factor) is False
+    if began_later or (not slower and slower_than_earlier is not None):
         slower = slower_than_earlier
         since = 0
         baseline = earlier

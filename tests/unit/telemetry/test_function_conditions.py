@@ -183,6 +183,15 @@ def test_causes_are_named_before_what_they_cause() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    ("earlier", "since"), [({}, 3), ({40: 5}, 3), ({60: 100}, 3), ({50: 100}, 3), ({40: 100}, 0)]
+)
+def test_a_version_is_blamed_for_a_slowdown_unless_it_began_fast(earlier, since) -> None:
+    before, now = CallTotals(took={40: 100}), CallTotals(took={60: 100})
+    latency = compare_latency(now, before, CallTotals(took=earlier), version=3)
+    assert (latency.is_slower, latency.slower_since) == (True, since)
+
+
 def test_a_version_that_began_to_fail_is_named() -> None:
     before, now = CallTotals(calls=1000, errors=2), CallTotals(calls=100, errors=60)
     assert compare_latency(now, before, CallTotals(), version=3).failing_since == 3
