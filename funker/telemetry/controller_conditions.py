@@ -137,6 +137,6 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
         return ControllerCondition(cast(Kind, report.kind), reason, report.hint, report.age_s)
     if report.kind == "node" and report.age_s >= DOWN_THRESHOLD_S:
         message = f"the node {reason} is down, and its replicas don't count"
-        remedy = f"start it, or remove it: `docker node rm {reason}`"
+        remedy = f"bring it back. If it is lost for good: `docker node rm {reason}`"
         return ControllerCondition("node", message, remedy, report.age_s)
     return None
