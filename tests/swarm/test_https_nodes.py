@@ -305,8 +305,10 @@ def check_survivors(site: Site, survivors: Sequence[str], *, new_name: str) -> N
 
 def is_whole(site: Site) -> bool:
     with contextlib.suppress(APIError):  # the manager is catching up
-        counts = {len(site.nodes_of(name)) for name in ("caddy", "caddy-sync", "gateway", "router")}
-        return counts == {3} and site.serves_latest(NODES) and "HTTPS" not in site.warnings()
+        placed = {
+            tuple(site.nodes_of(name)) for name in ("caddy", "caddy-sync", "gateway", "router")
+        }
+        return placed == {NODES} and site.serves_latest(NODES) and "HTTPS" not in site.warnings()
     return False
 
 

@@ -3,6 +3,9 @@
 The service gets an additional replica, which only the home node accepts. The displaced gateway is
 stopped once the new one responds, and finishes its requests.
 
+Gateways without a published port have no homes. After a failover, two of them may share a node,
+and the swarm never separates them. So one of them moves to any node without a gateway.
+
 Invariant: during the move, a label of the service has its usual number of replicas. So the next
 reconciler, or `funker up`, can end a move that was interrupted.
 """
@@ -22,7 +25,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
-from funker.backends.swarm.services.tasks import error_of, is_wanted
+from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
 from funker.backends.swarm.temporary_service import poll_tasks
 
 log = logging.getLogger(__name__)
@@ -58,9 +61,38 @@ def run(engine: Engine, gateway: Service) -> None:
     try:
         node_affinity.restrict(engine, "gateway", with_home)
         services.change_spec(gateway, _with_additional_replica)
-        _wait_for_response(engine, gateway, home, initial_tasks)
+        _wait_for_response(engine, gateway, [home], initial_tasks)
         node_affinity.restrict(engine, "gateway", with_home - {source})
         poll_tasks(engine, gateway, has_left_source, _STEP_TIMEOUT_S)
+    finally:
+        finish(engine, gateway)
+
+
+def free_nodes(gateway: Service, tasks: Sequence[Task], nodes: Sequence[Node]) -> list[Node]:
+    """Return the available nodes without a gateway, if all run and some share a node. Pure."""
+    running = [task for task in tasks if is_wanted(task) and state_of(task) == "running"]
+    used = {task["NodeID"] for task in running}
+    if not len(used) < len(running) == desired_replicas(gateway["Spec"]):
+        return []
+    available = eligible_nodes(gateway["Spec"]["TaskTemplate"], nodes)
+    return [node for node in available if node["ID"] not in used]
+
+
+def spread(engine: Engine, gateway: Service) -> None:
+    """Move one gateway that shares its node, if another is free. Raises `ControllerFailed`.
+
+    The swarm adds a replica on the node that has the fewest, and removes one where there are most.
+    """
+    if (desired_replicas(gateway["Spec"]) or 0) < 2:  # saves two requests in each check
+        return
+    services = Services(engine)
+    initial_tasks = services.tasks(gateway)
+    if not (free := free_nodes(gateway, initial_tasks, engine.api.nodes())):
+        return
+    log.info("moving a gateway to a node that has none")
+    services.change_spec(gateway, _with_additional_replica)
+    try:
+        _wait_for_response(engine, gateway, free, initial_tasks)
     finally:
         finish(engine, gateway)
 
@@ -102,13 +134,14 @@ def _with_additional_replica(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _wait_for_response(
-    engine: Engine, gateway: Service, home: Node, initial_tasks: Sequence[Task]
+    engine: Engine, gateway: Service, nodes: Sequence[Node], initial_tasks: Sequence[Task]
 ) -> None:
     known = {task["ID"] for task in initial_tasks}
 
     def responds(tasks: Sequence[Task]) -> bool:
-        task = homes.running_tasks(tasks).get(home["ID"])
-        return bool(task and serving.responds(gateway, task))
+        running = homes.running_tasks(tasks)
+        new = (running[node["ID"]] for node in nodes if node["ID"] in running)
+        return any(serving.responds(gateway, task) for task in new)
 
     def failure(tasks: Sequence[Task]) -> str:
         ended = (task for task in tasks if task["ID"] not in known and not is_wanted(task))
@@ -120,4 +153,5 @@ def _wait_for_response(
     tasks = poll_tasks(engine, gateway, is_settled, _STEP_TIMEOUT_S, interval_s=_POLL_INTERVAL_S)
     if not responds(tasks):
         reason = failure(tasks) or "it doesn't respond"
-        raise ControllerFailed(f"the gateway can't return to {hostname(home)}: {reason}")
+        names = " or ".join(map(hostname, nodes))
+        raise ControllerFailed(f"the gateway can't return to {names}: {reason}")

@@ -165,12 +165,19 @@ class AddressKeeper:
         if ids := [service["ID"] for service in controller.values()]:
             tasks = engine.api.tasks(filters={"service": ids, "desired-state": "running"})
             self._stranded.replace(controller.values(), tasks, engine.api.nodes())
-        gateway = published.get("gateway")
-        if gateway and gateway_return.is_unfinished(gateway):
-            gateway_return.finish(engine, gateway)
-        elif gateway and reports and not is_updating(gateway) and now >= self._next_return_at:
+        if gateway := controller.get("gateway"):
+            self._move_back(gateway)
+
+    def _move_back(self, gateway: Service) -> None:
+        """Undo a failover of a gateway."""
+        if gateway_return.is_unfinished(gateway):
+            gateway_return.finish(self._engine, gateway)
+        elif not is_updating(gateway) and time.monotonic() >= self._next_return_at:
             try:
-                gateway_return.run(engine, gateway)
+                if not components.ports(gateway):
+                    gateway_return.spread(self._engine, gateway)
+                elif self._problems:
+                    gateway_return.run(self._engine, gateway)
             except ControllerFailed:
                 self._next_return_at = time.monotonic() + _RETRY_DELAY_S
                 raise

@@ -143,6 +143,18 @@ def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm):
     assert matching_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
 
 
+@pytest.mark.parametrize(
+    ("running_on", "down", "free"),
+    [("aab", "", "cd"), ("aab", "c", "d"), ("aab", "cd", ""), ("abc", "", ""), ("aa", "", "")],
+)
+def test_gateways_that_share_a_node_spread_once_all_of_them_run(running_on, down, free):
+    running = {"DesiredState": "running", "Status": {"State": "running"}}
+    tasks = [{**running, "NodeID": node} for node in running_on]
+    gateway = service("gateway", FUNKER_GATEWAYS="3")
+    found = gateway_return.free_nodes(gateway, tasks, nodes(GATEWAY, "", down))
+    assert [node["ID"] for node in found] == [*free]
+
+
 def test_a_displaced_gateway_keeps_the_address_of_its_home(swarm):
     Services(swarm.engine).create(service("gateway")["Spec"])
     assert keeper.gateway_addresses(swarm.engine) == ["192.0.2.1:8080"]
