@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -20,6 +20,8 @@ from funker.backup.scheduled.settings import LOGIN, BackupSettings, Login
 from funker.notifications import urls
 
 _TRAEFIK = "FUNKER_TRAEFIK"
+#: Let's Encrypt refuses the email addresses of these domains.
+_REFUSED_DOMAINS = ("@example.com", "@example.net", "@example.org")
 
 
 @dataclass(frozen=True)
@@ -74,6 +76,13 @@ class ControllerConfig:
     def required_mtu(self) -> int:
         """The MTU that an option demands of existing networks, too, or else 0."""
         return self.mtu if "FUNKER_MTU" in self.given else 0
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the problems of the settings that don't keep the controller from starting."""
+        email = self.settings.get("FUNKER_EMAIL", "")
+        has_https = self.settings.get("FUNKER_HTTPS") == "1"
+        if has_https and not self.settings.get("FUNKER_ACME") and email.endswith(_REFUSED_DOMAINS):
+            yield f"Let's Encrypt refuses {email}, and then no function gets a certificate"
 
 
 def parse_config(

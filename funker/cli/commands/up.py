@@ -34,8 +34,6 @@ _VALUE_PATTERNS = {
         "http://prometheus:9090",
     ),
 }
-#: Matches the email addresses that Let's Encrypt rejects.
-_is_rejected_email = re.compile(r".+@example\.(com|net|org)").fullmatch
 #: The Python type of an option, by the `unit` of its setting.
 _TYPES = {"text": str, "count": int, "switch": bool, "flag": bool, "list": list[str]}
 
@@ -114,13 +112,6 @@ def up(
     has_certificate = _load_certificate(variables)
     if has_certificate or variables.keys() & {"FUNKER_EMAIL", "FUNKER_ACME", "FUNKER_HTTPS_NODES"}:
         variables.setdefault("FUNKER_HTTPS", "1")
-    email = variables.get("FUNKER_EMAIL", "")
-    if (
-        variables.get("FUNKER_HTTPS") == "1"
-        and "FUNKER_ACME" not in variables
-        and _is_rejected_email(email)
-    ):
-        output.warn(f"Let's Encrypt refuses {email}, and then no function gets a certificate")
     backend = backend_of(ctx)
     if host := variables.get("FUNKER_PAGE_HOST"):
         _require_free(host, backend)

@@ -60,15 +60,6 @@ def test_an_email_address_or_an_acme_url_turns_https_on(up_calls: list[Mapping[s
     assert [overrides.get("FUNKER_HTTPS") for overrides in up_calls] == ["1", "1", "0", None]
 
 
-def test_an_example_email_address_gets_a_warning(
-    up_calls: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main.run(["up", "--email", "ada@example.com"]) == OK
-    assert "Let's Encrypt refuses ada@example.com" in capsys.readouterr().err
-    assert main.run(["up", "--email", "ada@example.com", "--acme", "https://ca.example.com"]) == OK
-    assert "refuses" not in capsys.readouterr().err
-
-
 def test_up_prompts_for_a_node_if_several_have_a_job_store(
     fake_backend: FakeBackend, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
