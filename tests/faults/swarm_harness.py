@@ -38,6 +38,13 @@ LEDGER_MOUNT = "/ledger"
 KEY_FILE = "client-key"
 #: Seconds until the first engine declares a silent engine dead, and until all engines have.
 DECLARED_DEAD_S, NOTICED_S = 4.0, 5.0
+#: Fails unless each address in the arguments refuses a connection, which shows that it is reached.
+REACH = """
+import contextlib, socket, sys
+for address in sys.argv[1:]:
+    with contextlib.suppress(ConnectionRefusedError):
+        socket.create_connection((address, 1), 1)
+"""
 
 
 class NoLab(Exception):
@@ -212,6 +219,8 @@ class SwarmHarness(Harness):
         while any(self._peers(host) < len(hosts) for host in hosts):
             assert time.monotonic() < deadline, f"the network never got {node} back"
             time.sleep(0.2)  # engines have no events for this
+        # Engines that know each other may need up to 30 s more to exchange their containers.
+        until(lambda: _are_connected(hosts), f"traffic to and from {node}")
 
     def _peers(self, host: str) -> int:
         """Count the engines that this engine knows on the functions' network, including itself."""
@@ -318,3 +327,20 @@ def _node(engine: DockerClient, name: str):
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.5)
+
+
+def _are_connected(hosts: Sequence[str]) -> bool:
+    """Whether each of these engines has an anchor that reaches the anchors of the others."""
+    with contextlib.ExitStack() as stack, contextlib.suppress(APIError):  # an anchor is replaced
+        anchors: list[Container] = []
+        for host in hosts:
+            engine = stack.enter_context(contextlib.closing(DockerClient(base_url=host)))
+            anchors += engine.containers.list(filters={"label": "funker.control=anchor"})[:1]
+        addresses = [
+            anchor.attrs["NetworkSettings"]["Networks"]["funker"]["IPAddress"] for anchor in anchors
+        ]
+        command = ["python3", "-c", REACH, *addresses]
+        return len(anchors) == len(hosts) and all(
+            anchor.exec_run(command).exit_code == 0 for anchor in anchors
+        )
+    return False
