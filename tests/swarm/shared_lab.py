@@ -47,6 +47,8 @@ class SharedLab:
         self._is_in_use = True
         try:
             self._restore()
+            if nodes > 1:
+                self._restart_engines(nodes)
             self._form_swarm(nodes)
             hosts = " ".join(self._cluster.hosts[:nodes])
             yield Cluster(self._cluster.directory, {**self._cluster.env, "FUNKER_LAB_NODES": hosts})
@@ -91,6 +93,11 @@ class SharedLab:
         remove_image_names(node, lambda name: not name.startswith((*kept, LOCAL_PREFIX)))
         if missing := [image for image in images if not node.api.images(image)]:
             shared_images.copy(missing, self._source, node)
+
+    def _restart_engines(self, count: int) -> None:
+        """Engines that have been in several swarms sometimes carry no more overlay traffic."""
+        for number in range(1, count + 1):
+            self._cluster.lab("restart", str(number))
 
     def _form_swarm(self, size: int) -> None:
         with self._clients() as (manager, *workers):
