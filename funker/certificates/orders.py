@@ -5,6 +5,9 @@ renew one that is due.
 
 Invariant: the issuer only orders right after its node has copied from at least half of the nodes.
 So a node that was away, or is cut off, doesn't order what the others already have.
+
+Nor does it order while there is a second issuer, as on a node that has just returned. Challenges
+would reach either of them, and a certificate authority allows only a few failed ones.
 """
 
 from __future__ import annotations
@@ -49,7 +52,11 @@ class Orders:
         required = self._node_count if now < self._needs_all_until else self._node_count / 2
         if reached < required:
             log.warning("no order for %s: %d of %d nodes respond", name, reached, self._node_count)
-        return reached >= required
+            return False
+        if self._has_several_issuers():
+            log.warning("no order for %s until the former issuer has stopped", name)
+            return False
+        return True
 
     def obtain(self, name: str) -> str:
         """Return the PEM text for a name that this node's Caddy hasn't found, or ""."""
@@ -77,9 +84,26 @@ class Orders:
             return False
         return True
 
+    def _has_several_issuers(self) -> bool:
+        name, port = self._issuer
+        try:
+            hosts = {*socket.gethostbyname_ex(name)[2]}
+        except OSError:  # the one that asks isn't registered yet
+            return False
+        # Docker's DNS can keep the address of a task that has ended.
+        return len(hosts) > 1 and sum(_is_listening(host, port) for host in hosts) > 1
+
     def _handshake(self, name: str) -> None:
         try:
             with socket.create_connection(self._issuer, _CONNECT_TIMEOUT_S) as connection:
                 probe.handshake(connection, name, probe.ORDER_TIMEOUT_S).close()
         except OSError as error:
             log.warning("the issuer doesn't provide a certificate for %s: %s", name, error)
+
+
+def _is_listening(host: str, port: int) -> bool:
+    try:
+        socket.create_connection((host, port), _CONNECT_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True

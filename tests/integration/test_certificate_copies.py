@@ -95,6 +95,17 @@ def orders(nodes, serve):
     return Orders(nodes[0].replicator, node_count=3, gateway=gateway, issuer=("127.0.0.1", 9))
 
 
+def test_nothing_is_ordered_while_a_second_issuer_listens(orders, monkeypatch):
+    hosts = ["127.0.0.1", "127.0.0.2"]
+    monkeypatch.setattr(socket, "gethostbyname_ex", lambda name: (name, [], hosts))
+    with socket.create_server((hosts[0], 0)) as first:
+        port = first.getsockname()[1]
+        orders._issuer = ("issuer", port)
+        with socket.create_server((hosts[1], port)):
+            assert not orders.may_order("shop.test", now=0.0)
+        assert orders.may_order("shop.test", now=0.0)
+
+
 def test_the_latest_certificate_wins_whatever_the_files_dates(nodes):
     latest = certificate(1)
     account = {"ada.json": "{}", "ada.key": latest["shop.test.key"]}
