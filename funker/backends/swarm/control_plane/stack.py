@@ -107,7 +107,7 @@ def down(engine: Engine) -> list[str]:
         node_affinity.clear(engine)
         node_labels.assign(engine, *homes.GATEWAY, node_ids=())
         node_exclusion.lift_all(engine)  # without a reconciler, they would never end
-        remove_holders(engine, reconciler)
+        remove_holders(engine, reconciler, existing)
         _remove_network(engine, holder.NAME)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from funker.backends.errors import Removed
 from funker.backends.swarm.engine.client import Engine
@@ -49,9 +49,14 @@ def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
             _wait(engine, Survey(engine), node_ids, filters, ", ".join(unused))
 
 
-def remove_holders(engine: Engine, reconciler: Service | None) -> None:
-    """Release all volumes, after the controller with this reconciler has been removed."""
-    node_ids = {labels_of(each)[HOLDER_LABEL] for each in holder.services(engine)}
+def remove_holders(engine: Engine, reconciler: Service | None, before: Iterable[Service]) -> None:
+    """Release all volumes, after the controller with this reconciler has been removed.
+
+    `before` has the services from before that. The reconciler removes the holders itself if it
+    outlives the anchor.
+    """
+    labels = map(labels_of, (*before, *holder.services(engine)))
+    node_ids = {each[HOLDER_LABEL] for each in labels if HOLDER_LABEL in each}
     Keeper(engine).release()
     survey = Survey(engine, reconciler=reconciler)
     _wait(engine, survey, node_ids, {"network": [holder.NAME]}, "its volumes")
