@@ -47,11 +47,12 @@ def test_every_acknowledged_record_stays_and_no_request_sees_an_empty_volume(sha
         with writer.writing():
             old(*app, "--idle=5s", "-e", "FROM=an older client")
             until(lambda: is_constrained("notes"), "the constraint")
+        assert lab.nodes_of("notes") == {"node3"}
 
         for fault in ("partition", "reboot", "drain"):
             with writer.writing(), lab.fault(fault, "node3"):
                 until(lambda: "its volume is unavailable" in lab.request("notes")[1], fault)
-        assert lab.nodes_of("notes") == {"node3"}
+            assert lab.nodes_of("notes") == {"node3"}, fault
 
         lab.funker.ok("scale", "notes-worker=0")
         until(lambda: not lab.running("notes"), "sleep")

@@ -451,3 +451,26 @@ def test_rm_waits_for_each_volume_that_no_other_service_mounts(swarm, monkeypatc
     with removal.releasing_volumes(swarm.engine, swarm.engine.api.inspect_service("app")):
         swarm.engine.api.remove_service("app")
     assert re.findall(r"b hasn't confirmed that it has released (.+?),", str(warnings)) == awaited
+
+
+def test_down_waits_for_a_holder_that_the_reconciler_has_already_removed(swarm, monkeypatch):
+    swarm.run(app(), "b")
+    swarm.play()
+    before, warnings = swarm.engine.api.services(), []
+    monkeypatch.setattr(removal, "report_warning", warnings.append)
+    swarm.engine.api.remove_service("anchor")
+    swarm.play("down")
+    assert swarm.held() == ""
+    removal.remove_holders(swarm.engine, None, before)
+    assert "b hasn't confirmed" in str(warnings)
+
+
+def test_the_labels_that_an_older_client_sets_for_its_deploy_stay(swarm):
+    swarm.run(app(), "b")
+    swarm.play()
+    swarm.old_record("app", "b")
+    placement = {"Constraints": ["node.labels.funker.no-volume.v1.app!=true"]}
+    swarm.spec()["TaskTemplate"]["Placement"] = placement
+    swarm.play()
+    assert swarm.allowed() == "b"
+    assert [node["ID"] for node in swarm.nodes if labels_on(node)] == ["a", "c"]
