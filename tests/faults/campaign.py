@@ -154,7 +154,8 @@ class Campaign:
                         replicas = len(processes.main_processes(on_node, target.name))
                         record.slots += replicas * target.slots
                         record.sent_ahead += replicas * target.sent_ahead
-                    harness.partition(record.node, fault.amount)
+                    # On a busy machine, the preparation takes seconds.
+                    record.began = harness.partition(record.node, fault.amount)
 
     def _change(self, fault: PlannedFault) -> None:
         with self._recorded(fault) as record:

@@ -221,8 +221,8 @@ class Harness(ABC):
         """Pick one of the nodes that may be cut off."""
         raise NotImplementedError("there is one node alone")
 
-    def partition(self, node: str, seconds: float) -> None:
-        """Cut this node off from all other nodes for this many seconds."""
+    def partition(self, node: str, seconds: float) -> float:
+        """Cut this node off from all others for this many seconds. Return the cut's Unix time."""
         raise NotImplementedError("there is one node alone")
 
     @abstractmethod

@@ -25,6 +25,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
 from tests.faults import processes
 from tests.faults.harness import PROGRAM, Harness, as_argument
+from tests.faults.judge.excuses import MIN_PARTITION_S
 from tests.faults.kinds import PARTITION
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS
@@ -201,7 +202,7 @@ class SwarmHarness(Harness):
     def node(self, pick: float) -> str:
         return self._workers()[int(pick * len(self._workers()))]
 
-    def partition(self, node: str, seconds: float) -> None:
+    def partition(self, node: str, seconds: float) -> float:
         """Take the node's link down, and return when its containers can be reached again.
 
         After 5 s, the engines have removed each other's containers from the network. When the link
@@ -209,6 +210,7 @@ class SwarmHarness(Harness):
         """
         number = node.removeprefix("node")
         self._lab("link", number, "down")
+        cut_at = time.time()
         try:
             time.sleep(seconds)
         finally:
@@ -220,7 +222,10 @@ class SwarmHarness(Harness):
             assert time.monotonic() < deadline, f"the network never got {node} back"
             time.sleep(0.2)  # engines have no events for this
         # Engines that know each other may need up to 30 s more to exchange their containers.
-        until(lambda: _are_connected(hosts), f"traffic to and from {node}")
+        # The check takes time, and must not turn a short partition into one that excuses errors.
+        if time.time() >= cut_at + MIN_PARTITION_S:
+            until(lambda: _are_connected(hosts), f"traffic to and from {node}")
+        return cut_at
 
     def _peers(self, host: str) -> int:
         """Count the engines that this engine knows on the functions' network, including itself."""
