@@ -53,8 +53,8 @@ class Orders:
         if reached < required:
             log.warning("no order for %s: %d of %d nodes respond", name, reached, self._node_count)
             return False
-        if self._has_several_issuers():
-            log.warning("no order for %s until the former issuer has stopped", name)
+        if self._may_have_several_issuers():
+            log.warning("no order for %s until only one issuer is known to run", name)
             return False
         return True
 
@@ -84,12 +84,12 @@ class Orders:
             return False
         return True
 
-    def _has_several_issuers(self) -> bool:
+    def _may_have_several_issuers(self) -> bool:
         name, port = self._issuer
         try:
             hosts = {*socket.gethostbyname_ex(name)[2]}
-        except OSError:  # the one that asks isn't registered yet
-            return False
+        except OSError:
+            return True
         # Docker's DNS can keep the address of a task that has ended.
         return len(hosts) > 1 and sum(_is_listening(host, port) for host in hosts) > 1
 

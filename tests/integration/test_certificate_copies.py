@@ -106,6 +106,14 @@ def test_nothing_is_ordered_while_a_second_issuer_listens(orders, monkeypatch):
         assert orders.may_order("shop.test", now=0.0)
 
 
+def test_nothing_is_ordered_while_the_issuers_are_unknown(orders, monkeypatch):
+    def fail(name):
+        raise socket.gaierror(socket.EAI_AGAIN, name)
+
+    monkeypatch.setattr(socket, "gethostbyname_ex", fail)
+    assert not orders.may_order("shop.test", now=0.0)
+
+
 def test_the_latest_certificate_wins_whatever_the_files_dates(nodes):
     latest = certificate(1)
     account = {"ada.json": "{}", "ada.key": latest["shop.test.key"]}
