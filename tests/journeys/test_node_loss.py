@@ -218,17 +218,13 @@ def deploy_everything(swarm):
     swarm.token = swarm.funker.ok("keys", "create", "users", *words).stdout.strip()
 
 
-def reports_with_all_images(swarm):
-    reports = swarm.nodes()
-    return reports if [report["lacks"] for report in reports.values()] == [[], [], []] else None
-
-
 def lose_node(swarm, users, node):
     until(lambda: is_settled(swarm), "two gateways, and a sleeping function", within=180)
+    # A node that has returned pulls its images again if it couldn't be checked at once.
+    until(lambda: not any(report["lacks"] for report in swarm.nodes().values()), "all images")
     approve = users.approver(users.start_workflow())
     assert users.call("archive")
-    # A node pulls an image again after a check that has failed, or that began during its deploy.
-    reports = until(lambda: reports_with_all_images(swarm), "all images")
+    reports = swarm.nodes()
     losses = {name: report["takes_down"] for name, report in reports.items()}
     data = [f"the path {swarm.ledger} of archive", "the volume papers of archive"]
     assert losses == {
@@ -236,6 +232,7 @@ def lose_node(swarm, users, node):
         "node2": ["the only node for archive", *data],
         "node3": [],
     }
+    assert [report["lacks"] for report in reports.values()] == [[], [], []]
     predicted = reports[node]["takes_down"]
 
     fault = node_loss(node, reports[node])

@@ -20,6 +20,8 @@ LABEL = "funker.images.v1"
 _DIGEST_CHARS = 12
 #: Limits the label's size in a swarm without a reconciler.
 _MAX_IMAGES = 4000
+#: How long an unused image stays in the label. A deploy pulls its image before a service uses it.
+UNUSED_GRACE_S = 120.0
 
 
 def has_image(node: Node, image: str) -> bool:
@@ -56,6 +58,24 @@ def keep_only(engine: Engine, node: Node, images: Iterable[str]) -> None:
     """Drop all other images, except those that were added since `node` was read."""
     recorded = _digests(node["Spec"].get("Labels") or {})
     _discard(engine, node["ID"], set(recorded) - set(map(entry_of, images)))
+
+
+class Expiry:
+    """Drops from the labels the images that no function has used for `UNUSED_GRACE_S`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        #: By node ID and entry, the monotonic time of the first check that found it unused.
+        self._unused_since: dict[str, dict[str, float]] = {}
+
+    def check(self, node: Node, used: Iterable[str], now: float) -> None:
+        unused = set(_digests(node["Spec"].get("Labels") or {})) - set(map(entry_of, used))
+        known = self._unused_since.get(node["ID"], {})
+        expired = {entry for entry in unused if now >= known.get(entry, now) + UNUSED_GRACE_S}
+        _discard(self._engine, node["ID"], expired)
+        self._unused_since[node["ID"]] = {
+            entry: known.get(entry, now) for entry in unused - expired
+        }
 
 
 def _discard(engine: Engine, node_id: str, unwanted: set[str]) -> None:

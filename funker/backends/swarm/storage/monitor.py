@@ -82,6 +82,7 @@ class StorageMonitor:
         self._errors = ErrorLog(engine)
         self._registry_health = RegistryHealth(engine)
         self._puller = ImagePuller(engine, self._registry_health.is_unreachable)
+        self._unused_images = node_images.Expiry(engine)
         self._local_node_id = ""
         self._nodes: Mapping[str, Node] = {}
         #: The IDs of the nodes that were unavailable, and haven't been checked since.
@@ -164,7 +165,7 @@ class StorageMonitor:
         images = {use.image for use in uses.values()} | _pulled_images(all_uses, node)
         missing = {image for image in images if is_missing(self._engine.client, image)}
         self._missing_here = _findings(uses, missing, hostname(node))
-        node_images.keep_only(self._engine, node, images - missing)
+        self._update_label(node, images, missing)
 
     def check_elsewhere(self) -> None:
         """Check the registry, and the images that each other node has pulled, or alone has."""
@@ -240,7 +241,13 @@ class StorageMonitor:
             result = node_jobs.run(self._engine, reconciler, node, program, socket)
             missing = {images[index] for index in result["missing"]}
         self._replace_findings(hostname(node), local_uses, missing)
-        node_images.keep_only(self._engine, node, set(images) - missing)
+        self._update_label(node, set(images), missing)
+
+    def _update_label(self, node: Node, used: Set[str], missing: Set[str]) -> None:
+        if missing or node["ID"] in self._absent:  # the unused images may have been pruned
+            node_images.keep_only(self._engine, node, used - missing)
+        else:
+            self._unused_images.check(node, used, time.monotonic())
 
     def _replace_findings(self, place: str, uses: Mapping[str, _Use], missing: Set[str]) -> None:
         others = {key: other for key, other in self._missing_elsewhere.items() if other != place}

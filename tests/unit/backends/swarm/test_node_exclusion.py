@@ -204,6 +204,8 @@ def test_the_inventory_of_a_returned_node_must_be_verified(swarm, was_drained, o
     )
     monitor = StorageMonitor(swarm.engine)
     monitor.observe({"add": service_of(swarm)})
+    being_deployed = "registry.example/new@sha256:" + "b" * 64
+    node_images.add(swarm.engine, "node-2", being_deployed)
     swarm.output = '{"missing": []}'
     monitor.check_elsewhere()
     swarm.output = output
@@ -214,3 +216,4 @@ def test_the_inventory_of_a_returned_node_must_be_verified(swarm, was_drained, o
     else:
         monitor.check_elsewhere()
     assert ("node-2" in with_image(swarm)) == is_trusted
+    assert node_images.has_image(swarm.nodes[1], being_deployed) == (is_trusted and not was_drained)

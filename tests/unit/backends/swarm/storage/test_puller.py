@@ -46,6 +46,20 @@ def test_an_image_is_pulled_again_on_a_node_that_has_lost_it(swarm):
     assert node_images.has_image(swarm.nodes[1], IMAGE)
 
 
+def test_an_image_stays_recorded_until_its_deploy_has_had_time_to_use_it(swarm):
+    expiry, grace_s = node_images.Expiry(swarm.engine), node_images.UNUSED_GRACE_S
+    node_images.add(swarm.engine, "node-2", IMAGE)
+    for now, used, is_recorded in [
+        (0, [], True),
+        (grace_s - 1, [], True),
+        (grace_s, [IMAGE], True),
+        (grace_s * 2, [], True),
+        (grace_s * 3, [], False),
+    ]:
+        expiry.check(swarm.nodes[1], used, now)
+        assert node_images.has_image(swarm.nodes[1], IMAGE) == is_recorded
+
+
 def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swarm):
     swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
     puller = puller_of(swarm)
