@@ -22,7 +22,7 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import has_started, is_wanted, state_of
+from funker.backends.swarm.services.tasks import has_started, is_running
 from funker.backends.swarm.volumes.rule import Homes, describe
 
 #: The components that run on every node, and serve only that node.
@@ -72,11 +72,7 @@ class _PlacedService:
         self.component = components.component_of(service)
         self.is_function_or_adopted = is_function(service) or components.is_adopted_service(service)
         up = {node["ID"] for node in nodes if node_state(node) != "down"}
-        running = [
-            task
-            for task in tasks
-            if is_wanted(task) and state_of(task) == "running" and task.get("NodeID") in up
-        ]
+        running = [task for task in tasks if is_running(task) and task.get("NodeID") in up]
         self.running_on = {task["NodeID"] for task in running}
         self.eligible = {node["ID"] for node in eligible_nodes(template, nodes)}
         #: The nodes that are known to have the image.

@@ -18,7 +18,7 @@ from funker.backends.swarm.services.components import component_of, is_adopted_s
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import is_locked, is_updating
-from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
+from funker.backends.swarm.services.tasks import error_of, is_running, is_wanted, state_of
 
 log = logging.getLogger(__name__)
 
@@ -117,7 +117,7 @@ def _forced(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _running(tasks: Sequence[Task]) -> int:
-    return sum(is_wanted(task) and state_of(task) == "running" for task in tasks)
+    return sum(map(is_running, tasks))
 
 
 def _repeat_constraint(engine: Engine, service: Service, running: int) -> _Undo | None:

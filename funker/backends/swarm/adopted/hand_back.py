@@ -22,7 +22,7 @@ from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import desired_replicas
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_wanted, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_running, state_of
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
@@ -243,8 +243,7 @@ def _has_no_replicas(service: Service) -> bool:
 
 def _has_started(service: Service, tasks: Sequence[Task]) -> bool:
     """Whether a task runs. Also true for a service that its user has stopped."""
-    is_running = any(is_wanted(task) and state_of(task) == "running" for task in tasks)
-    return is_running or _has_no_replicas(service)
+    return any(map(is_running, tasks)) or _has_no_replicas(service)
 
 
 def _has_exited(_service: Service, tasks: Sequence[Task]) -> bool:

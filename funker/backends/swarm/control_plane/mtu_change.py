@@ -50,6 +50,7 @@ from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     TERMINAL_STATES,
+    is_running,
     is_wanted,
     state_of,
 )
@@ -173,7 +174,7 @@ def record_of(service: Service, tasks: Sequence[Task], node_ids: Sequence[str]) 
         or container_of(service).get("Mounts")
         or any(port.get("PublishMode") == "host" for port in ports)
     )
-    current = [task["NodeID"] for task in tasks if is_wanted(task) and state_of(task) == "running"]
+    current = [task["NodeID"] for task in tasks if is_running(task)]
     affinity = [f"node.id!={id}" for id in node_ids if id not in current]
     stays = is_tied and replicas is not None and current
     return ServiceRecord(

@@ -32,6 +32,7 @@ from funker.backends.swarm.services.tasks import (
     TaskWatch,
     addresses_of,
     error_of,
+    is_running,
     is_wanted,
     state_of,
 )
@@ -152,7 +153,7 @@ def wait_for_caddies(engine: Engine, nodes: Sequence[Node]) -> None:
     expected = {node["ID"]: hostname(node) for node in eligible_nodes({}, nodes)}
 
     def missing(tasks: Sequence[Task]) -> list[str]:
-        running = [task for task in tasks if is_wanted(task) and state_of(task) == "running"]
+        running = [task for task in tasks if is_running(task)]
         return sorted(expected[id] for id in expected.keys() - {task["NodeID"] for task in running})
 
     tasks = poll_tasks(engine, service, lambda tasks: not missing(tasks), _READY_TIMEOUT_S)

@@ -19,7 +19,7 @@ from funker.backends.swarm.mtu.findings import Result
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import NETWORK, REGISTRY_NETWORK, find_network
 from funker.backends.swarm.services.placement import hostname, is_down
-from funker.backends.swarm.services.tasks import addresses_of, is_wanted, state_of
+from funker.backends.swarm.services.tasks import addresses_of, is_running
 
 #: The component that sends the packets on each network.
 _SENDERS = {NETWORK: "anchor", REGISTRY_NETWORK: "registry-door"}
@@ -73,11 +73,7 @@ def _probe(
 
 def _address(node: Node, network: str, tasks: Sequence[Task]) -> str:
     """Return the address of the node's oldest task on the network, which is least likely to end."""
-    running = [
-        task
-        for task in tasks
-        if task.get("NodeID") == node["ID"] and is_wanted(task) and state_of(task) == "running"
-    ]
+    running = [task for task in tasks if task.get("NodeID") == node["ID"] and is_running(task)]
     running.sort(key=lambda task: task["CreatedAt"])
     addresses = (address for task in running for address in addresses_of(task, [network]))
     return "" if is_down(node) else next(addresses, "")

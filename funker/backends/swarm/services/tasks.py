@@ -83,6 +83,11 @@ def is_wanted(task: Task) -> bool:
     return task.get("DesiredState") not in TERMINAL_STATES
 
 
+def is_running(task: Task) -> bool:
+    """Whether the task runs, and the swarm intends to keep it."""
+    return is_wanted(task) and state_of(task) == "running"
+
+
 def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
     """Return the node on which a service runs, else is starting, else ran last. Empty if none."""
     # A task on a lost node stays in the state `running`, but is no longer wanted.
@@ -99,9 +104,7 @@ def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
 
 def serving_nodes(tasks: Sequence[Task], nodes: Container[str]) -> list[str]:
     """Return `serving_node`, if any, followed by the other nodes on which the service runs."""
-    running = [
-        task.get("NodeID", "") for task in tasks if is_wanted(task) and state_of(task) == "running"
-    ]
+    running = [task.get("NodeID", "") for task in tasks if is_running(task)]
     return [node for node in dict.fromkeys([serving_node(tasks, nodes), *running]) if node in nodes]
 
 
@@ -120,7 +123,7 @@ def surplus_replicas(spec: ServiceSpec, tasks: Sequence[Task]) -> int:
     desired = desired_replicas(spec)
     if desired is None:
         return 0
-    up = [task for task in tasks if state_of(task) == "running" and is_wanted(task)]
+    up = [task for task in tasks if is_running(task)]
     return max(0, len(live_slots(tasks)) - desired) + len(up) - len(live_slots(up))
 
 

@@ -21,7 +21,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
 from funker.backends.swarm.services.service_reader import variables_of
-from funker.backends.swarm.services.tasks import is_wanted, state_of
+from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.registry import is_in_registry
 from funker.protocol.status import HealthReport
@@ -91,7 +91,7 @@ class RegistryHealth:
 
     def _why_not_running(self, service: Service) -> str:
         tasks = Services(self._engine).tasks(service)
-        if any(is_wanted(task) and state_of(task) == "running" for task in tasks):
+        if any(map(is_running, tasks)):
             return ""
         nodes: list[Node] = self._engine.api.nodes()
         homes = matching_nodes(service["Spec"]["TaskTemplate"], nodes)

@@ -29,7 +29,7 @@ from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     crash_loop_reason,
     has_started,
-    is_wanted,
+    is_running,
     state_of,
     stopping_tasks,
 )
@@ -152,7 +152,7 @@ class Keeper:
         self._observe()
         for service in self._holders:
             self._remove(service)
-        running = {task["ServiceID"] for task in self._tasks if _is_running(task)}
+        running = {task["ServiceID"] for task in self._tasks if is_running(task)}
         for record in self._homes.records.values():
             if running & {user["ID"] for user in self.users_of(record.source)}:
                 self._save_homes(record, map(_unstamped, record.homes))
@@ -289,13 +289,13 @@ class Keeper:
         current = next((each for each in existing if each["Spec"]["Name"] == spec["Name"]), None)
         outdated = [each for each in existing if each is not current]
         for service in () if is_down(node) else (*outdated, *filter(None, [current])):
-            for task in filter(_is_running, self._tasks_of(service)):
+            for task in filter(is_running, self._tasks_of(service)):
                 if not self._printed.get(task["ID"]):
                     self._printed[task["ID"]] = holder.read_stamps(self._engine, service, task)
                 for source, stamp in self._printed[task["ID"]].items():
                     found[node_id, source] = task["ID"], stamp
         tasks = self._tasks_of(current) if current else []
-        is_held = any(_is_running(task) and self._printed.get(task["ID"]) for task in tasks)
+        is_held = any(is_running(task) and self._printed.get(task["ID"]) for task in tasks)
         for service in outdated:
             if is_held or not any(map(has_started, self._tasks_of(service))):
                 self._remove(service)
@@ -334,10 +334,6 @@ class Keeper:
         if (homes := tuple(homes)) != record.homes:
             store.save(self._engine, record, homes=homes)
             self._homes = store.load(self._engine)
-
-
-def _is_running(task: Task) -> bool:
-    return is_wanted(task) and state_of(task) == "running"
 
 
 def _unstamped(home: Home) -> Home:

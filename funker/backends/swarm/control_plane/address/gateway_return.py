@@ -25,7 +25,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
-from funker.backends.swarm.services.tasks import error_of, is_wanted, state_of
+from funker.backends.swarm.services.tasks import error_of, is_running, is_wanted
 from funker.backends.swarm.temporary_service import poll_tasks
 
 log = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ def run(engine: Engine, gateway: Service) -> None:
 
 def free_nodes(gateway: Service, tasks: Sequence[Task], nodes: Sequence[Node]) -> list[Node]:
     """Return the available nodes without a gateway, if all run and some share a node. Pure."""
-    running = [task for task in tasks if is_wanted(task) and state_of(task) == "running"]
+    running = [task for task in tasks if is_running(task)]
     used = {task["NodeID"] for task in running}
     if not len(used) < len(running) == desired_replicas(gateway["Spec"]):
         return []
@@ -78,17 +78,13 @@ def free_nodes(gateway: Service, tasks: Sequence[Task], nodes: Sequence[Node]) -
     return [node for node in available if node["ID"] not in used]
 
 
-def spread(engine: Engine, gateway: Service) -> None:
-    """Move one gateway that shares its node, if another is free. Raises `ControllerFailed`.
+def spread(engine: Engine, gateway: Service, free: Sequence[Node]) -> None:
+    """Move one gateway that shares its node to one of `free_nodes`. Raises `ControllerFailed`.
 
     The swarm adds a replica on the node that has the fewest, and removes one where there are most.
     """
-    if (desired_replicas(gateway["Spec"]) or 0) < 2:  # saves two requests in each check
-        return
     services = Services(engine)
     initial_tasks = services.tasks(gateway)
-    if not (free := free_nodes(gateway, initial_tasks, engine.api.nodes())):
-        return
     log.info("moving a gateway to a node that has none")
     services.change_spec(gateway, _with_additional_replica)
     try:

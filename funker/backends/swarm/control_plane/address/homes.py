@@ -15,7 +15,7 @@ from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Tas
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import matching_nodes
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
-from funker.backends.swarm.services.tasks import is_wanted, state_of
+from funker.backends.swarm.services.tasks import is_running
 
 
 class Label(NamedTuple):
@@ -59,9 +59,7 @@ def allowed_nodes(spec: ServiceSpec, nodes: Sequence[Node]) -> list[Node]:
 
 def running_tasks(tasks: Sequence[Task]) -> dict[str, Task]:
     """Return the running tasks by node ID."""
-    return {
-        task["NodeID"]: task for task in tasks if is_wanted(task) and state_of(task) == "running"
-    }
+    return {task["NodeID"]: task for task in tasks if is_running(task)}
 
 
 def choose(service: Service, running_on: Collection[str], nodes: Sequence[Node]) -> list[Node]:

@@ -164,20 +164,23 @@ class AddressKeeper:
 
         if ids := [service["ID"] for service in controller.values()]:
             tasks = engine.api.tasks(filters={"service": ids, "desired-state": "running"})
-            self._stranded.replace(controller.values(), tasks, engine.api.nodes())
-        if gateway := controller.get("gateway"):
-            self._move_back(gateway)
+            nodes = engine.api.nodes()
+            self._stranded.replace(controller.values(), tasks, nodes)
+            if gateway := controller.get("gateway"):
+                own_tasks = [task for task in tasks if task["ServiceID"] == gateway["ID"]]
+                self._move_back(gateway, gateway_return.free_nodes(gateway, own_tasks, nodes))
 
-    def _move_back(self, gateway: Service) -> None:
+    def _move_back(self, gateway: Service, free_nodes: Sequence[Node]) -> None:
         """Undo a failover of a gateway."""
         if gateway_return.is_unfinished(gateway):
             gateway_return.finish(self._engine, gateway)
         elif not is_updating(gateway) and time.monotonic() >= self._next_return_at:
             try:
-                if not components.ports(gateway):
-                    gateway_return.spread(self._engine, gateway)
-                elif self._problems:
-                    gateway_return.run(self._engine, gateway)
+                if components.ports(gateway):
+                    if self._problems:
+                        gateway_return.run(self._engine, gateway)
+                elif free_nodes:
+                    gateway_return.spread(self._engine, gateway, free_nodes)
             except ControllerFailed:
                 self._next_return_at = time.monotonic() + _RETRY_DELAY_S
                 raise
