@@ -19,7 +19,7 @@ ON_BOTH_BACKENDS = ("tests/faults", "tests/docs", "tests/contract", "tests/journ
 #: With the first two, Docker's Go programs need a fifth less CPU time. The third raises the
 #: engines' priority, because tests poll them.
 ENGINE_TUNING = {"GOGC": "500", "GOMAXPROCS": "1", "FUNKER_LAB_GOES_FIRST": "1"}
-#: pytest prints where a test hangs, and ends the process. The longest test takes 8 minutes.
+#: pytest prints where a test hangs, and ends the process. A test takes up to 15 minutes.
 HANG_DETECTION = (
     "--max-worker-restart=0",
     *("-o", "faulthandler_timeout=1200"),

@@ -1,4 +1,4 @@
-"""Ten partitions of 4 to 45 s under load. Needs a lab with three nodes, and takes 8 minutes."""
+"""Ten partitions of 4 to 45 s under load. Needs a lab with three nodes."""
 
 from __future__ import annotations
 

@@ -206,6 +206,12 @@ def test_https_stays_until_it_is_turned_off(https: Https) -> None:
     https.until_served("shop.localhost")
 
 
+def test_up_warns_of_an_email_address_that_gets_no_certificate(https: Https) -> None:
+    variables = {"FUNKER_BACKEND": "local", **https.ports}
+    done = https.machine.funker.ok("up", "--email", "ada@example.com", env=variables)
+    assert "Let's Encrypt refuses ada@example.com" in done.stderr
+
+
 def test_a_taken_port_is_named_with_a_remedy(https: Https) -> None:
     with socket.create_server(("", free_port())) as taken:
         port = str(taken.getsockname()[1])
