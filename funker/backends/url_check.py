@@ -287,9 +287,9 @@ class UrlCheck:
                 time.sleep(_POLL_INTERVAL_S)
             if isinstance(outcome, StreamReader):
                 is_truncated = _is_truncated(outcome)
-                http = outcome.head.http
+                http, content_type = outcome.head.http, outcome.head.content_type
             elif not isinstance(outcome, Error):
-                http = outcome.http
+                http, content_type = outcome.http, outcome.content_type
             elif outcome.retry_safe:  # the request hasn't reached the app
                 raise outcome.exception()
             else:
@@ -301,7 +301,8 @@ class UrlCheck:
             status,
             by_name.get("location", ""),
             is_truncated=is_truncated,
-            content_type=by_name.get("content-type", ""),
+            # An empty header says that the app has sent no type, and that the field is a guess.
+            content_type=by_name.get("content-type", content_type),
         )
 
     def _url_of(self, spec: FunctionSpec) -> str:

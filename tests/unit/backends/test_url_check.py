@@ -27,7 +27,8 @@ class Gateway:
     """A backend whose router responds to each call with the next of `outcomes`."""
 
     def __init__(self, *outcomes, content_type="text/html"):
-        self.headers = [["Content-Type", content_type]]
+        self.content_type = content_type or "text/html"  # a replica's guess
+        self.headers = [] if content_type else [["content-type", ""]]
         self.outcomes = [*outcomes]
         self.calls = []
 
@@ -45,7 +46,8 @@ class Gateway:
         outcome = self.outcomes.pop(0)
         if isinstance(outcome, Error):
             return outcome
-        return Result(id=call.id, http={"status": outcome, "headers": self.headers})
+        http = {"status": outcome, "headers": self.headers}
+        return Result(id=call.id, http=http, content_type=self.content_type)
 
     def logs(self, name, *, tail):
         return [LogLine(stream="stderr", text=f"output of {name}")][-tail:]
