@@ -33,6 +33,7 @@ from funker.client.transport import pool
 from funker.client.transport.direct import Direct
 from funker.client.transport.fallback import RoutedOrDirect
 from funker.protocol.messages import Call, Message, Ping, Pong, decode, encode
+from funker.util.redaction import is_credential_name, passwords_in
 from tests import processes, warm_python
 from tests.ports import free_port
 from tests.waiting import SHORT_TIMEOUT_S
@@ -284,7 +285,12 @@ def shared_environment(shared_reports: HandlerReports) -> Iterator[dict[str, str
 
 
 def _environment(token: str, reports: HandlerReports) -> dict[str, str]:
-    inherited = {k: v for k, v in os.environ.items() if not k.startswith("FUNKER_")}
+    # A replica would mask this machine's credentials, and for that log only whole lines.
+    inherited = {
+        name: value
+        for name, value in os.environ.items()
+        if not (name.startswith("FUNKER_") or is_credential_name(name) or any(passwords_in(value)))
+    }
     path = os.pathsep.join([str(ROOT), str(ROOT / "runtime" / "python")])
     return {
         **inherited,

@@ -32,6 +32,11 @@ COMMANDS = sorted(
 )
 
 
+@pytest.fixture(autouse=True)
+def _without_the_options_of_this_run(monkeypatch):
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+
+
 def script(*words: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
     command = [ROOT / "scripts/test", *words]
     return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
