@@ -10,7 +10,7 @@ from typing import Any
 
 from benchmarks.rivals.comparison import Comparison, Contender
 
-FILE = Path(__file__).with_name("results.json")
+FILE = Path(__file__).parents[2] / "docs/rivals.json"
 
 
 @dataclass(frozen=True)
