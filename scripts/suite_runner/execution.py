@@ -81,7 +81,10 @@ def execute(plan: Plan, *, engine: str, may_rerun: bool) -> Outcome:
             outcome.codes["scripts/check"] = workspace.child(str(workspace.SCRIPTS / "check"))
         in_copy = running.enter_context(workspace.compiled()) if plan.is_compiled else ()
         outcome.remarks += missing_tools.result()
-        pytest = [*in_copy, *PYTEST, *plan.options]
+        # With `CI`, a fixture that finds no engine or tool fails, and doesn't skip its tests. Only
+        # pytest gets it, because here it would allow a private engine without the user's consent.
+        as_in_ci = () if plan.may_skip else ("env", "CI=true")
+        pytest = [*in_copy, *as_in_ci, *PYTEST, *plan.options]
         # One after another: busy engines would leave other tests almost no CPU time.
         for run in plan.runs:
             own = engines.result() if run.place.on_engines else Engines()

@@ -85,6 +85,9 @@ def _run_job(job: Job, execute: Callable[[Plan], Outcome]) -> bool:
             plan = job.plan(cores=os.cpu_count() or 1)
             outcome = execute(replace(plan, env={**plan.env, DOCUMENTS_VARIABLE: str(listing)}))
             code, flaky = outcome.conclude(may_rerun=True), outcome.flaky
+            if not (code or flaky or any(run.passed for run in outcome.reports.values())):
+                print("FAILED: all tests of the job were skipped")
+                code = 1
     except LabError as error:  # the other jobs may still be able to run
         code = report(error)
     documents = sorted({*listing.read_text().splitlines()})

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import connect
 from tests.faults.harness import Harness
 from tests.faults.local_harness import LocalHarness
@@ -71,7 +70,7 @@ def swarm() -> Iterator[Harness]:
     harness: Harness | None = None
     try:
         harness = None if reason else SwarmHarness(connect())
-    except (BackendError, NoLab) as error:
+    except NoLab as error:
         reason = str(error)
     if reason and os.environ.get("CI", "").lower() == "true":
         pytest.fail(f"no engine to test on: {reason}", pytrace=False)

@@ -59,6 +59,20 @@ def test_a_named_job_runs_even_if_it_has_passed(repository):
     assert release(repository, "--status")[:2] == (1, [])
 
 
+@pytest.mark.parametrize(
+    "tests",
+    [
+        "def test_only(): pytest.skip()",
+        "def test_one(): pass\ndef test_two(): (pytest.fail if os.getenv('CI') else pytest.skip)()",
+    ],
+    ids=["all are skipped", "an engine is missing"],
+)
+def test_a_job_does_not_pass_by_skipping(repository, monkeypatch, tests):
+    monkeypatch.delenv("CI", raising=False)
+    repository.write("tests/unit/test_sample.py", f"import os, pytest\n{tests}")
+    assert release(repository, "units") == (1, [], ["not run", "not run", "FAILED"])
+
+
 def test_a_change_voids_only_the_jobs_that_it_can_affect(repository):
     release(repository)
     for file, results in {
