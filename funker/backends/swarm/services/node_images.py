@@ -56,8 +56,7 @@ def discard(engine: Engine, node_id: str, images: Iterable[str]) -> None:
 
 def keep_only(engine: Engine, node: Node, images: Iterable[str]) -> None:
     """Drop all other images, except those that were added since `node` was read."""
-    recorded = _digests(node["Spec"].get("Labels") or {})
-    _discard(engine, node["ID"], set(recorded) - set(map(entry_of, images)))
+    _discard(engine, node["ID"], _other_entries(node, images))
 
 
 class Expiry:
@@ -69,13 +68,17 @@ class Expiry:
         self._unused_since: dict[str, dict[str, float]] = {}
 
     def check(self, node: Node, used: Iterable[str], now: float) -> None:
-        unused = set(_digests(node["Spec"].get("Labels") or {})) - set(map(entry_of, used))
+        unused = _other_entries(node, used)
         known = self._unused_since.get(node["ID"], {})
         expired = {entry for entry in unused if now >= known.get(entry, now) + UNUSED_GRACE_S}
         _discard(self._engine, node["ID"], expired)
         self._unused_since[node["ID"]] = {
             entry: known.get(entry, now) for entry in unused - expired
         }
+
+
+def _other_entries(node: Node, images: Iterable[str]) -> set[str]:
+    return set(_digests(node["Spec"].get("Labels") or {})) - set(map(entry_of, images))
 
 
 def _discard(engine: Engine, node_id: str, unwanted: set[str]) -> None:

@@ -181,16 +181,8 @@ def test_the_constraint_is_no_setting_of_the_function(swarm, own):
     assert eligible_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
 
 
-@pytest.mark.parametrize(
-    ("was_drained", "output", "is_trusted"),
-    [
-        (True, '{"missing": []}', True),
-        (True, '{"missing": [0]}', False),
-        (True, "", False),
-        (False, "", True),
-    ],
-)
-def test_the_inventory_of_a_returned_node_must_be_verified(swarm, was_drained, output, is_trusted):
+@pytest.fixture
+def monitor(swarm):
     container = {"Image": "funker", "User": "0", "CapabilityDrop": [], "Mounts": []}
     swarm.add(
         {
@@ -202,7 +194,30 @@ def test_the_inventory_of_a_returned_node_must_be_verified(swarm, was_drained, o
             },
         }
     )
-    monitor = StorageMonitor(swarm.engine)
+    return StorageMonitor(swarm.engine)
+
+
+def test_an_image_that_was_pruned_while_unused_is_dropped_when_it_is_used_again(swarm, monitor):
+    monitor.check_elsewhere()
+    assert "node-2" in with_image(swarm)
+    swarm.output = '{"missing": [0]}'
+    monitor.observe({"add": service_of(swarm)})
+    monitor.check_elsewhere()
+    assert "node-2" not in with_image(swarm)
+
+
+@pytest.mark.parametrize(
+    ("was_drained", "output", "is_trusted"),
+    [
+        (True, '{"missing": []}', True),
+        (True, '{"missing": [0]}', False),
+        (True, "", False),
+        (False, "", True),
+    ],
+)
+def test_the_inventory_of_a_returned_node_must_be_verified(
+    swarm, monitor, was_drained, output, is_trusted
+):
     monitor.observe({"add": service_of(swarm)})
     being_deployed = "registry.example/new@sha256:" + "b" * 64
     node_images.add(swarm.engine, "node-2", being_deployed)
