@@ -84,7 +84,8 @@ JOBS = {
         # Without the tuning, so that this engine runs as users' engines do.
         Job("next-engine", SWARM.suites, (SWARM,), env=NEXT_ENGINE, filters=ON_THE_NEXT_ENGINE),
         Job("partitions", ("tests/faults/test_partitions.py",), (SWARM,), nodes=3),
-        Job("lowest-versions", script="env FUNKER_VENV_VERSIONS=lowest scripts/test"),
+        # With `CI`, a test fails without its tool, and isn't skipped. This tier starts no engine.
+        Job("lowest-versions", script="env CI=true FUNKER_VENV_VERSIONS=lowest scripts/test"),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
         Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),
     )
