@@ -83,8 +83,13 @@ _REPEATED_CODES = (STALE_ACCESS, AdmissionRequired.code)
 _CLIENT_AWARE_FUNCTIONS = frozenset((ASYNC, JOBS, DASHBOARD_FUNCTION, SIGNATURES))
 
 
-async def healthz(_: StarletteRequest) -> StarletteResponse:
-    """Report that the gateway is running."""
+async def healthz(request: StarletteRequest) -> StarletteResponse:
+    """Report that the gateway is running, or with `?ready` that it can route requests.
+
+    It stays ready while the router is down, or a failover would take all gateways out of use.
+    """
+    if "ready" in request.query_params and not request.app.state.functions.is_loaded:
+        return PlainTextResponse("no router has sent the list of functions yet\n", 503)
     return PlainTextResponse("ok\n")
 
 

@@ -19,6 +19,7 @@ import pytest
 from docker import DockerClient
 from docker.errors import APIError
 
+from funker.protocol.defaults import GATEWAY_READINESS_PATH
 from funker.util import direct_http
 from tests import conda_forge
 from tests.certificates import make_certificate
@@ -180,6 +181,34 @@ def acme(shared_lab: SharedLab, tmp_path: Path) -> Iterator[AcmeServer]:
 def site(shared_lab: SharedLab, acme: AcmeServer) -> Iterator[Site]:
     with new_site(shared_lab, acme) as site:
         yield site
+
+
+def test_a_displaced_gateway_runs_until_its_successor_has_reached_a_router(
+    site: Site, tmp_path: Path
+) -> None:
+    for node in NODES[1:]:
+        site.update_node(node, Role="manager")
+    site.start(tmp_path, "--http", "8080")
+    (home,) = site.nodes_of("gateway")
+
+    def passes(node: str, path: str) -> bool:
+        with contextlib.suppress(OSError):
+            return bool(direct_http.request(f"{site.addresses[node]}:8080", path))
+        return False
+
+    site.update_node(home, Availability="drain")
+    (other,) = until(lambda: {*site.nodes_of("gateway")} - {home}, "the failover")
+    until(lambda: passes(other, GATEWAY_READINESS_PATH), "the displaced gateway")
+    site.manager.services.get("funker_router").scale(0)
+    until(lambda: not site.nodes_of("router"), "the router's end")
+    site.update_node(home, Availability="active")
+    until(lambda: passes(home, "/healthz"), "the successor")
+    time.sleep(15)  # longer than the displaced gateway's grace period
+    assert not passes(home, GATEWAY_READINESS_PATH)
+    assert other in site.nodes_of("gateway")
+
+    site.manager.services.get("funker_router").scale(1)
+    until(lambda: site.nodes_of("gateway") == [home], "the gateway's return")
 
 
 def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_requests(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.affinity import AFFINITY_ID_LENGTH
+from funker.protocol.defaults import GATEWAY_READINESS_PATH
 from tests.integration.gateway.conftest import (
     Response,
     send_catalogue,
@@ -86,6 +87,20 @@ def test_with_an_empty_function_cache_only_health_checks_and_the_dashboard_are_s
     for host in ("localhost", "10.0.0.1:8080", "[fd00::1]", "funker_gateway", "admin.example"):
         assert gateway("/healthz", host=host).body == b"ok\n"
     assert gateway("/", host="admin.example").status == 200
+
+
+@pytest.mark.parametrize("router_state", ["down", "without a catalogue"])
+def test_a_gateway_is_ready_from_its_first_list_of_functions_on(
+    router, start_gateway, router_state
+):
+    router.stop() if router_state == "down" else router.restart_without_state()
+    gateway = start_gateway(FUNKER_GATEWAY_PROCESSES="1")
+    assert [gateway(path).status for path in ("/healthz", GATEWAY_READINESS_PATH)] == [200, 503]
+    router.restart_without_state()
+    send_catalogue(router)
+    until(lambda: gateway(GATEWAY_READINESS_PATH).status == 200)
+    router.stop()
+    assert gateway(GATEWAY_READINESS_PATH).status == 200
 
 
 def test_a_gateway_keeps_its_function_cache_while_a_new_router_has_no_catalogue(

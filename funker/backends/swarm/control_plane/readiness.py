@@ -39,6 +39,7 @@ from funker.backends.swarm.services.tasks import (
 from funker.backends.swarm.temporary_service import poll_tasks
 from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress, report_warning
+from funker.protocol.defaults import GATEWAY_READINESS_PATH
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import ROUTER_PORT
 from funker.protocol.messages import Result
@@ -61,13 +62,14 @@ _JOBS_CHECK_TIMEOUT_S = 3.0
 #: The port that a ready replica listens on in the `funker` network, by component.
 _PORTS = {"router": str(ROUTER_PORT), "gateway": "8080"}
 #: A readiness probe that runs in the anchor. It checks TCP, and for the gateway also HTTP, because
-#: the gateway listens before it can respond.
-_PROBE = """
+#: the gateway listens before it can route requests.
+_PROBE = f"""
 import socket, sys
 host, port, part = sys.argv[1:]
 with socket.create_connection((host, int(port)), timeout=2) as connection:
     if part == "gateway":
-        connection.sendall(b"GET /healthz HTTP/1.1\\r\\nhost: localhost\\r\\n\\r\\n")
+        request = b"GET {GATEWAY_READINESS_PATH} HTTP/1.1\\r\\nhost: localhost\\r\\n\\r\\n"
+        connection.sendall(request)
         assert connection.recv(1024).startswith(b"HTTP/1.1 200")
 """
 

@@ -1,7 +1,7 @@
 """Moves a gateway back to its home node after a failover, without losing requests.
 
 The service gets an additional replica, which only the home node accepts. The displaced gateway is
-stopped once the new one responds, and finishes its requests.
+stopped once the new one is ready, and finishes its requests.
 
 Gateways without a published port have no homes. After a failover, two of them may share a node,
 and the swarm never separates them. So one of them moves to any node without a gateway.
@@ -148,6 +148,6 @@ def _wait_for_response(
 
     tasks = poll_tasks(engine, gateway, is_settled, _STEP_TIMEOUT_S, interval_s=_POLL_INTERVAL_S)
     if not responds(tasks):
-        reason = failure(tasks) or "it doesn't respond"
+        reason = failure(tasks) or "it doesn't respond, or reaches no router"
         names = " or ".join(map(hostname, nodes))
         raise ControllerFailed(f"the gateway can't return to {names}: {reason}")

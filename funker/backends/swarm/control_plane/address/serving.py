@@ -10,14 +10,15 @@ from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.certificates import probe
+from funker.protocol.defaults import GATEWAY_READINESS_PATH
 
 _CADDY_TIMEOUT_S = 3.0
 
 
 def responds(service: Service, task: Task) -> bool:
-    """Whether a request to this task reaches a gateway. For the reconciler."""
+    """Whether a gateway's task is ready, or Caddy's reaches a gateway. For the reconciler."""
     if components.component_of(service) == "gateway":
-        return bool(task_request.get(task, 8080, "/healthz"))
+        return bool(task_request.get(task, 8080, GATEWAY_READINESS_PATH))
     host, port = task_request.host(task), components.https_port_of(service)
     # Caddy's internal CA provides this name's certificate.
     return not probe.problem(host, port, "localhost", timeout_s=_CADDY_TIMEOUT_S)
