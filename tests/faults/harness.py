@@ -15,7 +15,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -113,6 +113,10 @@ class Harness(ABC):
     @abstractmethod
     def gateway(self) -> AbstractContextManager[str]:
         """Run a gateway, and give its address for the callers, as `HOST:PORT`."""
+
+    def cpu_priority(self) -> AbstractContextManager[None]:
+        """Give callers, controller and replicas more CPU time than other tests, if possible."""
+        return nullcontext()
 
     @abstractmethod
     def callers_output(self) -> str | None:

@@ -37,8 +37,11 @@ NODE_VARIABLE = "FUNKER_LAB_NODE"
 #: The ledger's directory in containers.
 LEDGER_MOUNT = "/ledger"
 KEY_FILE = "client-key"
+CGROUPS = Path("/sys/fs/cgroup")
 #: Seconds until the first engine declares a silent engine dead, and until all engines have.
 DECLARED_DEAD_S, NOTICED_S = 4.0, 5.0
+#: Gives a node's containers about half of the CPU time beside two other busy swarms.
+CPU_WEIGHT_FACTOR = 8
 #: Fails unless each address in the arguments refuses a connection, which shows that it is reached.
 REACH = """
 import contextlib, socket, sys
@@ -135,6 +138,18 @@ class SwarmHarness(Harness):
     def gateway(self) -> contextlib.AbstractContextManager[str]:
         """The gateway always runs, and the callers are on its network."""
         return contextlib.nullcontext("funker-gateway:8080")
+
+    @contextlib.contextmanager
+    def cpu_priority(self) -> Iterator[None]:
+        options = dict(word.partition("=")[::2] for word in self._dockerd().words)
+        cgroup = options["--cgroup-parent"].lstrip("/")
+        files = CGROUPS / "cpu" / cgroup / "cpu.shares", CGROUPS / cgroup / "cpu.weight"  # v1, v2
+        with contextlib.ExitStack() as restore:
+            for file in filter(Path.exists, files):
+                weight = file.read_text()
+                file.write_text(str(int(weight) * CPU_WEIGHT_FACTOR))
+                restore.callback(file.write_text, weight)
+            yield
 
     def callers_output(self) -> str | None:
         assert self._callers is not None
