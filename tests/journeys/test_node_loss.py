@@ -18,7 +18,7 @@ from tests.faults.judge.verdict import LOST, Rules
 from tests.faults.ledger import OK, Fault, Job, Ledger, Operation, Outcome
 from tests.journeys.day.users.jobs import NOTE
 from tests.journeys.day.users.workflows import PURCHASE
-from tests.journeys.three_nodes import NODES, three_nodes
+from tests.journeys.three_nodes import CLIENT_TIMEOUT_S, NODES, three_nodes
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401
 from tests.waiting import result_of, until
 
@@ -86,6 +86,7 @@ class Users:
 
     def request(self, path, body=None, **options):
         began = time.time()
+        options.setdefault("timeout_s", self._timeout_s(began))
         status, text = self.swarm.request(path, body, **options)
         if status != 200:
             # HAProxy's own 502 or 503 is its report of a broken connection to a gateway.
@@ -93,6 +94,15 @@ class Users:
             symptom = symptoms.DISCONNECTED if is_haproxys else symptoms.of_response(status, text)
             raise symptoms.Failure(symptom, f"{path}: {status}: {text[-500:]}", began)
         return text
+
+    def _timeout_s(self, now):
+        """Once a loss is detected, a request must succeed, but may wait until the recovery."""
+        waits_s = [
+            excuses.recovered_at(fault) - now
+            for fault in self.ledger.faults
+            if now >= fault.began + excuses.NODE_LOSS_DETECTED_S
+        ]
+        return max([CLIENT_TIMEOUT_S, *waits_s])
 
     def jobs(self, do, **fields):
         return self.request("/function/funker.jobs", {"do": do, **fields})
