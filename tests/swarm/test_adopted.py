@@ -387,9 +387,8 @@ def container_events(swarm, stack):
     """Yield an iterator of the service and the action, for each container that stops on node 2."""
     filters = {"label": f"com.docker.stack.namespace={stack}", "event": ["kill", "die"]}
     now = time.time()
-    stream = swarm.nodes[1].events(
-        decode=True, filters=filters, since=now, until=now + WAIT_TIMEOUT_S
-    )
+    timeout_s = 4 * WAIT_TIMEOUT_S  # two tasks start and stop, one after the other
+    stream = swarm.nodes[1].events(decode=True, filters=filters, since=now, until=now + timeout_s)
     with contextlib.closing(stream._response), contextlib.closing(stream):
         yield (
             (event["Actor"]["Attributes"]["com.docker.swarm.service.name"], event["Action"])
