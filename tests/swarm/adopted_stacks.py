@@ -242,6 +242,9 @@ class Swarm:
             docker.DockerClient(host, timeout=300, max_pool_size=64)
             for host in environ["FUNKER_LAB_NODES"].split()
         ]
+        for node in self.nodes:
+            # Otherwise each request iterates over `os.environ`, which pytest changes meanwhile.
+            node.api.trust_env = False
         self.api = self.nodes[0].api
         self.addresses = [node.info()["Swarm"]["NodeAddr"] for node in self.nodes]
         #: The address of the Traefik with the HTTP provider.
