@@ -205,7 +205,17 @@ def test_a_displaced_gateway_runs_until_its_successor_has_reached_a_router(
     until(lambda: passes(home, "/healthz"), "the successor")
     time.sleep(15)  # longer than the displaced gateway's grace period
     assert not passes(home, GATEWAY_READINESS_PATH)
-    assert other in site.nodes_of("gateway")
+    assert passes(other, GATEWAY_READINESS_PATH)
+
+    # The next reconciler abandons the move, and then begins another one.
+    at_home = {"service": "funker_gateway", "node": home, "desired-state": "running"}
+    (successor,) = site.manager.api.tasks(at_home)
+    site.manager.services.get("funker_reconciler").force_update()
+    until(
+        lambda: any(task["ID"] != successor["ID"] for task in site.manager.api.tasks(at_home)),
+        "the next successor",
+    )
+    assert passes(other, GATEWAY_READINESS_PATH)
 
     site.manager.services.get("funker_router").scale(1)
     until(lambda: site.nodes_of("gateway") == [home], "the gateway's return")

@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
+from operator import itemgetter
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import node_affinity
@@ -50,11 +51,7 @@ def run(engine: Engine, gateway: Service) -> None:
     home = next((node for node in available if node["ID"] not in running_on), None)
     if not (home and displaced) or len(running_on) != desired_replicas(gateway["Spec"]):
         return
-    source = min(displaced)
     with_home = {*running_on, home["ID"]}
-
-    def has_left_source(tasks: Sequence[Task]) -> bool:
-        return not any(is_wanted(task) and task.get("NodeID") == source for task in tasks)
 
     log.info("moving the gateway back to %s", hostname(home))
     services.change_spec(gateway, _marked)
@@ -62,8 +59,7 @@ def run(engine: Engine, gateway: Service) -> None:
         node_affinity.restrict(engine, "gateway", with_home)
         services.change_spec(gateway, _with_additional_replica)
         _wait_for_response(engine, gateway, [home], initial_tasks)
-        node_affinity.restrict(engine, "gateway", with_home - {source})
-        poll_tasks(engine, gateway, has_left_source, _STEP_TIMEOUT_S)
+        _stop_elsewhere(engine, gateway, with_home - {min(displaced)})
     finally:
         finish(engine, gateway)
 
@@ -107,6 +103,11 @@ def wait(engine: Engine) -> None:
 def finish(engine: Engine, gateway: Service) -> None:
     """Remove the additional replica. The swarm removes one that isn't running, if there is one."""
     services = Services(engine)
+    running = sorted(filter(is_running, services.tasks(gateway)), key=itemgetter("CreatedAt"))
+    if len(running) > (desired_replicas(usual_spec(gateway["Spec"])) or 1):
+        *others, newest = running
+        if not serving.responds(gateway, newest):  # the swarm might keep it, and remove a ready one
+            _stop_elsewhere(engine, gateway, {task["NodeID"] for task in others})
     services.change_spec(gateway, lambda spec: {**spec, "Mode": usual_spec(spec)["Mode"]})
     node_affinity.restrict(engine, "gateway", ())
     services.change_spec(gateway, usual_spec)
@@ -127,6 +128,16 @@ def _marked(spec: ServiceSpec) -> ServiceSpec:
 def _with_additional_replica(spec: ServiceSpec) -> ServiceSpec:
     spec = _marked(spec)
     return {**spec, "Mode": {"Replicated": {"Replicas": int(spec["Labels"][_REPLICAS_LABEL]) + 1}}}
+
+
+def _stop_elsewhere(engine: Engine, gateway: Service, node_ids: Set[str]) -> None:
+    """Make the swarm stop the gateways on all other nodes, and wait until it has begun to."""
+
+    def have_left(tasks: Sequence[Task]) -> bool:
+        return homes.running_tasks(tasks).keys() <= node_ids
+
+    node_affinity.restrict(engine, "gateway", node_ids)
+    poll_tasks(engine, gateway, have_left, _STEP_TIMEOUT_S)
 
 
 def _wait_for_response(

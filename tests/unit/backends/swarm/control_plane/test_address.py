@@ -130,7 +130,8 @@ def test_the_caddy_of_an_existing_installation_is_pinned_where_it_runs(swarm):
     assert not keeper.record(swarm.engine, caddy)
 
 
-def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm):
+def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monkeypatch):
+    monkeypatch.setattr(gateway_return.serving, "responds", lambda *_: True)
     usual = service("gateway")["Spec"]
     moving = gateway_return._with_additional_replica(usual)
     assert current_settings.with_operator_changes(usual, moving) == usual
