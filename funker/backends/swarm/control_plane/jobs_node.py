@@ -55,6 +55,8 @@ _HAS_RUN_STATES = ("running", "complete", "shutdown", "failed", "orphaned")
 _NO_STORE_EXIT_CODE = 3
 #: A job service that has been running for this long must have found its store.
 _STORE_OPEN_TIME_S = 5.0
+#: For this long after a switch to PostgreSQL, `funker up` may still roll it back.
+ROLLBACK_WINDOW_S = 300.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,11 +118,11 @@ def label_node(engine: Engine, specs: Mapping[str, ServiceSpec], choice: StoreCh
 
 def label_node_unattended(engine: Engine) -> None:
     """Label the node for a stack that was deployed without `funker up`. Only logs errors."""
-    specs = {
-        component: service["Spec"]
-        for component, service in components.services_by_component(engine).items()
-    }
+    services = components.services_by_component(engine)
+    specs = {component: service["Spec"] for component, service in services.items()}
     if specs.keys() >= {"jobs", "reconciler", "router"}:
+        if _may_return_to_volume(services["jobs"], engine.api.nodes(), now=time.time()):
+            return
         try:
             label_node(engine, specs, StoreChoice(latest=True))
         except BackendError as error:
@@ -286,6 +288,17 @@ def _constraints(spec: ServiceSpec) -> list[str]:
 
 def in_database(jobs: ServiceSpec) -> bool:
     return bool(variables_of(jobs).keys() & {"FUNKER_STORE", "FUNKER_STORE_FILE"})
+
+
+def _may_return_to_volume(jobs: Service, nodes: Sequence[Node], *, now: float) -> bool:
+    """Whether the labels must stay, because `funker up` may be undoing a switch to PostgreSQL.
+
+    It removes the other nodes' labels before it restores the spec. False if jobs would wait.
+    """
+    previous = jobs.get("PreviousSpec") or jobs["Spec"]
+    is_switch = in_database(jobs["Spec"]) and not in_database(previous)
+    is_recent = now < unix_time(jobs["UpdatedAt"]) + ROLLBACK_WINDOW_S
+    return is_switch and is_recent and any(map(_has_label, eligible_nodes({}, nodes)))
 
 
 def _has_label(node: Node) -> bool:

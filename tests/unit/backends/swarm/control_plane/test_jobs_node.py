@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
+from funker import packaged
 from funker.backends.errors import ControllerFailed, JobsOnSeveralNodes, NoNodeFits
+from funker.backends.swarm.control_plane import compose
 from funker.backends.swarm.control_plane.jobs_node import (
+    LABEL,
+    ROLLBACK_WINDOW_S,
     ClusterState,
     StoreChoice,
     choose,
     diagnose,
+    label_node_unattended,
 )
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 
 def a_node(name: str, state: str = "ready", **labels: str) -> dict[str, Any]:
@@ -151,3 +160,30 @@ def test_a_process_that_runs_or_is_about_to_has_no_problem() -> None:
     assert diagnose(SERVICE, [a_task("running", 1)], [paused], now=3) is None
     for tasks in ([a_task("failed", 1, code=1), a_task("running", 2)], [a_task("starting", 1)], []):
         assert diagnose(SERVICE, tasks, [jobs_node], now=3) is None
+
+
+@pytest.mark.parametrize(
+    ("had_volume", "age_s", "state", "is_labelled"),
+    [
+        (True, 0, "ready", False),
+        (True, 0, "down", True),
+        (True, ROLLBACK_WINDOW_S + 1, "ready", True),
+        (False, 0, "ready", True),
+    ],
+)
+def test_the_reconciler_labels_no_other_node_while_a_switch_to_postgresql_may_be_rolled_back(
+    had_volume, age_s, state, is_labelled
+):
+    specs = compose.specs_by_component(compose.load([packaged.text("compose.yaml")], {}), "funker")
+    with contextlib.closing(FakeSwarm()) as swarm:
+        for component in ("router", "reconciler", "jobs"):
+            swarm.add(specs[component])
+        *_, jobs = swarm.services.values()
+        if had_volume:
+            jobs["PreviousSpec"] = copy.deepcopy(jobs["Spec"])
+        jobs["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["FUNKER_STORE=postgresql://db"]
+        jobs["UpdatedAt"] = f"{datetime.now(UTC) - timedelta(seconds=age_s):%FT%T.%fZ}"
+        home, other = swarm.nodes
+        home["Spec"]["Labels"][LABEL], home["Status"]["State"] = "here", state
+        label_node_unattended(swarm.engine)
+        assert (LABEL in other["Spec"]["Labels"]) == is_labelled
