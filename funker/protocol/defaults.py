@@ -47,7 +47,7 @@ SECRET_VARIABLE_PREFIX = "FUNKER_SECRET_ENV_"  # noqa: S105 - not a secret
 RUNTIME_VARIABLES = r"(FUNKER|Http)_.*|HOME|PORT|PWD|PYTHONPATH|TMPDIR|TRACEPARENT"
 #: If this variable is set, a worker whose program exits with status 0 isn't started again.
 RUN_ONCE_VARIABLE = "FUNKER_RUN_ONCE"
-#: Returns 200 once a gateway can route requests. Gateways of earlier releases ignore the query.
+#: Returns 200 once a gateway can route requests.
 GATEWAY_READINESS_PATH = "/healthz?ready"
 
 
