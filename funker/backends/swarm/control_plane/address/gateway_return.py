@@ -1,4 +1,4 @@
-"""Moves a gateway back to its home node after a failover, without losing requests.
+"""Moves a gateway back to its home node after a failover.
 
 The service gets an additional replica, which only the home node accepts. The displaced gateway is
 stopped once the new one is ready, and finishes its requests.
@@ -94,19 +94,25 @@ def is_unfinished(gateway: Service) -> bool:
 
 
 def wait(engine: Engine) -> None:
-    """Let a move in progress end, so that `funker up` doesn't change the gateway meanwhile."""
+    """Let a move in progress end before `funker up` changes the gateway. Abandons a slow one."""
     deadline = time.monotonic() + _WAIT_TIMEOUT_S
     while any(map(is_unfinished, components.services(engine))) and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL_S)
+    for gateway in filter(is_unfinished, components.services(engine)):
+        finish(engine, gateway, can_reach_tasks=False)
 
 
-def finish(engine: Engine, gateway: Service) -> None:
-    """Remove the additional replica. The swarm removes one that isn't running, if there is one."""
+def finish(engine: Engine, gateway: Service, *, can_reach_tasks: bool = True) -> None:
+    """Remove the additional replica. The swarm removes one that isn't running, if there is one.
+
+    Only a caller on the `funker` network can reach tasks. Any other keeps the older replicas.
+    """
     services = Services(engine)
     running = sorted(filter(is_running, services.tasks(gateway)), key=itemgetter("CreatedAt"))
     if len(running) > (desired_replicas(usual_spec(gateway["Spec"])) or 1):
         *others, newest = running
-        if not serving.responds(gateway, newest):  # the swarm might keep it, and remove a ready one
+        # The swarm might keep a replica that isn't ready, and remove one that is.
+        if not (can_reach_tasks and serving.responds(gateway, newest)):
             _stop_elsewhere(engine, gateway, {task["NodeID"] for task in others})
     services.change_spec(gateway, lambda spec: {**spec, "Mode": usual_spec(spec)["Mode"]})
     node_affinity.restrict(engine, "gateway", ())

@@ -144,6 +144,23 @@ def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monke
     assert matching_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
 
 
+def test_up_keeps_the_older_gateway_when_it_abandons_a_move(swarm, monkeypatch):
+    usual = service("gateway")["Spec"]
+    services = Services(swarm.engine)
+    services.create(gateway_return._with_additional_replica(usual))
+    allowed = []
+    monkeypatch.setattr(gateway_return, "_WAIT_TIMEOUT_S", 0)
+    monkeypatch.setattr(
+        gateway_return,
+        "poll_tasks",  # the fake doesn't stop tasks whose node no longer matches
+        lambda *_: allowed.append(ids(matching_nodes(usual["TaskTemplate"], swarm.nodes))),
+    )
+    gateway_return.wait(swarm.engine)
+    assert allowed == ["node-1"]
+    assert services.existing("funker_gateway")["Spec"]["Mode"] == usual["Mode"]
+    assert matching_nodes(usual["TaskTemplate"], swarm.nodes) == swarm.nodes
+
+
 @pytest.mark.parametrize(
     ("running_on", "down", "free"),
     [("aab", "", "cd"), ("aab", "c", "d"), ("aab", "cd", ""), ("abc", "", ""), ("aa", "", "")],
