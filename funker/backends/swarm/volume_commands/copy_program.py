@@ -29,6 +29,9 @@ _BLOCK_BYTES = 1024 * 1024
 #: Stays free, because a full disk would harm everything else on the destination.
 _RESERVE_BYTES = 256 * 2**20
 _REPORT_INTERVAL_S = 0.5
+#: The time between the copy and the original's digest. A small volume is copied and hashed within
+#: milliseconds, so even a program on the host that writes all the time could go unnoticed.
+_DIGEST_DELAY_S = 2.0
 #: SELinux labels a file for its container, so they differ between the sides.
 _LOCAL_ATTRIBUTE = "security.selinux"
 TAR = [
@@ -138,6 +141,7 @@ if __name__ == "__main__":
     _require_own_directories()
     if sys.argv[1] == "pack":
         upload(sys.argv[2], lambda output: pack(output, ROOT, int(sys.argv[3])))
+        time.sleep(_DIGEST_DELAY_S)
     else:
         unpack()
     _report(digest=digest(ROOT))
