@@ -96,10 +96,11 @@ def is_unfinished(gateway: Service) -> bool:
 def wait(engine: Engine) -> None:
     """Let a move in progress end before `funker up` changes the gateway. Abandons a slow one."""
     deadline = time.monotonic() + _WAIT_TIMEOUT_S
-    while any(map(is_unfinished, components.services(engine))) and time.monotonic() < deadline:
+    while gateway := next(filter(is_unfinished, components.services(engine)), None):
+        if time.monotonic() >= deadline:
+            finish(engine, gateway, can_reach_tasks=False)
+            return
         time.sleep(_POLL_INTERVAL_S)
-    for gateway in filter(is_unfinished, components.services(engine)):
-        finish(engine, gateway, can_reach_tasks=False)
 
 
 def finish(engine: Engine, gateway: Service, *, can_reach_tasks: bool = True) -> None:
