@@ -32,6 +32,12 @@ def handle(n):
     time.sleep(0.5)
     return funker.call(%r, n=n - 1) if n else 0
 """
+WAITS_FOR_FILE = """
+import os, time
+def handle(data):
+    while not os.path.exists(%r):
+        time.sleep(0.2)
+"""
 #: Bytes of a job.
 LARGE = 15 * 1024 * 1024
 
@@ -114,11 +120,15 @@ def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> Non
     until(lambda: message not in monitor.ls(), "the end")
 
 
-def test_jobs_that_are_due_and_don_t_start_are_reported(monitor: Monitor) -> None:
+def test_jobs_that_are_due_and_don_t_start_are_reported(monitor, request, tmp_path):
     """Running jobs take all the memory that one function's jobs may have."""
     machine = monitor.machine
-    code = "import time\ndef handle(data): time.sleep(600)"
-    machine.deploy(code, "slow", isolation="none", slots=16, replicas=1)
+    end = tmp_path / "end"
+    code = WAITS_FOR_FILE % str(end)
+    # With the default timeout, the first job can end before the last one has waited long enough.
+    machine.deploy(code, "slow", isolation="none", slots=16, replicas=1, timeout=600)
+    request.addfinalizer(lambda: machine.backend.remove("slow"))
+    request.addfinalizer(end.touch)  # runs first, because the removal waits for running jobs
     fields = {"do": "submit", "function": "slow", "value": {"data": "x" * LARGE}}
     with machine.backend.transport() as transport:
         ids = [
@@ -130,7 +140,6 @@ def test_jobs_that_are_due_and_don_t_start_are_reported(monitor: Monitor) -> Non
     assert f'function="slow",kind="due",says="{message}"' in monitor.metrics()
     machine.funker.ok("jobs", "cancel", ids[-1])
     until(lambda: message not in monitor.ls(), "the end")
-    machine.backend.remove("slow")
 
 
 def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(monitor: Monitor) -> None:
