@@ -553,9 +553,8 @@ class CallStates:
                 continue
             call.function = function
             pool = self._replicas.pool(function)
-            call.served_before = pool.queue.served  # each queue has its own count
+            pool.on_enqueue(call)
             pool.queue.push_back(call.id, call, call.size, background=call.is_background)
-            pool.may_have_probes |= call.message.probe
             self.dispatch(pool, now)
 
     # Messages from the replica

@@ -7,14 +7,12 @@ time. If not, the call fails early instead of waiting for its deadline.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from math import inf
 
 from funker.protocol.messages import Error
 from funker.router.core.state.liveness import SWEEP_INTERVAL_S
-from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.open_calls import MAX_RUN_TIME_FRACTION, OpenCall
 from funker.router.core.state.replicas import FunctionPool
-
-#: The largest fraction of a call's total time that is reserved for running the handler.
-MAX_RUN_TIME_FRACTION = 0.1
 
 
 def calls_to_shed(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
@@ -23,10 +21,13 @@ def calls_to_shed(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[O
     Halfway to the deadline, the estimate allows for throughput to double as replicas are added.
     Towards the deadline, it converges on the current throughput.
     """
-    for pool in [pool for pool in pools if pool.queue]:
+    for pool in [pool for pool in pools if now >= pool.sheddable_at]:
+        pool.sheddable_at = inf
         run_s = (pool.demand.service.value or 0.0) + SWEEP_INTERVAL_S
         ahead = 0
         for call in list(pool.queue.foreground()):
+            if pool.sheddable_at > now:
+                pool.sheddable_at = min(pool.sheddable_at, call.sheddable_at)
             waited = now - call.queued_at
             served = pool.queue.served - call.served_before
             remaining = call.deadline - now

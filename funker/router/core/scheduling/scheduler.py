@@ -114,14 +114,12 @@ class Scheduler:
             call.access_generation = self._lookup.access_generation
         function = self.required_canary(function, call) or self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
-        if call.message.probe:
-            if pool is None or pool.refuses_probes:
-                error = asleep_error(call, function)
-                if self._names.is_overdue(now):
-                    message = f"{function} is asleep, and no reconciler is there to wake it"
-                    return error.replace(code="router_unavailable", message=message)
-                return error
-            pool.may_have_probes = True
+        if call.message.probe and (pool is None or pool.refuses_probes):
+            error = asleep_error(call, function)
+            if self._names.is_overdue(now):
+                message = f"{function} is asleep, and no reconciler is there to wake it"
+                return error.replace(code="router_unavailable", message=message)
+            return error
         if pool is None:
             pool_count = len(self._replicas.pools)
             if pool_count >= self._limits.names and function not in self._names:
@@ -131,7 +129,7 @@ class Scheduler:
         pool = self._replicas.pool(function)
         call.function = function
         is_resend = call.message.resend
-        call.served_before = pool.queue.served
+        pool.on_enqueue(call)
         try:
             has_priority = is_resend or (
                 pool.deadlock is not None and pool.deadlock.is_waiting_for(call)
@@ -190,8 +188,7 @@ class Scheduler:
     def requeue(self, call: OpenCall, *, at_head: bool) -> FunctionPool:
         """Queue a call again, before all new calls."""
         pool = self._replicas.pool(call.function)
-        call.served_before = pool.queue.served
-        pool.may_have_probes |= call.message.probe
+        pool.on_enqueue(call)
         if at_head:
             pool.queue.push_front(call.id, call, call.size, background=call.is_background)
         else:

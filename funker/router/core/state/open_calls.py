@@ -22,6 +22,8 @@ from funker.router.core.state.liveness import (
 
 #: How long after a deadline or a CANCEL the replica may still report the outcome.
 OUTCOME_GRACE_S = 0.4
+#: The largest fraction of a call's total time that is reserved for running the handler.
+MAX_RUN_TIME_FRACTION = 0.1
 #: Maximum number of ended calls that are remembered for duplicate detection.
 MAX_ENDED_CALLS = 100_000
 #: How long an ended call is remembered.
@@ -152,6 +154,11 @@ class OpenCall:
     def is_background(self) -> bool:
         """Whether the call continues without its caller, as a job does."""
         return self.message.keep_ms > 0
+
+    @property
+    def sheddable_at(self) -> float:
+        """The earliest time at which the call can have used half of the time that it may wait."""
+        return self.queued_at + (self.deadline - self.queued_at) * (1 - MAX_RUN_TIME_FRACTION) / 2
 
 
 class EndedCall(NamedTuple):

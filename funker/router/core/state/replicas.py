@@ -227,6 +227,8 @@ class FunctionPool:
         self.queue = queue
         #: Set when a probe is queued, so that other queues need no search.
         self.may_have_probes = False
+        #: No queued call can be shed before this time, so the queue needs no search until then.
+        self.sheddable_at = inf
         self.replicas: dict[bytes, Replica] = {}
         #: When a replica last joined or failed to load. None if none has.
         self.joined_at: float | None = None
@@ -251,6 +253,12 @@ class FunctionPool:
     def refuses_probes(self) -> bool:
         """Whether a probe could only be served by starting a replica."""
         return len(self.replicas) <= self.draining
+
+    def on_enqueue(self, call: OpenCall) -> None:
+        """Record a call that enters this pool's queue, or returns to it."""
+        call.served_before = self.queue.served
+        self.may_have_probes |= call.message.probe
+        self.sheddable_at = min(self.sheddable_at, call.sheddable_at)
 
     def queued_probes(self) -> list[OpenCall]:
         if not self.may_have_probes:

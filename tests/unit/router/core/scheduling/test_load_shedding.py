@@ -6,6 +6,7 @@ import pytest
 
 from funker.protocol.messages import Result
 from funker.router.core.events import Catalogue, Tick
+from funker.router.core.state.queue import Queue
 from tests.unit.router.core.harness import CALLER, REPLICA_1, RouterHarness, error, errors
 
 IDS = [f"{n:032x}" for n in range(40)]
@@ -81,3 +82,20 @@ def test_a_job_or_a_call_in_a_standing_queue_waits_until_its_deadline(served, fi
         "deadline_exceeded",
         "waited 20 s in the queue; 1 replicas",
     )
+
+
+def test_a_queue_is_searched_only_once_a_call_has_waited_long_enough(monkeypatch):
+    router, queued_at = with_backlog(run_s=0.75, served=1)
+    with monkeypatch.context() as patched:
+        patched.setattr(Queue, "foreground", lambda _: pytest.fail("the queue was searched"))
+        assert errors(sweep_at(router, queued_at + 5)) == []
+    assert errors(sweep_at(router, queued_at + 9.2)) == []
+    assert errors(sweep_at(router, queued_at + 15)) == [(CALLER, "queue_full", True)] * 37
+
+
+def test_a_later_call_with_a_shorter_deadline_is_shed_first():
+    router, queued_at = with_backlog(run_s=0.1, served=0)
+    router.submit_call(id="cc" * 16, deadline_ms=1000)
+    router.receive(REPLICA_1, Result(id=IDS[0]))
+    assert error(sweep_at(router, queued_at + 0.6)).id == "cc" * 16
+    assert errors(sweep_at(router, queued_at + 15)) == [(CALLER, "queue_full", True)] * 37
