@@ -5,7 +5,6 @@ The replica's side is `funker_runtime.handlers.lambda_environment`.
 
 from __future__ import annotations
 
-import functools
 import posixpath
 import re
 import subprocess
@@ -13,6 +12,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 
+from funker.images.locked_cache import locked_cache
 from funker.images.source.reader import Source
 from funker.spec import FunctionConfig
 
@@ -82,7 +82,7 @@ def _handler_code(source: Source) -> list[bytes]:
     return code
 
 
-@functools.cache
+@locked_cache
 def _allows_private_tmp() -> bool:
     # In a new process, because the probe forks.
     probe = subprocess.run([sys.executable, "-P", "-c", _PROBE], capture_output=True, check=False)

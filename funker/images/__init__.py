@@ -13,6 +13,7 @@ custom_image      builds or finds the image of a source with its own Dockerfile
 base_images       identifies and pulls the images that a build starts from
 references        the parts of an image's name (pure)
 origin            decides whether an image of the engine is also in a registry
+locked_cache      shares a slow result between the threads of a deploy
 errors            `SourceError` and `BuildError`
 registry          pushes and pulls images
 runtime           the runtime files that every replica needs, and their version

@@ -6,7 +6,6 @@ The engine's API can't do that alone: BuildKit asks its client for logins and se
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import shutil
 import signal
@@ -22,6 +21,7 @@ from funker.images.errors import BuildError
 from funker.images.files.selection import SourceFile
 from funker.images.files.temporary_directory import temporary_directory
 from funker.images.languages.failure_hints import hint_for
+from funker.images.locked_cache import locked_cache
 from funker.images.source.build_inputs import read_secret
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
@@ -147,7 +147,7 @@ def find_buildx(environ: Mapping[str, str]) -> Buildx | None:
     return None if command is None else Buildx(command, environ)
 
 
-@functools.cache
+@locked_cache
 def _installed_command(path: str, docker_config: str) -> tuple[str, ...] | None:
     environ = {**os.environ, "PATH": path, "DOCKER_CONFIG": docker_config}
     for command in (_PLUGIN, _STANDALONE):

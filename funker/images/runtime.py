@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import funker
+from funker.images.locked_cache import locked_cache
 from funker.images.plan import digest, file_digests
 from funker.protocol.errors import FunkerError
 from funker.protocol.messages import PROTOCOL
@@ -32,7 +33,7 @@ _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"
 _TEMPLATES = "funker/packaged/languages/"
 
 
-@cache
+@locked_cache
 def runtime_files() -> Mapping[str, bytes]:
     """Return the runtime's files by their paths under site-packages.
 

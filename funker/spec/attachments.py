@@ -9,6 +9,7 @@ import difflib
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping
+from functools import cache
 from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import (
@@ -42,9 +43,15 @@ class Value(BaseModel):
         """Return the fields whose values differ from their defaults."""
         return {
             name: value
-            for name, field in type(self).model_fields.items()
-            if (value := getattr(self, name)) != field.get_default(call_default_factory=True)
+            for name, default in self._defaults().items()
+            if (value := getattr(self, name)) != default
         }
+
+    @classmethod
+    @cache  # pydantic inspects the signature of a default factory for each call
+    def _defaults(cls) -> dict[str, Any]:
+        fields = cls.model_fields.items()
+        return {name: field.get_default(call_default_factory=True) for name, field in fields}
 
     @model_validator(mode="wrap")
     @classmethod

@@ -7,7 +7,7 @@ import os
 import shutil
 import tarfile
 import tracemalloc
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -44,10 +44,7 @@ def test_the_shared_layer_holds_only_what_a_replica_needs() -> None:
 def test_a_change_to_the_cli_or_the_controller_rebuilds_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def files() -> Mapping[str, bytes]:
-        runtime_files.cache_clear()
-        return runtime_files()
-
+    files = runtime_files.__wrapped__  # without the cache
     before = files()
     package = tmp_path / "funker"
     shutil.copytree(Path(funker.__file__).parent, package)
@@ -61,7 +58,6 @@ def test_a_change_to_the_cli_or_the_controller_rebuilds_nothing(
 
     (package / "protocol" / "messages.py").write_text("# another version\n")
     assert files() != before
-    runtime_files.cache_clear()
 
 
 # Contexts

@@ -11,12 +11,12 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Mapping
-from functools import cache
 from pathlib import Path
 
 from funker.backends.local.builder.dependencies import cached
 from funker.backends.local.builder.python_environment import tool
 from funker.images.languages.language_versions import NODE, OLDEST_NODE, OLDEST_NODE_FOR_TYPESCRIPT
+from funker.images.locked_cache import locked_cache
 from funker.progress_log import report_progress
 
 #: The path of the executable inside the Node.js wheel.
@@ -43,7 +43,7 @@ def version_of(node: str) -> tuple[int, ...]:
     return _version(node, os.stat(node).st_mtime_ns)  # noqa: PTH116
 
 
-@cache
+@locked_cache
 def _version(program: str, _mtime_ns: int) -> tuple[int, ...]:
     """`_mtime_ns` invalidates the cache after an upgrade."""
     result = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
