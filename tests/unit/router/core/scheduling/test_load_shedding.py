@@ -99,3 +99,24 @@ def test_a_later_call_with_a_shorter_deadline_is_shed_first():
     router.receive(REPLICA_1, Result(id=IDS[0]))
     assert error(sweep_at(router, queued_at + 0.6)).id == "cc" * 16
     assert errors(sweep_at(router, queued_at + 15)) == [(CALLER, "queue_full", True)] * 37
+
+
+def test_calls_that_have_moved_to_another_queue_are_shed_there():
+    router = RouterHarness()
+    router.attach_caller()
+    queued_at = router.now
+    for id in IDS:
+        router.submit_call(id=id, deadline_ms=20_000)
+    router.feed(Catalogue({"shop_add": ("add",)}))
+    router.join_replica(function="shop_add")
+    assert errors(sweep_at(router, queued_at + 15)) == [(CALLER, "queue_full", True)] * 38
+
+
+def test_calls_that_have_returned_to_the_queue_are_shed():
+    router = RouterHarness()
+    router.join_replica()
+    for id in IDS:  # these leave the queue until their caller is attached
+        router.submit_call(id=id, deadline_ms=2000)
+    assert errors(router.advance(1.2)) == []
+    router.attach_caller()
+    assert errors(router.advance(0.5)) == [(CALLER, "queue_full", True)] * 38
