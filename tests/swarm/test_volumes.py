@@ -15,6 +15,7 @@ from tests.swarm.volume_lab import VolumeLab, Writer
 from tests.waiting import WAIT_TIMEOUT_S, until
 
 SLEEPS = ("--min=0", "--max=1", "--idle=3s")
+GREETER = "sh -c 'echo hello; exec sleep 600'"
 
 
 @pytest.fixture(scope="module")
@@ -45,6 +46,19 @@ def test_an_app_and_its_worker_wait_for_their_node_and_everybody_is_told(lab, fa
         assert until(lambda: lab.numbers(name)) == ["1"]
         assert lab.nodes_of(name) == {"node3"}
         assert store.load(lab.engine).record(name) == record
+
+
+def test_a_volume_is_found_and_checked_on_a_node_whose_logs_the_swarm_skips(lab):
+    lab.end_old_connection_late("node3")
+    with lab.app("node3") as name:
+        assert lab.nodes_of(name) == {"node3"}
+        with lab.fault("drain", "node3"):
+            until(lambda: "its volume is unavailable" in lab.request(name)[1], "the error")
+        assert until(lambda: lab.numbers(name)) == ["1"]
+        assert lab.funker.ok("exec", name, "--", "cat", "/data/numbers").stdout == "1 "
+        lab.funker.ok(*lab.words(f"{name}-worker", name, "--worker", "--command", GREETER))
+        assert lab.says(f"logs {name}-worker", "hello")
+        assert lab.skips_logs("node3")
 
 
 def test_a_stop_first_worker_with_a_volume_runs_once_through_a_partition_that_is_notified(lab):

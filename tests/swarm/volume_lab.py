@@ -6,6 +6,7 @@ import os
 import secrets
 import subprocess
 import threading
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -96,6 +97,38 @@ class VolumeLab:
             self.cluster.lab(*(("restart", number) if kind == "reboot" else ("link", number, "up")))
             until(lambda: self.state(node) == "ready", f"the return of {node}")
 
+    def end_old_connection_late(self, node):
+        """Let the node's connection to the manager outlive its successor's start.
+
+        A partition does that by chance. From then on, `docker service logs` skips the node.
+        """
+
+        def run(command):
+            words = ["nsenter", "--net", f"--target={self.engine_pid(node)}", *command.split()]
+            return subprocess.check_output(words, text=True)
+
+        def ports():
+            rows = run("ss -Htn state established dport = :2377").splitlines()
+            return {row.split()[2].rpartition(":")[2] for row in rows}
+
+        old = ports()
+        rule = f"OUTPUT -p tcp -m multiport --sports {','.join(old)} -j DROP"
+        run(f"iptables -I {rule}")
+        try:
+            until(lambda: ports() - old, "the next connection")
+            time.sleep(2)  # the node registers
+        finally:
+            run(f"iptables -D {rule}")
+        until(lambda: self.skips_logs(node), "the end of the old connection")
+
+    def skips_logs(self, node):
+        log = b"".join(self.api.service_logs("funker_anchor", stdout=True)).decode()
+        return f"node {self.api.inspect_node(node)['ID']} is not available" in log
+
+    def engine_pid(self, node):
+        engines = json.loads((self.cluster.directory / "lab.json").read_text())["engines"]
+        return engines[node[-1]]["pid"]
+
     def state(self, node):
         return self.api.inspect_node(node)["Status"]["State"]
 
@@ -105,9 +138,8 @@ class VolumeLab:
 
     def directory(self, node, volume):
         """Return the volume's files, through the mount namespace of the node's engine."""
-        engines = json.loads((self.cluster.directory / "lab.json").read_text())["engines"]
         path = self.docker(node, "volume", "inspect", "-f", "{{.Mountpoint}}", volume)
-        return Path(f"/proc/{engines[node[-1]]['pid']}/root{path}")
+        return Path(f"/proc/{self.engine_pid(node)}/root{path}")
 
     def words(self, name, volume, *options):
         """Return the command that deploys the app, or with `--worker` its worker."""

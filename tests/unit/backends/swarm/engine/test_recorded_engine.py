@@ -210,6 +210,7 @@ def test_the_engine_s_warnings_follow_the_log_lines(recorded: Recorded) -> None:
     engine = recorded(
         {
             "/services/s1/logs": stream,
+            "/nodes": [],
             f"/tasks/{TASK}": {"Slot": 1},
             f"/nodes/{NODE}": {"Description": {"Hostname": "node1"}},
         }
