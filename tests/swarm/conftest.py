@@ -46,10 +46,18 @@ LAB_FIXTURES = {"shared_lab", "separate_lab"}
 _SHARED_LAB = pytest.StashKey[SharedLab]()
 
 Names = Callable[..., str]
+#: Each takes ten minutes or more. At the end of a run, the other processes would idle meanwhile.
+LONG_FILES = {
+    "test_adopted.py",
+    "test_adopted_safety.py",
+    "test_https_nodes.py",
+    "test_rolling_update.py",
+    "test_volumes.py",
+}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests, and begin with the files that share a controller."""
+    """Mark the tests, and begin with the files that share a controller, and the long ones."""
     indexes = [
         index for index, item in enumerate(items) if item.path.is_relative_to(Path(__file__).parent)
     ]
@@ -62,6 +70,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if fixtures & LAB_FIXTURES:
             item.add_marker(pytest.mark.nodes)
     first = {item.path for item in ours if item.get_closest_marker("controller")}
+    first |= {item.path for item in ours if item.path.name in LONG_FILES}
     for index, item in zip(
         indexes, sorted(ours, key=lambda item: item.path not in first), strict=True
     ):

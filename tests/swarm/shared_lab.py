@@ -8,8 +8,10 @@ those named `test/...`. Tests may kill nodes, change their roles, and prune thei
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import docker.errors
 from docker import DockerClient
@@ -68,6 +70,7 @@ class SharedLab:
         """Restart the nodes that were killed, and remove all services and containers."""
         for number, host in enumerate(self._cluster.hosts, start=1):
             if not _is_listening(host):
+                _print_crash(self._cluster.directory / f"node{number}/dockerd.log")
                 self._cluster.lab("link", str(number), "up")
                 self._cluster.lab("restart", str(number))
         with self._clients() as nodes:
@@ -134,6 +137,13 @@ def remove_image_names(engine: DockerClient, is_unwanted: Callable[[str], bool])
 def _is_listening(host: str) -> bool:
     with socket.socket(socket.AF_UNIX) as probe:
         return probe.connect_ex(host.removeprefix("unix://")) == 0
+
+
+def _print_crash(log: Path) -> None:
+    """Print an engine's panic, or else the end of its log, which a restart overwrites."""
+    text = log.read_text(errors="replace")
+    panic = re.search(r"^(panic|fatal error):", text, re.MULTILINE)
+    print(f"{log}:", text[panic.start() :][:4000] if panic else text[-2000:], sep="\n")
 
 
 def _node_states(manager: DockerClient) -> list[str]:
