@@ -10,7 +10,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, ServiceSpec
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
 from funker.backends.swarm.services.references import without_shared_volumes
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.volumes import first_home, store
@@ -81,6 +81,9 @@ def _record_homes(
         if known or len(with_files) == 1:
             keeper.record(VolumeRecord(source=source), known or [home_on(with_files[0])])
         else:
+            if len(allowed) > 1:
+                unknown = [node for node in allowed if node["ID"] not in content_by_node]
+                _check_unknown(survey, mount, unknown)
             unplaced.append(VolumeRecord(source=source))
             prepared = [node for node in allowed if content_by_node.get(node["ID"]) == "empty"]
             allowed = with_files or prepared or allowed
@@ -89,6 +92,31 @@ def _record_homes(
             is_saved = keeper.record(record, [home])  # or a simultaneous deploy has chosen
             if is_saved and len(homes.nodes) > 1:
                 report_note(f"the {describe(record.source)} has its home on {home.hostname}")
+
+
+def _check_unknown(survey: Survey, mount: MountSpec, nodes: Sequence[Node]) -> None:
+    """Name the nodes that may have the volume. Raise if one of them ought to have responded.
+
+    A node can be down or drained for good, so it mustn't block all new volumes.
+    """
+    source = mount["Source"]
+    if mount.get("Type") == "bind":  # an available node without the path rejects the search
+        nodes = [node for node in nodes if node_state(node) != "ready"]
+    if not nodes:
+        return
+    if failed := survey.expected(nodes):
+        raise VolumeUnavailable(
+            f"the search for an existing volume {source} has failed on {_names(failed)}",
+            hint="Try again, or choose its node with `--constraint node.hostname==NODE`.",
+        )
+    report_note(
+        f"{_names(nodes)} can't be searched for an existing {describe(source)}. If your data "
+        f"is there, run `funker volume home {source} NODE`"
+    )
+
+
+def _names(nodes: Sequence[Node]) -> str:
+    return " and ".join(sorted(map(hostname, nodes)))
 
 
 def _new_home(
@@ -104,7 +132,7 @@ def _new_home(
 
 def _ambiguous(source: str, nodes: Sequence[Node]) -> VolumeUnavailable:
     return VolumeUnavailable(
-        f"{' and '.join(sorted(map(hostname, nodes)))} each have files in a volume {source}",
+        f"{_names(nodes)} each have files in a volume {source}",
         hint=f"Choose one with `funker volume home {source} NODE`. To use each node's own, mount "
         f"it `readonly`, or add `--label {SHARED_VOLUMES}=true`.",
     )

@@ -17,6 +17,7 @@ from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import container_of, unix_time
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
+from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.temporary_service import container_like, output_of_nodes
 from funker.backends.swarm.volumes import holder
@@ -70,6 +71,13 @@ class Survey:
                 if lines[-1] == "end":
                     volumes[node_id] = dict(json.loads(text) for text in lines if text[:1] == "[")
         return volumes
+
+    def expected(self, nodes: Sequence[Node]) -> list[Node]:
+        """Return the nodes that ought to respond, because they run the controller's image."""
+        anchor = components.services_by_component(self._engine).get("anchor")
+        tasks = Services(self._engine).tasks(anchor) if anchor and self._reconciler else []
+        running_on = {task["NodeID"] for task in tasks if is_running(task)}
+        return [node for node in eligible_nodes({}, nodes) if node["ID"] in running_on]
 
     def wait_for_removal(self, nodes: Sequence[Node], filters: ContainerFilters) -> set[str]:
         """Wait until the nodes have no such container. Return the IDs of those that confirm it."""

@@ -22,6 +22,7 @@ from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.survey import Survey
+from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec, canary
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
@@ -272,6 +273,53 @@ def test_the_label_of_an_earlier_release_decides_between_two_copies(swarm, monke
     swarm.old_record("app", node)
     claim(swarm.engine, app())
     assert swarm.homes.record("data").node_ids == {node}
+
+
+@pytest.fixture
+def found(swarm, monkeypatch):
+    """What a search with a controller finds on each node. Node b doesn't respond."""
+    container = {"Image": "controller", "Labels": {COMPONENT_LABEL: "reconciler"}}
+    swarm.run({"Name": "rec", "Labels": {}, "TaskTemplate": {"ContainerSpec": container}}, "a")
+    swarm.replicas["anchor"] = "abc"
+    content = {"a": "missing", "c": "missing"}
+    monkeypatch.setattr(Survey, "content", lambda *_: content)
+    return content
+
+
+def test_a_failed_search_gives_a_volume_no_home_until_the_user_chooses(swarm, found):
+    with pytest.raises(VolumeUnavailable, match="existing volume data has failed on b"):
+        claim(swarm.engine, app())
+    assert not swarm.homes.record("data")
+    claim(swarm.engine, app(constraints=["node.hostname==b"]))
+    assert swarm.homes.record("data").node_ids == {"b"}
+
+
+def test_a_failed_search_does_not_matter_if_another_node_has_the_data(swarm, found):
+    found["c"] = "files"
+    claim(swarm.engine, app())
+    assert swarm.homes.record("data").node_ids == {"c"}
+
+
+@pytest.mark.parametrize(
+    ("step", "anchors"), [("down", "abc"), ("drain", "abc"), ("pause", "abc"), ("ready", "ac")]
+)
+def test_a_node_that_cannot_be_searched_is_named(swarm, found, step, anchors):
+    swarm.replicas["anchor"] = anchors
+    swarm.play(step)
+    notes = []
+    with progress_handler(lambda _: None, note=notes.append):
+        claim(swarm.engine, app())
+    assert swarm.homes.record("data")
+    assert "b can't be searched for an existing volume data" in notes[0]
+
+
+@pytest.mark.parametrize(("state", "is_named"), [("down", True), ("ready", False)])
+def test_only_an_unavailable_node_is_named_for_a_bind_mount(swarm, found, state, is_named):
+    swarm.play(state)
+    notes = []
+    with progress_handler(lambda _: None, note=notes.append):
+        claim(swarm.engine, app(mounts=[BIND]))
+    assert ("b can't be searched" in notes[0]) == is_named
 
 
 def test_down_removes_the_holders_and_keeps_the_home(swarm):
