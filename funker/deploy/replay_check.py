@@ -182,11 +182,19 @@ def _replay(
         return verdicts
     # A job that hasn't resumed since a patch was added has no answer for it. Only the replaced
     # version can tell that the job needs its old path. If that can't run, it must be replaceable.
-    with contextlib.suppress(FunkerError):
-        for id, earlier in _run(backend, before, passed).items():
-            for patch, answer in earlier.get("patches", {}).items():
-                if not answer and patch not in reports[id]["patches"]:
-                    verdicts[id] = Verdict("diverged", jobs_admin_api.OLD_PATH_ERROR.format(patch))
+    try:
+        earlier_reports = _run(backend, before, passed)
+    except FunkerError:
+        earlier_reports = {}
+    if unchecked := [id for id in passed if id not in earlier_reports]:
+        report_note(
+            f"the deployed version of {spec.name} couldn't replay {len(unchecked)} of {len(ids)} "
+            "sampled jobs, so it is unknown whether they need the old path of a removed patch"
+        )
+    for id, earlier in earlier_reports.items():
+        for patch, answer in earlier.get("patches", {}).items():
+            if not answer and patch not in reports[id]["patches"]:
+                verdicts[id] = Verdict("diverged", jobs_admin_api.OLD_PATH_ERROR.format(patch))
     return verdicts
 
 

@@ -103,6 +103,22 @@ def test_jobs_that_are_compatible_or_have_resumed_pass_the_strict_check():
     assert replay_check.check_replays(backend, NEW, OLD, "error") == ()
 
 
+PASSED = json.dumps({"id": "job0", "result": "compatible", "reason": "", "is_new_code": True})
+
+
+@pytest.mark.parametrize("old_output", [PASSED, "", BackendError("no node fits")])
+def test_a_version_that_cannot_replay_is_replaced_with_a_note(old_output):
+    class TwoVersions(FakeBackend):
+        def run_with_settings(self, spec, arguments, *, timeout_s):
+            self.output = old_output if spec == OLD else PASSED
+            return super().run_with_settings(spec, arguments, timeout_s=timeout_s)
+
+    notes = []
+    with progress_handler(lambda _: None, note=notes.append):
+        assert replay_check.check_replays(TwoVersions(1), NEW, OLD, "error") == ()
+    assert ("couldn't replay 1 of 1 sampled jobs" in "".join(notes)) == (old_output != PASSED)
+
+
 def test_each_distinct_problem_is_named_with_its_jobs():
     backend = FakeBackend(4, verdicts("compatible", "diverged", "unknown", "diverged"))
     with pytest.raises(DeployFailed) as raised:
