@@ -61,6 +61,18 @@ def test_a_volume_is_found_and_checked_on_a_node_whose_logs_the_swarm_skips(lab)
         assert lab.skips_logs("node3")
 
 
+def test_a_bind_mount_has_its_home_on_the_only_node_with_the_path(lab, tmp_path):
+    script = "mount -t tmpfs none $0 && mkdir -m 777 $0/data && echo 7 > $0/data/numbers"
+    on_node3 = ["nsenter", "--mount", f"--target={lab.engine_pid('node3')}"]
+    subprocess.run([*on_node3, "sh", "-c", script, tmp_path], check=True)
+    mount = f"--mount=type=bind,source={tmp_path}/data,target=/data"
+    assert "searched" not in lab.funker.ok("deploy", str(lab.source), "bound", mount).stderr
+    assert lab.nodes_of("bound") == {"node3"}
+    assert lab.funker.ok("exec", "bound", "--", "cat", "/data/numbers").stdout == "7\n"
+    assert lab.says(f"volume home {tmp_path}/data node2 --force", "node2 has no files")
+    lab.funker.ok("rm", "-y", "bound")
+
+
 def test_a_stop_first_worker_with_a_volume_runs_once_through_a_partition_that_is_notified(lab):
     once = 'sh -c \'flock -n /data/lock sh -c "trap : TERM; while :; do sleep 1; done" || '
     once += "test $? != 1 || touch /data/twice'"

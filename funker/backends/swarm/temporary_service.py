@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Unpack
+from typing import NamedTuple, Unpack
 
 from funker.backends.errors import Removed
 from funker.backends.swarm.engine.client import Engine
@@ -39,6 +39,7 @@ from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     TERMINAL_STATES,
+    error_of,
     state_of,
 )
 from funker.spec.parse.values import MAX_NAME_CHARS
@@ -205,6 +206,18 @@ def global_job_spec(
     }
 
 
+class NodeOutput(NamedTuple):
+    """What a one-off container has reported. Lines can be missing if its node was cut off."""
+
+    lines: Sequence[str] = ()
+    #: The engine's reason why the task was rejected or has failed.
+    error: str = ""
+
+    @property
+    def last_line(self) -> str:
+        return self.lines[-1] if self.lines else ""
+
+
 def run_on_nodes(
     engine: Engine,
     name: str,
@@ -218,7 +231,7 @@ def run_on_nodes(
     Returns the last line that each node has printed, by node ID. Nodes without output are omitted.
     """
     outputs = output_of_nodes(engine, name, container, nodes, labels=labels)
-    return {node_id: lines[-1] for node_id, lines in outputs.items()}
+    return {node_id: output.last_line for node_id, output in outputs.items() if output.lines}
 
 
 def output_of_nodes(
@@ -229,8 +242,8 @@ def output_of_nodes(
     *,
     labels: Mapping[str, str],
     timeout_s: float = PROGRESS_TIMEOUT_S,
-) -> dict[str, list[str]]:
-    """Like `run_on_nodes`, but returns all lines that each node has printed within the timeout."""
+) -> dict[str, NodeOutput]:
+    """Like `run_on_nodes`, but returns all that each node has reported within the timeout."""
     constraint = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
     spec = global_job_spec(
         name,
@@ -249,8 +262,10 @@ def output_of_nodes(
     with running(engine, spec) as service:
         tasks = poll_tasks(engine, service, have_ended, timeout_s)
         node_by_task = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
-        outputs: dict[str, list[str]] = {}
+        lines: dict[str, list[str]] = {node_id: [] for node_id in node_by_task.values()}
         for line in logs.read(engine, service, follow=False, tail=None, since=None):
             if line.task in node_by_task:
-                outputs.setdefault(node_by_task[line.task], []).append(line.text)
-        return outputs
+                lines[node_by_task[line.task]].append(line.text)
+    # A global job repeats a failed task despite its restart policy, so a node can have several.
+    errors = {node_by_task[task["ID"]]: error_of(task) for task in tasks if error_of(task)}
+    return {node_id: NodeOutput(lines[node_id], errors.get(node_id, "")) for node_id in lines}

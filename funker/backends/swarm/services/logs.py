@@ -96,9 +96,11 @@ def _written(
         return lines
     followed, has_paused = _follow_until_pause(engine, service, tail=tail, since=since)
     known = {(line.task, line.time) for line in lines}
-    lines += [line for line in followed if (line.task, line.time) not in known]
-    senders = {line.node for line in followed}
-    if has_paused and skipped == {node["ID"] for node in nodes if hostname(node) in senders}:
+    recovered = [line for line in followed if (line.task, line.time) not in known]
+    lines += recovered
+    # Nodes with the same hostname count once, because their lines can't be told apart.
+    senders = {line.node for line in recovered} & {*map(hostname, nodes)}
+    if has_paused and len(senders) == len(skipped):
         return [line for line in lines if line.task]  # the engine's error no longer applies
     return lines
 

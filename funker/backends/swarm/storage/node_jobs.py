@@ -16,6 +16,7 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of, stack_of
 from funker.backends.swarm.temporary_service import (
+    NodeOutput,
     container_like,
     output_of_nodes,
     run_on_nodes,
@@ -63,7 +64,7 @@ def run_for_lines(
     container = _container(reconciler, arguments, mounts)
     labels = {STACK_LABEL: stack_of(reconciler), LABEL: kind}
     outputs = output_of_nodes(engine, name, container, [node], labels=labels, timeout_s=timeout_s)
-    return outputs.get(node["ID"], [])
+    return list(outputs.get(node["ID"], NodeOutput()).lines)
 
 
 def remove(engine: Engine, *, kind: str = "") -> None:

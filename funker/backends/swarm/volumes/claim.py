@@ -10,7 +10,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, ServiceSpec
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.references import without_shared_volumes
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.volumes import first_home, store
@@ -78,12 +78,12 @@ def _record_homes(
         known = [home for home in old if content_by_node.get(home.node_id, "files") == "files"]
         if len(with_files) > 1 and not known and mount.get("Type") != "bind":
             raise _ambiguous(source, with_files)
+        unknown = [node for node in allowed if node["ID"] not in content_by_node]
+        if unknown and len(allowed) > 1 and not known:
+            _check_unknown(survey, source, unknown)
         if known or len(with_files) == 1:
             keeper.record(VolumeRecord(source=source), known or [home_on(with_files[0])])
         else:
-            if len(allowed) > 1:
-                unknown = [node for node in allowed if node["ID"] not in content_by_node]
-                _check_unknown(survey, mount, unknown)
             unplaced.append(VolumeRecord(source=source))
             prepared = [node for node in allowed if content_by_node.get(node["ID"]) == "empty"]
             allowed = with_files or prepared or allowed
@@ -94,19 +94,14 @@ def _record_homes(
                 report_note(f"the {describe(record.source)} has its home on {home.hostname}")
 
 
-def _check_unknown(survey: Survey, mount: MountSpec, nodes: Sequence[Node]) -> None:
+def _check_unknown(survey: Survey, source: str, nodes: Sequence[Node]) -> None:
     """Name the nodes that may have the volume. Raise if one of them ought to have responded.
 
     A node can be down or drained for good, so it mustn't block all new volumes.
     """
-    source = mount["Source"]
-    if mount.get("Type") == "bind":  # an available node without the path rejects the search
-        nodes = [node for node in nodes if node_state(node) != "ready"]
-    if not nodes:
-        return
     if failed := survey.expected(nodes):
         raise VolumeUnavailable(
-            f"the search for an existing volume {source} has failed on {_names(failed)}",
+            f"the search for an existing {describe(source)} has failed on {_names(failed)}",
             hint="Try again, or choose its node with `--constraint node.hostname==NODE`.",
         )
     report_note(

@@ -19,7 +19,7 @@ from funker.backends.swarm.services.service_reader import container_of, unix_tim
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.storage import node_jobs
-from funker.backends.swarm.temporary_service import container_like, output_of_nodes
+from funker.backends.swarm.temporary_service import NodeOutput, container_like, output_of_nodes
 from funker.backends.swarm.volumes import holder
 
 Content = Literal["missing", "empty", "files"]
@@ -46,7 +46,14 @@ while api.containers(all=True, filters=json.loads(sys.argv[1])):
     time.sleep(0.1)
 print("end")
 """
-_LOOK = 'first=$(find /volumes -mindepth 2 -print -quit) && echo "content: ${first:+files}"'
+#: Reports nothing in an image without a suitable `find`. An unreadable directory counts as data.
+_LOOK = """
+find /volumes -quit || exit
+first=$(find /volumes -mindepth 2 -print -quit 2>&1)
+echo "content: ${first:+files}"
+"""
+#: Part of the engine's error for a task with a bind mount that its node lacks.
+_NO_SUCH_PATH = "bind source path does not exist"
 
 
 class Survey:
@@ -67,9 +74,10 @@ class Survey:
         own: dict[str, list[str]] = {each["Name"]: [] for each in api.volumes()["Volumes"] or ()}
         volumes = {api.info()["Swarm"]["NodeID"]: own}
         if len(nodes) > 1:
-            for node_id, lines in self._ask_engines(nodes, _LIST).items():
-                if lines[-1] == "end":
-                    volumes[node_id] = dict(json.loads(text) for text in lines if text[:1] == "[")
+            for node_id, output in self._ask_engines(nodes, _LIST).items():
+                if output.last_line == "end":
+                    entries = [text for text in output.lines if text.startswith("[")]
+                    volumes[node_id] = dict(map(json.loads, entries))
         return volumes
 
     def expected(self, nodes: Sequence[Node]) -> list[Node]:
@@ -82,7 +90,7 @@ class Survey:
     def wait_for_removal(self, nodes: Sequence[Node], filters: ContainerFilters) -> set[str]:
         """Wait until the nodes have no such container. Return the IDs of those that confirm it."""
         outputs = self._ask_engines(nodes, _AWAIT_REMOVAL, json.dumps(filters))
-        return {node_id for node_id, lines in outputs.items() if lines[-1] == "end"}
+        return {node_id for node_id, output in outputs.items() if output.last_line == "end"}
 
     def content(self, mount: MountSpec, nodes: Sequence[Node]) -> dict[str, Content]:
         """Return what each node has, by its ID. Creates the volume only on a single given node."""
@@ -108,8 +116,11 @@ class Survey:
         for group in groups if image else ():
             outputs = self._run(job, group)
             for node in group:
-                if (line := outputs.get(node["ID"], [""])[-1]).startswith("content:"):
-                    found[node["ID"]] = "files" if line.endswith("files") else "empty"
+                output = outputs.get(node["ID"], NodeOutput())
+                if output.last_line.startswith("content:"):
+                    found[node["ID"]] = "files" if output.last_line.endswith("files") else "empty"
+                elif _NO_SUCH_PATH in output.error:
+                    found[node["ID"]] = "missing"
         return found
 
     @functools.cached_property
@@ -118,7 +129,7 @@ class Survey:
             "reconciler", self._former_reconciler
         )
 
-    def _ask_engines(self, nodes: Sequence[Node], *program: str) -> dict[str, list[str]]:
+    def _ask_engines(self, nodes: Sequence[Node], *program: str) -> dict[str, NodeOutput]:
         """Run a Python program with each node's Docker socket. That needs a controller."""
         if self._reconciler is None:
             return {}
@@ -126,7 +137,7 @@ class Survey:
         job: ContainerSpec = {"Command": ["python3", "-c", *program], "Mounts": template["Mounts"]}
         return self._run(container_like(template) | job, nodes)
 
-    def _run(self, container: ContainerSpec, nodes: Sequence[Node]) -> dict[str, list[str]]:
+    def _run(self, container: ContainerSpec, nodes: Sequence[Node]) -> dict[str, NodeOutput]:
         if not (nodes := eligible_nodes({}, nodes)):
             return {}
         name = f"{node_jobs.NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"

@@ -275,51 +275,43 @@ def test_the_label_of_an_earlier_release_decides_between_two_copies(swarm, monke
     assert swarm.homes.record("data").node_ids == {node}
 
 
-@pytest.fixture
-def found(swarm, monkeypatch):
-    """What a search with a controller finds on each node. Node b doesn't respond."""
+@pytest.fixture(params=["missing", "empty", "files"])
+def found(request, swarm, monkeypatch):
+    """A search with a controller finds the parameter on node c. Node b doesn't respond."""
     container = {"Image": "controller", "Labels": {COMPONENT_LABEL: "reconciler"}}
     swarm.run({"Name": "rec", "Labels": {}, "TaskTemplate": {"ContainerSpec": container}}, "a")
     swarm.replicas["anchor"] = "abc"
-    content = {"a": "missing", "c": "missing"}
-    monkeypatch.setattr(Survey, "content", lambda *_: content)
-    return content
+    monkeypatch.setattr(Survey, "content", lambda *_: {"a": "missing", "c": request.param})
 
 
-def test_a_failed_search_gives_a_volume_no_home_until_the_user_chooses(swarm, found):
-    with pytest.raises(VolumeUnavailable, match="existing volume data has failed on b"):
-        claim(swarm.engine, app())
-    assert not swarm.homes.record("data")
-    claim(swarm.engine, app(constraints=["node.hostname==b"]))
+@pytest.mark.parametrize("mount", [VOLUME, BIND], ids=["volume", "bind"])
+def test_a_failed_search_gives_a_volume_no_home_until_the_user_chooses(swarm, found, mount):
+    with pytest.raises(VolumeUnavailable, match=f"{mount['source']} has failed on b"):
+        claim(swarm.engine, app(mounts=[mount]))
+    assert not swarm.homes.record(mount["source"])
+    claim(swarm.engine, app(mounts=[mount], constraints=["node.hostname==b"]))
+    assert swarm.homes.record(mount["source"]).node_ids == {"b"}
+
+
+def test_a_failed_search_does_not_overrule_the_label_of_an_earlier_release(swarm, found):
+    swarm.old_record("app", "b")
+    claim(swarm.engine, app())
     assert swarm.homes.record("data").node_ids == {"b"}
 
 
-def test_a_failed_search_does_not_matter_if_another_node_has_the_data(swarm, found):
-    found["c"] = "files"
-    claim(swarm.engine, app())
-    assert swarm.homes.record("data").node_ids == {"c"}
-
-
+@pytest.mark.parametrize("mount", [VOLUME, BIND], ids=["volume", "bind"])
 @pytest.mark.parametrize(
     ("step", "anchors"), [("down", "abc"), ("drain", "abc"), ("pause", "abc"), ("ready", "ac")]
 )
-def test_a_node_that_cannot_be_searched_is_named(swarm, found, step, anchors):
+def test_a_node_that_cannot_be_searched_is_named(swarm, found, step, anchors, mount):
     swarm.replicas["anchor"] = anchors
     swarm.play(step)
     notes = []
     with progress_handler(lambda _: None, note=notes.append):
-        claim(swarm.engine, app())
-    assert swarm.homes.record("data")
-    assert "b can't be searched for an existing volume data" in notes[0]
-
-
-@pytest.mark.parametrize(("state", "is_named"), [("down", True), ("ready", False)])
-def test_only_an_unavailable_node_is_named_for_a_bind_mount(swarm, found, state, is_named):
-    swarm.play(state)
-    notes = []
-    with progress_handler(lambda _: None, note=notes.append):
-        claim(swarm.engine, app(mounts=[BIND]))
-    assert ("b can't be searched" in notes[0]) == is_named
+        claim(swarm.engine, app(mounts=[mount]))
+    assert swarm.homes.record(mount["source"])
+    assert notes[0].startswith("b can't be searched")
+    assert f"funker volume home {mount['source']} NODE" in notes[0]
 
 
 def test_down_removes_the_holders_and_keeps_the_home(swarm):
