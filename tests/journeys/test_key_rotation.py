@@ -97,6 +97,9 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform
     assert until_job(shop, retried, state="dead")["error"].startswith("unauthorized")
     shop.funker.ok("jobs", "retry", "--function", "order")
     assert until_job(shop, retried, state="dead")["caller"] == "kiosk"
+    # As the dashboard retries a group of failed jobs.
+    assert call_jobs_api(shop, do="retry", ids=[retried], bulk=True) == {"retried": 1}
+    assert until_job(shop, retried, state="dead")["caller"] == "kiosk"
     assert "your permissions" in shop.funker.ok("jobs", "retry", retried).stderr
     assert result(shop, retried) == payment
 

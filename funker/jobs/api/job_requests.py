@@ -284,9 +284,10 @@ class _BulkRequest(JobsRequest):
 class Retry(_BulkRequest):
     """Run finished jobs again.
 
-    If a job is listed in `ids` and its key has been revoked, it is transferred to the caller.
-    The result's `taken_over` counts these jobs. `superseded`, `too_large` and `may_have_run` count
-    the skipped ones (see `Store.unsafe_to_restart`). Each is omitted if there are none.
+    If a job is listed in `ids` without `bulk`, and its key has been revoked, it is transferred to
+    the caller. The result's `taken_over` counts these jobs. `superseded`, `too_large` and
+    `may_have_run` count the skipped ones (see `Store.unsafe_to_restart`). Each is omitted if there
+    are none.
     """
 
     do = "retry"
@@ -294,14 +295,14 @@ class Retry(_BulkRequest):
     bulk: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
-        # Take over only jobs listed in `ids`. Doing so for a whole `function` would also run
-        # unreviewed jobs that a revoked key submitted.
         listed = await _find_jobs(jobs.without_admission(), self.ids, call.caller)
-        new_owner = await jobs.owner(call.caller)
-        owners = {job.caller for job in listed} - {call.caller, new_owner, ""}
-        revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
-        orphans = [job.id for job in listed if job.caller in revoked and job.state in FINAL]
         are_named = bool(listed) and not self.bulk
+        # Taking over a whole group would run unreviewed jobs that a revoked key has submitted.
+        named = listed if are_named else []
+        new_owner = await jobs.owner(call.caller)
+        owners = {job.caller for job in named} - {call.caller, new_owner, ""}
+        revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
+        orphans = [job.id for job in named if job.caller in revoked and job.state in FINAL]
         lost = {job.id for job in listed if job.state == State.LOST}
 
         def restart(store: Store, ids: Sequence[str]) -> Counter[str]:
