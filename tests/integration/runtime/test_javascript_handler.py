@@ -150,3 +150,22 @@ def test_an_outcome_reports_the_resources_of_node(javascript, connect_peer, isol
     caller.send(Ack(id=call.id))
     assert process["cpu_us"] >= 50_000
     assert process["memory"] > 20 << 20
+
+
+PARTS = """
+    const PARTS = {text: 'a', html: '<h1>', bytes: Buffer.from('b'), json: {c: 1}}
+
+    export function* handle({kinds}) {
+      for (const kind of kinds) yield PARTS[kind]
+    }
+"""
+
+
+def test_the_parts_of_a_stream_must_be_of_one_kind(javascript):
+    replica = javascript(PARTS, "process")
+    assert replica(kinds=["html", "text"]) == "<h1>a"
+    assert replica(kinds=["bytes", "bytes"]) == b"bb"
+    assert replica(kinds=["json", "text", "json"]) == [{"c": 1}, "a", {"c": 1}]
+    for kinds in ("json bytes", "bytes json", "bytes text", "text bytes", "text json"):
+        with pytest.raises(funker.FunctionError, match="all text, all bytes, or all JSON"):
+            replica(kinds=kinds.split())

@@ -178,24 +178,22 @@ function encodeChunks(values) {
   const head = {}
   async function* chunks() {
     for await (const value of values) {
-      const encoded = encode(value)
+      const isJsonString = head.content_type === JSON_TYPE && typeof value === 'string'
+      const encoded = isJsonString ? {head, body: Buffer.from(JSON.stringify(value))} : encode(value)
       head.content_type ??= encoded.head.content_type
-      if (head.content_type === JSON_TYPE) {
-        head.items = true
-        yield typeof value === 'string' ? Buffer.from(JSON.stringify(value)) : encoded.body
-      } else if (kindOf(encoded.head) === kindOf(head)) {
-        yield encoded.body
-      } else {
+      if (kindOf(encoded.head) !== kindOf(head)) {
         throw new ResultError('the chunks of a result must be all text, all bytes, or all JSON values')
       }
+      if (head.content_type === JSON_TYPE) head.items = true
+      yield encoded.body
     }
   }
   return {head, chunks: chunks(), empty: {head: {content_type: JSON_TYPE, items: true}, body: Buffer.from('[]')}}
 }
 
-/** Returns `text` or `application`. */
+/** Returns the content type, with HTML counted as plain text. */
 function kindOf(head) {
-  return head.content_type.split('/')[0]
+  return head.content_type === HTML_TYPE ? TEXT_TYPE : head.content_type
 }
 
 function argument({json, files = [], refused}, body) {
