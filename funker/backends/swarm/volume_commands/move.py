@@ -191,10 +191,10 @@ def _require_free(
     survey, name = Survey(engine), hostname(destination)
     for record, mount in zip(plan.records, plan.mounts, strict=True):
         for node in (origin, destination):
-            if node["ID"] not in survey.volumes:
+            if node["ID"] not in survey.writers:
                 problem = f"{hostname(node)} can't run the controller's image"
                 raise VolumeUnavailable(problem, hint=f"See `funker nodes`. {REGISTRY_HINT}")
-            for writer in survey.volumes[node["ID"]].get(record.source, ()):
+            for writer in survey.writers[node["ID"]].get(record.source, ()):
                 problem = f"the container {writer} on {hostname(node)} uses {record.source}"
                 raise VolumeUnavailable(problem, hint="Stop it first.")
         if record.source not in survey.volumes[origin["ID"]]:

@@ -68,17 +68,26 @@ class Survey:
         self._former_reconciler = reconciler
 
     @functools.cached_property
-    def volumes(self) -> dict[str, dict[str, list[str]]]:
-        """The names of each node's volumes, with their writers outside of the swarm, by node ID."""
-        api, nodes = self._engine.api, self._engine.api.nodes()
-        own: dict[str, list[str]] = {each["Name"]: [] for each in api.volumes()["Volumes"] or ()}
-        volumes = {api.info()["Swarm"]["NodeID"]: own}
-        if len(nodes) > 1:
-            for node_id, output in self._ask_engines(nodes, _LIST).items():
-                if output.last_line == "end":
-                    entries = [text for text in output.lines if text.startswith("[")]
-                    volumes[node_id] = dict(map(json.loads, entries))
-        return volumes
+    def volumes(self) -> dict[str, set[str]]:
+        """The names of each node's volumes, by node ID. The engine's own node is always present."""
+        api = self._engine.api
+        own = {volume["Name"] for volume in api.volumes()["Volumes"] or ()}
+        reported = {node_id: set(writers) for node_id, writers in self.writers.items()}
+        return {api.info()["Swarm"]["NodeID"]: own} | reported
+
+    @functools.cached_property
+    def writers(self) -> dict[str, dict[str, list[str]]]:
+        """The containers outside of the swarm that can write to a volume, by node ID and volume.
+
+        Empty on a swarm of one node, where no volume can be moved.
+        """
+        nodes = self._engine.api.nodes()
+        outputs = self._ask_engines(nodes, _LIST) if len(nodes) > 1 else {}
+        return {
+            node_id: dict(json.loads(text) for text in output.lines if text.startswith("["))
+            for node_id, output in outputs.items()
+            if output.last_line == "end"
+        }
 
     def expected(self, nodes: Sequence[Node]) -> list[Node]:
         """Return the nodes that ought to respond, because they run the controller's image."""

@@ -17,6 +17,8 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
+from funker.backends.swarm.temporary_service import NodeOutput
+from funker.backends.swarm.volume_commands import move
 from funker.backends.swarm.volume_commands.switch import record_home
 from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
@@ -312,6 +314,29 @@ def test_a_node_that_cannot_be_searched_is_named(swarm, found, step, anchors, mo
     assert swarm.homes.record(mount["source"])
     assert notes[0].startswith("b can't be searched")
     assert f"funker volume home {mount['source']} NODE" in notes[0]
+
+
+@pytest.mark.parametrize("node", "ab", ids=["the engine's own node", "another node"])
+@pytest.mark.parametrize(
+    ("lines", "problem"),
+    [
+        (['["data", ["cron"]]', "end"], "the container cron on {} uses data"),
+        (['["data", []]'], "{} can't run the controller's image"),
+        ([], "{} can't run the controller's image"),
+    ],
+)
+def test_a_move_needs_both_nodes_to_report_no_other_writer(
+    swarm, monkeypatch, node, lines, problem
+):
+    swarm.volumes.append({"Name": "data", "Driver": "local", "Options": None})
+    claim(swarm.engine, app(constraints=["node.hostname==a"]))
+    outputs = dict.fromkeys("abc", NodeOutput(['["data", []]', "end"])) | {node: NodeOutput(lines)}
+    monkeypatch.setattr(Survey, "_ask_engines", lambda *_: outputs)
+    monkeypatch.setattr(swarm.engine.api, "info", lambda: {"Swarm": {"NodeID": "a"}})
+    origin, destination = swarm.node("a"), swarm.node("b")
+    plan = move._plan(swarm.engine, "data", destination)
+    with pytest.raises(VolumeUnavailable, match=problem.format(node)):
+        move._require_free(swarm.engine, plan, origin, destination, replace=True)
 
 
 def test_down_removes_the_holders_and_keeps_the_home(swarm):
