@@ -1,4 +1,4 @@
-"""Prunes unused function images on the controller's nodes, with a global job.
+"""Prunes unused function images on the swarm's nodes, with a global job.
 
 Only a manager can determine which images are in use, so the job gets their list as a config.
 """
@@ -109,10 +109,21 @@ def _images_in_use(engine: Engine) -> set[str]:
     return hashes(json.dumps(engine.api.services())) | hashes(versions)
 
 
-def _spec(reconciler: Service, config: str) -> ServiceSpec:
-    """Return the job's spec: the reconciler's container without secrets, also on worker nodes."""
-    container = container_of(reconciler)
+def job_constraints(reconciler: Service) -> list[str]:
+    """Return the constraints for the nodes that can run the controller's image.
+
+    `FUNKER_PLACEMENT` doesn't limit the job, because functions leave their images on all nodes.
+    """
     constraints = constraints_of(reconciler["Spec"])
+    if "@" not in container_of(reconciler)["Image"]:  # no registry has it for the other nodes
+        return [constraint for constraint in constraints if constraint != "node.role==manager"]
+    architectures = [each for each in constraints if each.startswith("node.platform.arch")]
+    return ["node.platform.os==linux", *architectures]
+
+
+def _spec(reconciler: Service, config: str) -> ServiceSpec:
+    """Return the job's spec, which has the reconciler's container without secrets."""
+    container = container_of(reconciler)
     variables = [
         variable for variable in container["Env"] if variable.startswith("FUNKER_IMAGES_KEEP=")
     ]
@@ -127,11 +138,7 @@ def _spec(reconciler: Service, config: str) -> ServiceSpec:
             "Mounts": [mount for mount in container["Mounts"] if mount["Target"] == _SOCKET],
             "Configs": [{"ConfigID": config, "ConfigName": NAME, "File": file}],
         },
-        Placement={
-            "Constraints": [
-                constraint for constraint in constraints if constraint != "node.role==manager"
-            ]
-        },
+        Placement={"Constraints": job_constraints(reconciler)},
         Resources=ONE_OFF_RESOURCES,
     )
     if log_driver := reconciler["Spec"]["TaskTemplate"].get("LogDriver"):
