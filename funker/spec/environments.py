@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from funker.names.environments import Environment
-from funker.protocol.key_permissions import Key, covers
+from funker.protocol.key_permissions import Key, covers, signal_grant
 
 #: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
 LABEL = "io.funker.environment"
@@ -145,7 +145,7 @@ class _EnvironmentGroup:
 
 
 def with_environment_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
-    """Let the keys of an environment's functions call their targets' copies in it."""
+    """Let the keys of an environment's functions call and signal their targets' copies in it."""
     by_function = {
         function: environment for environment in environments for function in environment.functions
     }
@@ -158,12 +158,18 @@ def with_environment_names(keys: Iterable[Key], environments: Iterable[Environme
 
 
 def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, ...]:
-    allowed = [name for name in environment.names if covers(patterns, name)]
-    unchanged = [pattern for pattern in patterns if pattern not in environment.names]
-    suffixed = [name + environment.suffix for name in sorted(allowed)]
-    if environment.is_preview:  # on branch `mail`, `send` must not grant an unrelated `send-mail`
-        suffixed = [name for name in suffixed if name in environment.functions]
-    return (*unchanged, *(name for name in suffixed if not covers(unchanged, name)))
+    """Replace the grants to call or signal the project's functions with those for their copies."""
+    replaced, granted = set(), []
+    for name in sorted(environment.names):
+        copy = name + environment.suffix
+        # On the branch `mail`, `send` must not grant an unrelated `send-mail`.
+        is_own = not environment.is_preview or copy in environment.functions
+        for written, translated in ((name, copy), (signal_grant(name), signal_grant(copy))):
+            replaced.add(written)
+            if is_own and covers(patterns, written):
+                granted.append(translated)
+    unchanged = [pattern for pattern in patterns if pattern not in replaced]
+    return (*unchanged, *(grant for grant in granted if not covers(unchanged, grant)))
 
 
 def is_preview(labels: Mapping[str, str]) -> bool:

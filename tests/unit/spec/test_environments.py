@@ -117,6 +117,9 @@ def test_a_corrupt_environment_label_is_ignored(text: str) -> None:
         (("price",), ("price-staging",)),
         (("price", "mail"), ("mail", "price-staging")),
         (("pr*", "*rt"), ("pr*", "*rt", "cart-staging")),
+        (("funker.signal:price",), ("funker.signal:price-staging",)),
+        (("funker.signal:mail",), ("funker.signal:mail",)),
+        (("funker.signal",), ("funker.signal",)),
         ((), ()),
     ],
 )
@@ -137,7 +140,6 @@ def test_a_preview_may_call_only_those_of_its_names_that_it_has_deployed() -> No
         "shop", "preview/mail", "-mail", ("web", "cart", "send"), branch="mail"
     )
     labels = {"web-mail": preview.label(), "cart-mail": preview.label(), "send-mail": {}}
-    (key,) = with_environment_names(
-        [function_key("web-mail", "p", ("cart", "send"))], environments(labels)
-    )
-    assert key.call == ("cart-mail",)
+    written = ("cart", "send", "funker.signal:cart", "funker.signal:send")
+    (key,) = with_environment_names([function_key("web-mail", "p", written)], environments(labels))
+    assert key.call == ("cart-mail", "funker.signal:cart-mail")
