@@ -89,6 +89,7 @@ class DeployPreview(Deploy):
             self.config,
             self.project,
             deployed=fleet.functions(),
+            keys=fleet.backend.keys(),
             secrets=fleet.backend.secrets(),
             domain=fleet.backend.preview_host(),
             now=time.time(),

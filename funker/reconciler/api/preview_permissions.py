@@ -1,7 +1,8 @@
 """What a key for `funker.fleet:preview` may deploy. Pure.
 
-Such a key runs untrusted code from any branch. Its functions therefore can't take the name or host
-of another function or read production secrets. They may call only each other, and must expire.
+Such a key runs untrusted code from any branch. Its functions therefore can't take the name of a
+key, or the name or host of another function, and can't read production secrets. They may call only
+each other, and must expire.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Collection, Iterable
 
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
-from funker.protocol.key_permissions import preview_grants
+from funker.protocol.key_permissions import Key, preview_grants
 from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel, read
@@ -28,13 +29,14 @@ def authorize_preview(
     preview_name: str,
     *,
     deployed: Iterable[DeployedFunction],
+    keys: Iterable[Key],
     secrets: Collection[str],
     domain: str,
     now: float,
 ) -> FunctionConfig:
     """Check that a preview key may deploy `config` to `preview_name`, and return the final config.
 
-    `deployed` and `secrets` are all functions and secrets of the backend. `domain` is the value of
+    `deployed`, `keys` and `secrets` are all those of the backend. `domain` is the value of
     `funker up --preview-host`. Nothing is inherited from the function's current version. Raises
     `NameTaken` or `SpecError`.
     """
@@ -56,6 +58,11 @@ def authorize_preview(
                 f"{config.name} would take the place of {other.name} of {owner or 'no project'}",
                 hint="Name previews after their pull request numbers, which never collide.",
             )
+    # Jobs belong to their submitter's name, so the function could read and change the key's jobs.
+    if any(key.name == config.name and not key.is_function_key for key in keys):
+        raise NameTaken(
+            f"{config.name} is the name of a key", hint="Give the preview another name."
+        )
     if foreign := {*config.may_call} - {*preview_grants(environment.names)}:
         problem = f"a preview calls only its own functions, not {min(foreign)}"
         raise SpecError("may-call", problem, hint=_PREVIEW_SETTINGS_HINT)

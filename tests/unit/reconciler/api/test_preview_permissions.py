@@ -6,7 +6,7 @@ import pytest
 
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
-from funker.protocol.key_permissions import JOBS
+from funker.protocol.key_permissions import JOBS, Key, function_key
 from funker.reconciler.api.preview_permissions import MAX_PREVIEW_TTL_S, authorize_preview
 from funker.spec import FunctionConfig, SpecError, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
@@ -21,6 +21,7 @@ SECRETS = (
     *("stripe", "shop-stripe", "shop-previews", "shop-preview-stripe"),
     *("blog-preview-stripe", "old-shop-preview-stripe"),
 )
+KEYS = (function_key("web-42", "p", ()), Key("billing-42", "p", call=(JOBS,), token="t"))
 
 
 def preview_config(label: EnvironmentLabel = PREVIEW, **fields: object) -> FunctionConfig:
@@ -38,7 +39,7 @@ def authorize(
     config: FunctionConfig, *existing: DeployedFunction, preview: str = PREVIEW.qualified_name
 ) -> FunctionConfig:
     return authorize_preview(
-        config, preview, deployed=existing, secrets=SECRETS, domain=DOMAIN, now=NOW
+        config, preview, deployed=existing, keys=KEYS, secrets=SECRETS, domain=DOMAIN, now=NOW
     )
 
 
@@ -154,3 +155,8 @@ def test_a_preview_replaces_its_own_function_and_keeps_none_of_its_settings(host
     assert authorize(preview_config(http_host=host), before, production) == preview_config(
         http_host=host
     )
+
+
+def test_a_preview_may_not_take_the_name_of_a_key():
+    with pytest.raises(NameTaken, match="billing-42 is the name of a key"):
+        authorize(preview_config(PREVIEW._replace(names=("billing",)), name="billing-42"))
