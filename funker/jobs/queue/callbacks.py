@@ -11,7 +11,12 @@ import re
 from collections.abc import Callable
 
 from funker.jobs.queue import retries, serialize
-from funker.jobs.queue.callback_allowlist import ALLOWLIST_VARIABLE, AllowedHosts, Url
+from funker.jobs.queue.callback_allowlist import (
+    ALLOWLIST_VARIABLE,
+    GATEWAY_ADDRESS,
+    AllowedHosts,
+    Url,
+)
 from funker.jobs.queue.store import FINAL, Job, NewJob, Transition
 from funker.protocol.errors import CODES, CallError
 from funker.protocol.http_headers import connection_options
@@ -108,6 +113,11 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         ("X-Function-Status", str(status)),
         ("X-Duration-Seconds", f"{now - (job.started_at or now):f}"),
     ]
+    url = Url.parse(job.callback)
+    if job.http and (url.host, url.port) == GATEWAY_ADDRESS:
+        # An HTTP client has chosen this request, so `--allow-ip` must not admit it for having the
+        # job service's address. RFC 7239 has this value for a client that a proxy doesn't name.
+        callback_headers.append(("Forwarded", "for=unknown"))
     headers = [
         *callback_headers,
         *_forwarded_headers(outcome, without={name.lower() for name, _ in callback_headers}),

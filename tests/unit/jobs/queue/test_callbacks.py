@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
 from funker.jobs.queue import retries
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.callbacks import check, create, with_full_name
@@ -71,3 +72,26 @@ def test_a_callback_url_receives_the_same_response_as_an_http_client(tmp_path: P
 )
 def test_a_gateway_url_gets_the_function_s_full_name(callback: str, expected: str) -> None:
     assert with_full_name(callback, str.upper) == expected
+
+
+@pytest.mark.parametrize("trusted", ["", "10.0.0.0/8"])
+@pytest.mark.parametrize(
+    ("url", "http", "is_known"),
+    [
+        ("http://funker-gateway:8080/function/done", '{"headers": []}', False),
+        ("http://FUNKER-GATEWAY:8080//%66unction/done", '{"headers": []}', False),
+        ("http://funker-gateway:8080/function/done", "", True),
+        ("https://example.com/done", '{"headers": []}', True),
+    ],
+)
+def test_an_http_client_cannot_use_the_job_service_s_address_at_the_gateway(
+    tmp_path, trusted, url, http, is_known
+):
+    store = Store(f"sqlite:///{tmp_path}/jobs.db")
+    (job,) = store.begin(store.add([NewJob("add", callback=url, http=http)], 1.0), 2.0, {})
+    store.close()
+    (callback,) = create(job, retries.after_call(job, Result(id=job.id, body=b"3"), 5.0), 5.0)
+    headers = json.loads(callback.http)["headers"]
+    sent = [(name.lower().encode(), value.encode()) for name, value in headers]
+    gateway = ClientAddresses(trusted_proxies(trusted), b"")
+    assert (not gateway.forwarding("10.213.0.9", sent).client().problem) == is_known
