@@ -23,6 +23,13 @@ if TYPE_CHECKING:
 
 #: Default timeout of a replay. It is long because the user is watching and can press Ctrl-C.
 _DEFAULT_TIMEOUT = "1h"
+#: The function's settings that also apply to a replay: how its code starts, and what restricts it.
+_KEPT_FIELDS = (
+    *("secrets", "port", "user", "cap_add", "isolation", "read_only", "writable"),
+    *("internet", "may_call", "constraints", "limit_cpu", "limit_memory", "limit_pids", "ulimits"),
+)
+#: What the function's code may need, but a replay doesn't get.
+_OMITTED_FIELDS = ("mounts", "networks", "configs")
 
 
 def replay(
@@ -41,7 +48,8 @@ def replay(
     """Replay a job's call in the foreground, for debugging.
 
     The call runs in the image that the job used, with the function's current environment variables,
-    limits and secrets. Logs go to stderr and the result to stdout. The job itself doesn't change.
+    limits, permissions and secrets, but without its mounts, networks and configs. Logs go to stderr
+    and the result to stdout. The job itself doesn't change.
     """
     from funker.client.call_encoding import request, result_of
 
@@ -69,8 +77,7 @@ def config_of(
 ) -> FunctionConfig:
     """Return the job's function config under a new name. Raises `SpecError` or `ImageMissing`."""
     from funker.backends.errors import ImageMissing
-    from funker.spec import FunctionConfig, parse_env
-    from funker.spec.web_defaults import with_server_defaults
+    from funker.spec import FunctionConfig, environments, parse_env
 
     name = job["function"]
     image = job["image"]
@@ -86,10 +93,11 @@ def config_of(
     else:
         variables = {**deployed.spec.env, **parse_env(env, warn=output.warn)}
         variables.pop("FUNKER_KEY_FILE", None)  # a deploy gives the function a key of its own
-        settings |= {
-            field: getattr(deployed.spec, field)
-            for field in ("secrets", "limit_cpu", "limit_memory", "port", "user", "cap_add")
-        }
+        settings |= {field: getattr(deployed.spec, field) for field in _KEPT_FIELDS}
+        if environment := environments.read(deployed.labels):  # or its calls would reach production
+            settings["labels"] = environment.label()
+        if omitted := [field for field in _OMITTED_FIELDS if getattr(deployed.spec, field)]:
+            output.note(f"The call runs without the {' and '.join(omitted)} of {name}.")
     if not image:
         raise ImageMissing(
             f"the image of the job {job['id']} isn't on record",
@@ -99,7 +107,7 @@ def config_of(
         name=f"{name[:40]}-replay-{secrets.token_hex(3)}",
         image=image,
         env=variables,
-        **with_server_defaults({field: value for field, value in settings.items() if value}),
+        **settings,
     )
 
 

@@ -76,6 +76,29 @@ def test_the_record_of_a_call_outlives_router_replica_and_function(
     assert (missing.code, missing.stdout) == (127, "")
 
 
+def test_a_replay_calls_the_functions_of_its_own_environment(running_machine, tmp_path) -> None:
+    (tmp_path / "cart.py").write_text("import funker\ndef handle(): return funker.call('price')")
+    (tmp_path / "price.py").write_text("import os\ndef handle(): return os.environ['WHERE']")
+    project = tmp_path / "funker.yaml"
+    project.write_text(
+        """
+        name: shop
+        functions:
+          cart: {source: cart.py, may_call: [price], isolation: process}
+          price: {source: price.py, env: {WHERE: production}}
+        environments:
+          staging: {suffix: -staging, functions: {price: {env: {WHERE: staging}}}}
+        """
+    )
+    funker = running_machine.funker
+    funker.ok("deploy", "--file", str(project))
+    funker.ok("deploy", "--file", str(project), "--environment", "staging")
+    job = funker.ok("submit", "cart-staging").stdout.strip()
+    assert funker.ok("jobs", "result", job).stdout.strip() == "staging"
+    until(lambda: stored_calls(running_machine, "function=cart-staging"), "the record")
+    assert funker.ok("replay", job).stdout.strip() == "staging"
+
+
 def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine: Machine) -> None:
     version = "import os\ndef handle(x=0): print('once more'); return [{}, x, os.environ['COLOUR']]"
     running_machine.deploy(version.format(1), "work", env={"COLOUR": "red"})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from funker.cli.commands import replay
+from funker.spec.web_defaults import with_server_defaults
 from tests.unit.cli.fake_backend import IMAGE
 
 
@@ -22,7 +23,7 @@ def test_a_replayed_function_has_the_present_variables(fake_backend):
 
 def test_a_replayed_server_starts_as_in_its_function(fake_backend):
     fake_backend.specs["add"] = fake_backend.specs["add"].changed(
-        port=80, user="root", read_only=False
+        **with_server_defaults({"port": 80, "user": "root"})
     )
     config = replay.config_of(
         fake_backend, {"id": "1", "function": "add", "image": IMAGE}, [], "5s"
@@ -33,3 +34,22 @@ def test_a_replayed_server_starts_as_in_its_function(fake_backend):
         False,
         "root",
     )
+
+
+def test_a_replay_is_as_restricted_as_its_function_and_says_what_it_lacks(fake_backend, capsys):
+    restrictions = {
+        "isolation": "process",
+        "internet": False,
+        "may_call": (),
+        "ulimits": {"cpu": 10},
+        "limit_pids": 50,
+        "constraints": ("node.labels.sandbox==true",),
+    }
+    fake_backend.specs["add"] = fake_backend.specs["add"].changed(
+        mounts=["source=data,target=/data"], **restrictions
+    )
+    job = {"id": "1", "function": "add", "image": IMAGE}
+    config = replay.config_of(fake_backend, job, [], "5s")
+    assert {field: getattr(config, field) for field in restrictions} == restrictions
+    assert not config.mounts
+    assert "without the mounts of add" in capsys.readouterr().err
