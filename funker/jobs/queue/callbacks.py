@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from urllib.parse import urlsplit
 
 from funker.jobs.queue import retries, serialize
 from funker.jobs.queue.callback_allowlist import (
@@ -113,10 +114,9 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         ("X-Function-Status", str(status)),
         ("X-Duration-Seconds", f"{now - (job.started_at or now):f}"),
     ]
-    url = Url.parse(job.callback)
-    if job.http and (url.host, url.port) == GATEWAY_ADDRESS:
-        # An HTTP client has chosen this request, so `--allow-ip` must not admit it for having the
-        # job service's address. RFC 7239 has this value for a client that a proxy doesn't name.
+    if urlsplit(job.callback).hostname == GATEWAY_ADDRESS[0]:
+        # The job's submitter has chosen this request, so `--allow-ip` must not admit it for having
+        # the job service's address. RFC 7239 has this value for a client that a proxy doesn't name.
         callback_headers.append(("Forwarded", "for=unknown"))
     headers = [
         *callback_headers,

@@ -76,19 +76,21 @@ def test_a_gateway_url_gets_the_function_s_full_name(callback: str, expected: st
 
 @pytest.mark.parametrize("trusted", ["", "10.0.0.0/8"])
 @pytest.mark.parametrize(
-    ("url", "http", "is_known"),
+    ("url", "is_known"),
     [
-        ("http://funker-gateway:8080/function/done", '{"headers": []}', False),
-        ("http://FUNKER-GATEWAY:8080//%66unction/done", '{"headers": []}', False),
-        ("http://funker-gateway:8080/function/done", "", True),
-        ("https://example.com/done", '{"headers": []}', True),
+        ("http://funker-gateway:8080/function/done", False),
+        ("http://FUNKER-GATEWAY:8080//%66unction/done", False),
+        # An environment's suffix can make a URL longer than the limit.
+        (f"http://funker-gateway:8080/function/done-staging?{'x' * 2040}", False),
+        ("https://example.com/done", True),
     ],
+    ids=["gateway", "other spelling", "long", "other host"],
 )
-def test_an_http_client_cannot_use_the_job_service_s_address_at_the_gateway(
-    tmp_path, trusted, url, http, is_known
+def test_a_callback_cannot_use_the_job_service_s_address_at_the_gateway(
+    tmp_path, trusted, url, is_known
 ):
     store = Store(f"sqlite:///{tmp_path}/jobs.db")
-    (job,) = store.begin(store.add([NewJob("add", callback=url, http=http)], 1.0), 2.0, {})
+    (job,) = store.begin(store.add([NewJob("add", callback=url)], 1.0), 2.0, {})
     store.close()
     (callback,) = create(job, retries.after_call(job, Result(id=job.id, body=b"3"), 5.0), 5.0)
     headers = json.loads(callback.http)["headers"]
