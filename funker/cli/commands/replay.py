@@ -15,17 +15,19 @@ from funker.cli.foreground import group
 from funker.cli.foreground.function import Foreground
 from funker.cli.output import Format
 from funker.cli.views.results import check_status, print_result
+from funker.names.canaries import function_of_canary
 from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
     from funker.backends.interfaces.function_reader import FunctionReader
+    from funker.backends.models import DeployedFunction
     from funker.spec import FunctionConfig
 
 #: Default timeout of a replay. It is long because the user is watching and can press Ctrl-C.
 _DEFAULT_TIMEOUT = "1h"
 #: The function's settings that also apply to a replay: how its code starts, and what restricts it.
 _KEPT_FIELDS = (
-    *("secrets", "port", "user", "cap_add", "isolation", "read_only", "writable"),
+    *("handler", "secrets", "port", "user", "cap_add", "isolation", "read_only", "writable"),
     *("internet", "may_call", "constraints", "limit_cpu", "limit_memory", "limit_pids", "ulimits"),
 )
 #: What the function's code may need, but a replay doesn't get.
@@ -83,11 +85,11 @@ def config_of(
     image = job["image"]
     settings: dict[str, Any] = {"timeout": timeout}
     try:
-        deployed = backend.find(name)
+        deployed = _deployed(backend, name)
     except FunctionNotFound:
         output.warn(
-            f"{name} was removed: the call runs without its variables and secrets (set "
-            "variables with -e)"
+            f"{name} was removed: the call runs without its variables, secrets and restrictions "
+            "(set variables with -e)"
         )
         variables = parse_env(env, warn=output.warn)
     else:
@@ -109,6 +111,16 @@ def config_of(
         env=variables,
         **settings,
     )
+
+
+def _deployed(backend: FunctionReader, name: str) -> DeployedFunction:
+    """Return the function, or the one whose canary it was. Raises `FunctionNotFound`."""
+    try:
+        return backend.find(name)
+    except FunctionNotFound:
+        if not (function := function_of_canary(name)):
+            raise
+        return backend.find(function)
 
 
 def _deploy(function: Foreground, config: FunctionConfig, job: jobs_admin_api.ReplayInput) -> None:

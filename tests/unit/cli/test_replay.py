@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from funker.cli.commands import replay
 from funker.spec.web_defaults import with_server_defaults
 from tests.unit.cli.fake_backend import IMAGE
@@ -36,8 +38,12 @@ def test_a_replayed_server_starts_as_in_its_function(fake_backend):
     )
 
 
-def test_a_replay_is_as_restricted_as_its_function_and_says_what_it_lacks(fake_backend, capsys):
+@pytest.mark.parametrize("function", ["add", "add--next"], ids=["function", "ended canary"])
+def test_a_replay_is_as_restricted_as_its_function_and_says_what_it_lacks(
+    fake_backend, capsys, function
+):
     restrictions = {
+        "handler": "other:main",
         "isolation": "process",
         "internet": False,
         "may_call": (),
@@ -48,7 +54,7 @@ def test_a_replay_is_as_restricted_as_its_function_and_says_what_it_lacks(fake_b
     fake_backend.specs["add"] = fake_backend.specs["add"].changed(
         mounts=["source=data,target=/data"], **restrictions
     )
-    job = {"id": "1", "function": "add", "image": IMAGE}
+    job = {"id": "1", "function": function, "image": IMAGE}
     config = replay.config_of(fake_backend, job, [], "5s")
     assert {field: getattr(config, field) for field in restrictions} == restrictions
     assert not config.mounts
