@@ -232,8 +232,11 @@ def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float
     history = backend.versions(record.function)
     target = automatic_target(record.function, history, now)
     assert target.spec is not None
-    withheld = Access.of(target.spec).beyond(record.access)
-    spec = with_access_limit(target.spec, record.access)
+    limit = record.access
+    if (state := backend.access(record.function)) and state.is_pending:
+        limit = limit.limited_to(state.current)  # a killed deploy has restricted it since
+    withheld = Access.of(target.spec).beyond(limit)
+    spec = with_access_limit(target.spec, limit)
     require_free_address(spec, backend.functions())
     if spec.port is not None:
         spec = with_url(backend, spec, backend.deployed())

@@ -22,6 +22,7 @@ from funker.names.canaries import canary_of
 from funker.reconciler.commands import RunStep
 from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.spec import FunctionSpec
+from funker.spec.access import Access
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id, version_id
 from funker.spec.versions import DeployInfo, find_rolled_back
@@ -264,6 +265,15 @@ def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend
     ended = finish(backend, record)
     assert (images(backend), backend.specs["add"].public) == ({"add": "open"}, False)
     assert (ended.outcome, ended.id) == ("rolled_back", version_id(backend.specs["add"].labels))
+    assert ended.reason == "the narrower access stays, without `--public`; crash loop"
+
+
+def test_a_rollback_does_not_reopen_what_a_killed_deploy_has_closed(backend):
+    backend.deploy(version("open", public=True))
+    record = replace(decide_rollback(backend, public=True), access=Access.of(backend.specs["add"]))
+    backend.update_access("add", lambda state: state.prepared_for(Access.of(version("closed"))))
+    ended = finish(backend, record)
+    assert (images(backend), backend.access("add").current.public) == ({"add": "open"}, False)
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
 
 
