@@ -23,8 +23,10 @@ _NUMBERS = {
     "fchmodat2": (452, 452),
     "fchown": (93, 55),
     "fchownat": (260, 54),
+    "fcntl": (72, 25),
     "fork": (57, None),
     "futimesat": (261, None),
+    "ioctl": (16, 29),
     "kill": (62, 129),
     "lchown": (94, None),
     "pidfd_send_signal": (424, 424),
@@ -54,6 +56,9 @@ _DENIED = {
 }
 #: These may signal only the process itself, so that the code can't stop its supervisor.
 _SIGNALS = ("kill", "tgkill", "rt_sigqueueinfo", "rt_tgsigqueueinfo")
+#: The commands that choose the process which the kernel signals when a file is ready: F_SETOWN and
+#: F_SETOWN_EX, FIOSETOWN and SIOCSPGRP. Landlock blocks such signals only from Linux 6.12 on.
+_DENIED_COMMANDS = {"fcntl": (8, 15), "ioctl": (0x8901, 0x8902)}
 
 # BPF opcodes.
 _LOAD = 0x20
@@ -64,6 +69,7 @@ _RETURN = 0x06
 _NUMBER = 0
 _ARCHITECTURE = 4
 _FIRST_ARGUMENT = 16
+_SECOND_ARGUMENT = 24
 
 _RET_ALLOW = 0x7FFF0000
 _RET_ERRNO = 0x00050000
@@ -93,6 +99,7 @@ def _program(machine: str, pid: int) -> list[_Instruction]:
     denied = _fail(errno.EPERM)
     rules = {name: [_fail(error)] for error, names in _DENIED.items() for name in names}
     rules |= {name: _by_first_argument(_JUMP_IF_EQUAL, pid, _ALLOW, denied) for name in _SIGNALS}
+    rules |= {name: _without_commands(commands) for name, commands in _DENIED_COMMANDS.items()}
     # Threads, but no processes. RLIMIT_NPROC doesn't apply to root.
     rules["clone"] = _by_first_argument(_JUMP_IF_SET, _CLONE_THREAD, _ALLOW, denied)
     # The supervisor can count the open files only of a dumpable process.
@@ -113,6 +120,13 @@ def _by_first_argument(
     jump: int, operand: int, then: _Instruction, otherwise: _Instruction
 ) -> list[_Instruction]:
     return [(_LOAD, 0, 0, _FIRST_ARGUMENT), (jump, 0, 1, operand), then, otherwise]
+
+
+def _without_commands(commands: tuple[int, ...]) -> list[_Instruction]:
+    rule = [(_LOAD, 0, 0, _SECOND_ARGUMENT)]
+    for command in commands:
+        rule += [(_JUMP_IF_EQUAL, 0, 1, command), _fail(errno.EPERM)]
+    return [*rule, _ALLOW]
 
 
 def _fail(error: int) -> _Instruction:

@@ -42,6 +42,8 @@ ATTEMPTS = {
     "open('a', 'w'); open('/mnt/data/a')": "relative to the working directory, which has a.",
     "frame.head()": "Variables and imports of earlier runs aren't kept",
     "import os\nos.kill(os.getppid(), 0)": "PermissionError",
+    "import fcntl, os\nfcntl.fcntl(os.pipe()[0], fcntl.F_SETOWN, os.getppid())": "PermissionError",
+    "import fcntl, socket\nfcntl.ioctl(socket.socketpair()[0], 0x8901, bytes(4))": "not permitted",
     "import os\nopen('/proc/self/environ')": "PermissionError",
     "import os\nfor n in range(9999): os.mkdir(str(n))": "2000 files and directories",
 }
