@@ -270,10 +270,11 @@ def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend
 
 def test_a_rollback_does_not_reopen_what_a_killed_deploy_has_closed(backend):
     backend.deploy(version("open", public=True))
-    record = replace(decide_rollback(backend, public=True), access=Access.of(backend.specs["add"]))
+    record = replace(decide_rollback(backend, public=True), access=backend.access("add").own)
+    assert record.access.public
     backend.update_access("add", lambda state: state.prepared_for(Access.of(version("closed"))))
     ended = finish(backend, record)
-    assert (images(backend), backend.access("add").current.public) == ({"add": "open"}, False)
+    assert (images(backend), backend.access("add").own.public) == ({"add": "open"}, False)
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
 
 
