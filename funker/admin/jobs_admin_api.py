@@ -65,6 +65,10 @@ class Dependents(TypedDict):
     jobs: list[JobStatus]
 
 
+class PreviewName(TypedDict):
+    is_free: bool
+
+
 class ReplayInput(TypedDict):
     id: str
     function: str
@@ -155,6 +159,11 @@ def cancel_waiting(functions: Sequence[str]) -> BuiltinRequest[object]:
 def dependents(key: str) -> BuiltinRequest[Dependents]:
     """The jobs that can't finish without this key."""
     return BuiltinRequest(JOBS, "dependents", key=key)
+
+
+def claim_preview_name(name: str, project: str) -> BuiltinRequest[PreviewName]:
+    """Assign a name to a project's previews, unless others have left jobs or calls under it."""
+    return BuiltinRequest(JOBS, "claim_preview_name", name=name, project=project)
 
 
 def waiting_places(function: str) -> BuiltinRequest[WaitingPlaces]:

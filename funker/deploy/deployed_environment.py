@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from funker.admin import jobs_admin_api
+from funker.backends.errors import ControllerFailed, NameTaken
 from funker.backends.interfaces.combined import EnvironmentBackend, FunctionLocator
 from funker.backends.interfaces.connections import Connector
 from funker.backends.interfaces.versions import VersionManager
@@ -19,8 +20,8 @@ from funker.spec.function_url import urls_of
 
 #: Timeout of the call to the `cleanup` function, including its cold start.
 CLEANUP_TIMEOUT_S = 60.0
-#: Timeout of the request that cancels waiting jobs.
-_CANCEL_TIMEOUT_S = 10.0
+#: Timeout of the requests that cancel waiting jobs, or claim a name.
+_JOBS_TIMEOUT_S = 10.0
 #: Short, because it delays `funker rm` while no job service runs.
 _COUNT_TIMEOUT_S = 1.0
 
@@ -46,6 +47,27 @@ def urls(backend: FunctionLocator, full_name: str) -> list[str]:
         if spec.address
     ]
     return sorted({function_urls[0] for function_urls in url_lists if function_urls})
+
+
+def claim_preview_name(backend: Connector, name: str, project: str) -> None:
+    """Claim a new preview function's name, unless a removed function or key has records under it.
+
+    Raises `NameTaken`, or `ControllerFailed` if the job service doesn't respond.
+    """
+    request = jobs_admin_api.claim_preview_name(name, project)
+    try:
+        with backend.controller() as controller:
+            response = request.result(controller.run(request.call(deadline=_JOBS_TIMEOUT_S)))
+    except FunkerError as error:
+        raise ControllerFailed(
+            f"can't check whether jobs remain under the name {name}: {error.message}",
+            hint="Deploy again once the job service runs.",
+        ) from error
+    if not response["is_free"]:
+        raise NameTaken(
+            f"{name} would get the jobs or recorded calls of a removed function or key",
+            hint="Give the preview another name. If it may have them, let an operator deploy it.",
+        )
 
 
 def clean_up(backend: Connector, functions: Functions) -> list[str]:
@@ -82,7 +104,7 @@ def cancel_jobs(backend: Connector, functions: Functions) -> list[str]:
     request = jobs_admin_api.cancel_waiting(names)
     try:
         with backend.controller() as controller:
-            request.result(controller.run(request.call(deadline=_CANCEL_TIMEOUT_S)))
+            request.result(controller.run(request.call(deadline=_JOBS_TIMEOUT_S)))
     except FunkerError as error:
         effect = "the waiting jobs aren't cancelled, and may run in a later preview of this name"
         return [f"{effect}: {error.message}"]

@@ -31,6 +31,7 @@ from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import RouterStatus
+from funker.spec.environments import is_preview
 from funker.spec.parse.values import SpecError, check_name, parse_patterns
 
 #: The name prefix that is reserved for the controller's own keys.
@@ -78,6 +79,11 @@ def create_key(
         raise NameTaken(
             f"a key {name} already exists",
             hint=f"Choose another name, or replace it: `funker keys create {name} --replace`.",
+        )
+    if (spec := backend.deployed_spec(name)) and is_preview(spec.labels):
+        raise NameTaken(
+            f"{name} is the function of a preview, whose code would get the key's jobs",
+            hint="Choose another name.",
         )
     backend.add_key(new_key.key)
     try:

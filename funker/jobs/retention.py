@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, Self
 
 from funker.jobs.history.collector import CallHistory
+from funker.jobs.queue import preview_names
 from funker.jobs.queue.store import REMOVE_BATCH_SIZE, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import FunkerError
@@ -23,6 +24,8 @@ from funker.spec.parse.values import parse_duration, parse_size
 log = logging.getLogger(__name__)
 
 SWEEP_INTERVAL_S = 600.0
+#: A preview's last calls and jobs end after its removal, and its name must stay on record as long.
+_PREVIEW_NAME_MARGIN_S = 7 * 86_400
 
 
 class Retention(NamedTuple):
@@ -66,6 +69,8 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
 
         while await store_thread.run(remove_batch) == REMOVE_BATCH_SIZE:
             pass
+    names_cutoff = now - max(retention.done_s, retention.dead_s) - _PREVIEW_NAME_MARGIN_S
+    await store_thread.run(lambda store: preview_names.remove_old(store, names_cutoff))
 
 
 async def _size_cutoff(store_thread: StoreThread, max_bytes: int) -> float:

@@ -72,6 +72,11 @@ class Environments:
             (self._by_function[name] for name in functions if name in self._by_function), None
         )
 
+    def preview_project(self, function: str) -> str | None:
+        """Return the project of a preview's function. None for any other function."""
+        environment = self.of(function)
+        return environment.project if environment and environment.is_preview else None
+
     def full_name(self, name: str, *callers: str) -> str:
         """Resolve `name` in the caller's environment. Names that it lacks are returned unchanged.
 

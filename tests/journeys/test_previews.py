@@ -292,6 +292,33 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
     assert shop.names() == before
 
 
+@on_both_backends
+def test_a_preview_takes_back_its_own_names_but_not_those_of_removed_others(empty_shop: Shop):
+    shop, before = empty_shop, empty_shop.names()
+    shop.deploy(6)
+    assert shop.run("call", "pay-6", "do=job", "name=pay").stdout.strip() == "for tests"
+    refused = shop.platform.funker("keys", "create", "pay-6", "--call", "database")
+    assert "pay-6 is the function of a preview" in refused.stderr
+    shop.run("rm", "--key", shop.key, "--environment", "shop/preview/6")
+    shop.deploy(6)
+    shop.run("rm", "--key", shop.key, "--environment", "shop/preview/6")
+
+    key = shop.directory / "pay-6.key"
+    key.write_text(shop.run("keys", "create", "pay-6", "--call", "database,funker.jobs").stdout)
+    submit = ("call", "funker.jobs", "do=submit", "function=database")
+    shop.run(*submit, env={"FUNKER_KEY_FILE": str(key)})
+    shop.run("keys", "rm", "pay-6")
+    shop.run("deploy", shop.platform.write("def handle(): pass", "web-8"), "--isolation", "none")
+    shop.run("call", "web-8")
+    until(lambda: "web-8" in shop.run("calls", "web-8", "--json").stdout, "the call's record")
+    shop.run("rm", "-y", "web-8")
+
+    for branch, name in ((6, "pay-6"), (8, "web-8")):
+        with pytest.raises(AssertionError, match=f"{name} would get the jobs or recorded calls"):
+            shop.deploy(branch)
+    assert shop.names() == before
+
+
 @pytest.mark.parametrize("forge", ["github", "forgejo", "gitlab"])
 def test_the_ci_examples_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
     """Runs the lines that need no forge."""

@@ -23,7 +23,7 @@ class FunctionLocator(FunctionReader, Addresses, Connector, Protocol):
     """Finds functions and their URLs, and connects to them."""
 
 
-class KeyManager(KeyStore, Connector, Protocol):
+class KeyManager(KeyStore, FunctionReader, Connector, Protocol):
     """Changes keys, and waits until the router applies the change."""
 
 

@@ -15,6 +15,7 @@ from funker.jobs.api import (
     cancel_requests,
     history_requests,
     job_requests,
+    preview_requests,
     replay_requests,
     step_requests,
 )
@@ -46,6 +47,7 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
         history_requests.Calls,
         history_requests.Tree,
         history_requests.Replay,
+        preview_requests.ClaimPreviewName,
         replay_requests.WaitingPlaces,
         replay_requests.FrozenJob,
         step_requests.Begin,

@@ -244,6 +244,16 @@ function_images = sa.Table(
     sa.Column("deployed_at", sa.Double, nullable=False, server_default="0"),
 )
 
+#: See `funker.jobs.queue.preview_names`.
+preview_names = sa.Table(
+    "preview_names",
+    metadata,
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("project", sa.Text, nullable=False),
+    # 0 while the function exists.
+    sa.Column("removed_at", sa.Double, nullable=False),
+)
+
 #: The recent starts of the jobs of functions with a rate. See `funker.jobs.queue.scheduling.rates`.
 job_starts = sa.Table(
     "job_starts",

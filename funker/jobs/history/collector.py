@@ -108,6 +108,9 @@ class CallHistory:
         records = await self._run(lambda store: store.tree(id))
         return [record for record in records if covers(grants, record.function)]
 
+    async def has_served(self, function: str) -> bool:
+        return await self._run(lambda store: store.has_served(function))
+
     async def payload_samples(
         self, ids: Collection[str], *, grants: Sequence[str]
     ) -> dict[str, PayloadSample]:

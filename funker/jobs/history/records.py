@@ -235,6 +235,13 @@ class CallHistoryStore:
         with self._database.reading() as connection:
             return [*connection.scalars(distinct_values(_c.function))]
 
+    def has_served(self, function: str) -> bool:
+        """Whether a call that reached a replica of the function is on record."""
+        has_replica = _c.record.contains('"replica": "') & ~_c.record.contains('"replica": ""')
+        query = sa.select(sa.exists().where(_c.function == function, has_replica))
+        with self._database.reading() as connection:
+            return bool(connection.scalar(query))
+
     def gaps(self, since: float, current_epoch: str) -> list[Gap]:
         """Return the gaps in the history since a time. `current_epoch` is the live router's."""
         query = sa.select(_routers).where(_routers.c.heard_at >= since)

@@ -17,8 +17,9 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from funker.client.transport.event_loop import LoopTransport
+from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.jobs.db import images
+from funker.jobs.queue import preview_names
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
@@ -48,6 +49,9 @@ MAX_CHECK_INTERVAL_S = 60.0
 MIN_CHECK_INTERVAL_S = 1.0
 #: How long requests may reuse the router's last list of schedules and subscriptions.
 STATUS_CACHE_TTL_S = 0.1
+#: Maximum time from a function's removal to the status that reports it. In that time, a new key
+#: with the function's name can already submit jobs.
+MAX_STATUS_DELAY_S = 2 * MIN_STATUS_INTERVAL_S
 
 
 class TriggeredJobs:
@@ -62,6 +66,8 @@ class TriggeredJobs:
         self.restricted: set[str] = set()
         #: By function, its image and its canary's, as last given to `images.record`.
         self._recorded_images: dict[str, tuple[str, str]] = {}
+        #: By function, the project of its preview or None, as last given to `preview_names.record`.
+        self._recorded_previews: dict[str, str | None] | None = None
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
@@ -250,6 +256,8 @@ class TriggeredJobs:
             if changes:
                 await self._change_triggers(changes)
             await self._record_images(status)
+            if changes or status.changed is None:
+                await self._record_previews()
         self._has_functions.set()
 
     async def _record_images(self, status: RouterStatus) -> None:
@@ -265,6 +273,18 @@ class TriggeredJobs:
             with contextlib.suppress(FunkerError):  # a later status has the images, too
                 await self._store_thread.run(record)
                 self._recorded_images = deployed
+
+    async def _record_previews(self) -> None:
+        current = {name: self.environments.preview_project(name) for name in self._functions}
+        projects = {name: project for name, project in current.items() if project is not None}
+        others = [*current.keys() - projects.keys()]
+        removed_at = time.time() - MAX_STATUS_DELAY_S
+        if current != self._recorded_previews:
+            with contextlib.suppress(FunkerError):  # each claim of a name tries again
+                await self._store_thread.run(
+                    lambda store: preview_names.record(store, projects, others, removed_at)
+                )
+                self._recorded_previews = current
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

@@ -85,15 +85,20 @@ class DeployPreview(Deploy):
 
     def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
         fleet.require_preview_permission(self.by, self.project)
-        return preview_permissions.authorize_preview(
+        deployed = fleet.functions()
+        config = preview_permissions.authorize_preview(
             self.config,
             self.project,
-            deployed=fleet.functions(),
+            deployed=deployed,
             keys=fleet.backend.keys(),
             secrets=fleet.backend.secrets(),
             domain=fleet.backend.preview_host(),
             now=time.time(),
         )
+        if all(function.name != config.name for function in deployed):
+            project = self.project.partition("/")[0]
+            deployed_environment.claim_preview_name(fleet.backend, config.name, project)
+        return config
 
 
 class SeveralDeploys(FleetRequest):

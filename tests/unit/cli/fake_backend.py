@@ -393,6 +393,8 @@ class EmptyJobService:
             response = {"waiting": 0, "running": 0}
         if b'"waiting_places"' in (call.body or b""):
             response = {"places": [], "is_complete": True}
+        if b'"claim_preview_name"' in (call.body or b""):
+            response = {"is_free": True}
         if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
             states = Snapshot(functions=functions, conditions=diagnose_functions(functions))

@@ -49,6 +49,7 @@ class Controller:
 
 @pytest.fixture
 def controller(fake_backend, monkeypatch):  # noqa: F811
+    fake_backend.up({})
     controller = Controller(fake_backend)
     monkeypatch.setattr(fake_backend, "secrets", lambda **_: ["token"])
     monkeypatch.setattr(fake_backend, "preview_host", str, raising=False)

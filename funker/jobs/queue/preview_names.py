@@ -1,0 +1,73 @@
+"""Records which function names belong, or last belonged, to the previews of a project.
+
+Jobs and recorded calls refer to functions and keys by name, and outlive them. A preview runs
+untrusted code, so it may take a free name only if nobody else has left anything under that name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database
+from funker.jobs.db.schema import jobs, preview_names
+from funker.protocol.key_permissions import CALLBACK
+
+_c = preview_names.c
+_EXISTS = _c.removed_at == 0
+
+
+def record(
+    store: Database, projects: Mapping[str, str], others: Collection[str], removed_at: float
+) -> None:
+    """Record the project of each preview function. `others` are all remaining functions.
+
+    A preview function that is in neither was removed at `removed_at`, or later.
+    """
+    rows = [{"name": name, "project": projects[name], "removed_at": 0} for name in sorted(projects)]
+    with store.transaction() as connection:
+        connection.execute(preview_names.delete().where(_c.name.in_(others)))
+        removed = preview_names.update().where(_EXISTS, _c.name.not_in(projects))
+        connection.execute(removed.values(removed_at=removed_at))
+        store.upsert(preview_names, rows)
+
+
+def claim(store: Database, name: str, project: str, now: float) -> None:
+    """Assign a free name to a project, like that of a preview function that was removed `now`."""
+    store.upsert(preview_names, [{"name": name, "project": project, "removed_at": now}])
+
+
+def belongs_to(store: Database, name: str, project: str) -> bool:
+    """Whether the last function with this name was in a preview of the project."""
+    with store.transaction() as connection:
+        query = sa.select(_c.name).where(_c.name == name, _c.project == project)
+        return connection.scalar(query) is not None
+
+
+def has_foreign_jobs(store: Database, name: str, project: str) -> bool:
+    """Whether a function with this name would get jobs that aren't of the project's previews."""
+    is_foreign: sa.ColumnElement[bool]
+    own_names = sa.select(_c.name).where(_c.project == project)
+    with store.transaction() as connection:
+        query = sa.select(_c.removed_at).where(_c.name == name, _c.project == project)
+        if (removed_at := connection.scalar(query)) is None:
+            is_foreign = (jobs.c.caller == name) | sa.and_(
+                jobs.c.function == name, jobs.c.caller.not_in(own_names)
+            )
+        else:
+            # A key may have had the name since. The preview's last calls also submit jobs after
+            # its removal, but these go to its own functions.
+            is_foreign = sa.and_(
+                jobs.c.caller == name,
+                jobs.c.created_at > removed_at,
+                jobs.c.function.not_in(own_names),
+                jobs.c.function != CALLBACK,
+            )
+        return bool(connection.scalar(sa.select(sa.exists().where(is_foreign))))
+
+
+def remove_old(store: Database, before: float) -> None:
+    """Forget the functions that were removed before a time."""
+    with store.transaction() as connection:
+        connection.execute(preview_names.delete().where(~_EXISTS, _c.removed_at < before))

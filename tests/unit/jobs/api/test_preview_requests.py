@@ -1,0 +1,137 @@
+"""Which names a preview may take, given the jobs and calls that remain under them."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from funker.jobs import retention
+from funker.jobs.api import jobs_function
+from funker.jobs.api.context import JobsContext
+from funker.jobs.history.collector import CallHistory
+from funker.jobs.history.records import CallHistoryStore, RouterProgress
+from funker.jobs.queue import preview_names
+from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.jobs.triggers import dispatcher
+from funker.names.environments import Environment
+from funker.protocol.call_record import CallRecord
+from funker.protocol.errors import Unauthorized
+from funker.protocol.key_permissions import CALLBACK, CONTROL, JOBS
+from funker.protocol.messages import Call
+
+NAME = "send-mail"
+SIBLING = "web-mail"
+
+
+class JobService:
+    """The job service's store and requests, with a router whose functions the test sets."""
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.thread = store, StoreThread(store)
+        self._calls = CallHistoryStore(store)
+        self._status = {"snapshot_age_s": 0.0}
+
+        async def query(what, **_):
+            return self._status if what == "status" else [JOBS]
+
+        router = SimpleNamespace(query=query)
+        runner = SimpleNamespace(update_function=lambda *_: None)
+        self._triggers = dispatcher.TriggeredJobs(self.thread, runner, router)
+        history = CallHistory(self._calls, None, None, router)
+        self._jobs = JobsContext(self.thread, runner, self._triggers, history, None)
+
+    async def run(self, *names, project="", is_preview=True):
+        """Replace all functions. Without a project, they are in production."""
+        environment = Environment("a", "-mail", frozenset(), frozenset(names), project, is_preview)
+        self._status["functions"] = {name: {"triggers": {}} for name in names}
+        self._status["environments"] = [environment.to_json()] if project else []
+        await self._triggers.refresh_status()
+
+    async def preview(self, project="shop"):
+        await self.run(NAME, SIBLING, project=project)
+
+    async def staging(self):
+        await self.run(NAME, project="shop", is_preview=False)
+
+    async def job(self, function=NAME, caller="billing"):
+        self.store.add([NewJob(function, caller=caller)], time.time())
+
+    async def call(self, replica="1"):
+        record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
+        self._calls.add([record], RouterProgress("epoch", 0, 0, 0, False))
+
+    async def claim(self, project="shop", caller=CONTROL):
+        body = json.dumps({"do": "claim_preview_name", "name": NAME, "project": project}).encode()
+        call = Call(id=secrets.token_hex(16), function=JOBS, caller=caller, body=body)
+        return (await jobs_function.handle(self._jobs, call))["is_free"]
+
+
+@pytest.fixture
+def service(tmp_path, monkeypatch):
+    monkeypatch.setattr(dispatcher, "STATUS_CACHE_TTL_S", 0)
+    monkeypatch.setattr(dispatcher, "MAX_STATUS_DELAY_S", 0)  # this router responds at once
+    with closing(Store(str(tmp_path / "jobs.db"))) as store:
+        yield JobService(store)
+
+
+PREVIEW, REMOVAL, PRODUCTION = ("preview",), ("run",), ("run", NAME)
+SUBMITS, GETS_JOB, SERVES = ("job", "billing", NAME), ("job",), ("call",)
+FREE = {
+    "unused": [],
+    "refused calls": [("call", ""), ("call", None)],
+    "earlier preview": [PREVIEW, SUBMITS, GETS_JOB, SERVES],
+    "last calls of a preview": [
+        *(PREVIEW, REMOVAL, SERVES, GETS_JOB),
+        *(("job", SIBLING, NAME), ("job", CALLBACK, NAME)),
+    ],
+    "failed first deploy": [("claim",), SERVES, ("job", NAME, NAME)],
+    "function without records": [PRODUCTION],
+}
+TAKEN = {
+    "key": [SUBMITS],
+    "function with a job": [PRODUCTION, GETS_JOB],
+    "function with a call": [PRODUCTION, SERVES],
+    "staging": [("staging",), GETS_JOB],
+    "preview of another project": [("preview", "blog"), GETS_JOB],
+    "key after a preview": [PREVIEW, REMOVAL, SUBMITS],
+    "function after a preview": [PREVIEW, REMOVAL, PRODUCTION, GETS_JOB],
+    "function in place of a preview": [PREVIEW, PRODUCTION, SERVES],
+    "key after a claim": [("claim",), SUBMITS],
+    "function after a claim": [("claim",), PRODUCTION, GETS_JOB],
+    "refused claim": [GETS_JOB, ("claim",)],
+}
+
+
+@pytest.mark.parametrize("history", [*FREE, *TAKEN])
+async def test_a_name_is_free_unless_others_have_left_records(service, history):
+    for action, *arguments in (*(FREE | TAKEN)[history], REMOVAL):
+        await getattr(service, action)(*arguments)
+    assert await service.claim() == (history in FREE)
+
+
+async def test_a_preview_may_submit_a_job_to_a_function_that_it_adds_later(service):
+    await service.run(SIBLING, project="shop")
+    await service.job(NAME, SIBLING)
+    assert not await service.claim("blog")
+    assert await service.claim()
+
+
+async def test_only_a_key_with_access_to_all_jobs_claims_a_name(service):
+    with pytest.raises(Unauthorized):
+        await service.claim(caller=SIBLING)
+
+
+async def test_the_name_of_a_removed_preview_is_forgotten_after_its_jobs(service):
+    await service.preview()
+    await service.run(SIBLING, project="shop")
+    for days, expected in ((91, [True, True]), (100, [False, True])):
+        now = time.time() + days * 86_400
+        await retention.sweep(service.thread, retention.Retention.read({}), now)
+        kept = [preview_names.belongs_to(service.store, name, "shop") for name in (NAME, SIBLING)]
+        assert kept == expected
