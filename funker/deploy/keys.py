@@ -24,6 +24,7 @@ from funker.backends.interfaces.connections import Connector, Controller
 from funker.backends.interfaces.keys import KeyStore
 from funker.client.jobs import build_jobs_call
 from funker.client.jobs_api import JobStatus
+from funker.names.canaries import canary_of
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import FunkerError, RouterUnavailable
@@ -80,7 +81,9 @@ def create_key(
             f"a key {name} already exists",
             hint=f"Choose another name, or replace it: `funker keys create {name} --replace`.",
         )
-    if (spec := backend.deployed_spec(name)) and is_preview(spec.labels):
+    # During the smoke tests of its first deploy, a function has only a canary.
+    spec = backend.deployed_spec(name) or backend.deployed_spec(canary_of(name))
+    if spec and is_preview(spec.labels):
         raise NameTaken(
             f"{name} is the function of a preview, whose code would get the key's jobs",
             hint="Choose another name.",

@@ -309,7 +309,7 @@ class Planner:
         # Outside of its environment, a draining function's calls would reach production.
         labels = {each.key.name: each.labels for each in retained}
         labels |= {name: state.function.labels for name, state in self._functions.items()}
-        all_environments = environments(labels)
+        all_environments = environments({each.name: each.labels for each in pending} | labels)
         canaries = _canaries(labels, Environments(all_environments))
         keys = [_with_canary_of(key, canaries) for key in self.keys]
         keys += [

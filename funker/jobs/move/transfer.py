@@ -21,7 +21,7 @@ from typing import Any
 import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
-from funker.jobs.db.schema import jobs, metadata, notes, runners
+from funker.jobs.db.schema import jobs, metadata, notes, preview_names, runners
 from funker.jobs.move import merge
 from funker.jobs.move.merge import IS_MOVED, MOVE_NOTES, Counts, OnProgress
 from funker.jobs.move.rows import RowReader
@@ -110,10 +110,11 @@ def move(
     on_phase("committed")
     with source.transaction() as connection:
         # If the source is used again, its schedules start anew, and repeat no run. A sign-in code
-        # works only once.
+        # works only once, and a preview's name may have had another owner by then.
         is_obsolete = notes.c.name.startswith(merge.SCHEDULE_NOTES) | (notes.c.name == _PENDING)
         connection.execute(notes.delete().where(is_obsolete))
         connection.execute(metadata.tables["sign_in_codes"].delete())
+        connection.execute(preview_names.delete())
     return counts
 
 

@@ -12,6 +12,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import jobs, preview_names
+from funker.jobs.queue.store import State
 from funker.protocol.key_permissions import CALLBACK
 
 _c = preview_names.c
@@ -47,24 +48,24 @@ def belongs_to(store: Database, name: str, project: str) -> bool:
 
 def has_foreign_jobs(store: Database, name: str, project: str) -> bool:
     """Whether a function with this name would get jobs that aren't of the project's previews."""
-    is_foreign: sa.ColumnElement[bool]
+    is_other: sa.ColumnElement[bool]
     own_names = sa.select(_c.name).where(_c.project == project)
     with store.transaction() as connection:
         query = sa.select(_c.removed_at).where(_c.name == name, _c.project == project)
         if (removed_at := connection.scalar(query)) is None:
-            is_foreign = (jobs.c.caller == name) | sa.and_(
-                jobs.c.function == name, jobs.c.caller.not_in(own_names)
-            )
+            is_other = jobs.c.caller.not_in(own_names)
+            is_unfinished = jobs.c.state.in_([State.WAITING, State.RUNNING])
+            conditions = [
+                jobs.c.caller == name,
+                sa.and_(jobs.c.function == name, is_other),
+                sa.and_(is_unfinished, jobs.c.callback == name, is_other),
+            ]
         else:
             # A key may have had the name since. The preview's last calls also submit jobs after
             # its removal, but these go to its own functions.
-            is_foreign = sa.and_(
-                jobs.c.caller == name,
-                jobs.c.created_at > removed_at,
-                jobs.c.function.not_in(own_names),
-                jobs.c.function != CALLBACK,
-            )
-        return bool(connection.scalar(sa.select(sa.exists().where(is_foreign))))
+            is_other = sa.and_(jobs.c.function.not_in(own_names), jobs.c.function != CALLBACK)
+            conditions = [sa.and_(jobs.c.caller == name, jobs.c.created_at > removed_at, is_other)]
+        return any(connection.scalar(sa.select(sa.exists().where(each))) for each in conditions)
 
 
 def remove_old(store: Database, before: float) -> None:

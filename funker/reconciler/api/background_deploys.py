@@ -8,6 +8,7 @@ import logging
 import threading
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field
@@ -126,6 +127,8 @@ class BackgroundDeploy:
     request: DeployOptions
     #: The function's settings after the permission checks.
     config: FunctionConfig
+    #: Raises if the deploy is no longer permitted.
+    recheck: Callable[[], None]
     at: float = field(default_factory=time.time)
     #: Resolved when the image is ready.
     image: Future[None] = field(default_factory=Future)
@@ -137,6 +140,7 @@ class BackgroundDeploy:
     def require_wanted(self, name: str) -> None:
         if self.cancelled.is_set():
             raise Overtaken(f"{name} was removed or redeployed in the meantime")
+        self.recheck()
 
     @property
     def is_in_progress(self) -> bool:
@@ -179,13 +183,15 @@ class BackgroundDeploys:
         """Return the functions that are being deployed through the API, in their desired state."""
         return [deploy.function() for deploy in [*self.latest.values()] if deploy.is_in_progress]
 
-    def begin(self, request: DeployOptions, config: FunctionConfig) -> BackgroundDeploy:
+    def begin(
+        self, request: DeployOptions, config: FunctionConfig, *, recheck: Callable[[], None]
+    ) -> BackgroundDeploy:
         """Start a deploy in the background. Its progress is available in `latest`.
 
         Return when the image is ready, or after `IMAGE_WAIT_S` seconds. Raises `FunkerError` if the
         image is unavailable.
         """
-        deploy = BackgroundDeploy(request, config)
+        deploy = BackgroundDeploy(request, config, recheck)
         self.cancel(config.name)
         self.latest[config.name] = deploy
         self.latest.move_to_end(config.name)

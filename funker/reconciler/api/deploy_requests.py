@@ -42,6 +42,9 @@ class Deploy(DeployOptions, FleetRequest):
             self.config, current, fleet.backend.secrets(deployer_owned=True)
         )
 
+    def recheck(self, fleet: FleetContext) -> None:
+        """Repeat the checks that may be outdated when the deploy gets its turn."""
+
     def losses(self, fleet: FleetContext, current: FunctionSpec) -> Losses:
         """Return the options that this deploy drops, without their values. Raises `FunkerError`."""
         from funker.project import origins
@@ -63,7 +66,7 @@ class Deploy(DeployOptions, FleetRequest):
         )  # check now: a later failure wouldn't reach the caller
         created = all(function.name != name for function in deployed)
         check_function_name(name, exists=not created)
-        deploy = fleet.deploys.begin(self, config)
+        deploy = fleet.deploys.begin(self, config, recheck=lambda: self.recheck(fleet))
         if not self.wait:
             return {"name": name, "created": created}
         deployment = deploy.replicas.result()
@@ -99,6 +102,10 @@ class DeployPreview(Deploy):
             project = self.project.partition("/")[0]
             deployed_environment.claim_preview_name(fleet.backend, config.name, project)
         return config
+
+    def recheck(self, fleet: FleetContext) -> None:
+        # Until the function exists, `funker keys create` accepts its name.
+        preview_permissions.require_no_key(self.config.name, fleet.backend.keys())
 
 
 class SeveralDeploys(FleetRequest):

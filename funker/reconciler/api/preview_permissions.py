@@ -58,11 +58,7 @@ def authorize_preview(
                 f"{config.name} would take the place of {other.name} of {owner or 'no project'}",
                 hint="Name previews after their pull request numbers, which never collide.",
             )
-    # Jobs belong to their submitter's name, so the function could read and change the key's jobs.
-    if any(key.name == config.name and not key.is_function_key for key in keys):
-        raise NameTaken(
-            f"{config.name} is the name of a key", hint="Give the preview another name."
-        )
+    require_no_key(config.name, keys)
     if foreign := {*config.may_call} - {*preview_grants(environment.names)}:
         problem = f"a preview calls only its own functions, not {min(foreign)}"
         raise SpecError("may-call", problem, hint=_PREVIEW_SETTINGS_HINT)
@@ -85,6 +81,18 @@ def authorize_preview(
         )
     except SpecError as error:
         raise SpecError(error.field, error.problem, hint=_PREVIEW_SETTINGS_HINT) from None
+
+
+def require_no_key(name: str, keys: Iterable[Key]) -> None:
+    """Raise `NameTaken` if a function with this name would get a user's jobs or calls."""
+    hint = "Give the preview another name."
+    for key in keys:
+        if key.is_function_key:
+            continue
+        if key.name == name:  # jobs belong to their submitter's name
+            raise NameTaken(f"{name} is the name of a key", hint=hint)
+        if name in key.serve:
+            raise NameTaken(f"{name} is a function that runs outside of Funker", hint=hint)
 
 
 def _validated_environment(

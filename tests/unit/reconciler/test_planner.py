@@ -20,6 +20,7 @@ from funker.reconciler.planner import (
     Planner,
 )
 from funker.spec import CallPolicy, ScalePolicy, Triggers
+from funker.spec.environments import EnvironmentLabel
 from tests.deployed import deployed
 
 STEP_S = 0.5
@@ -386,3 +387,9 @@ def test_errors_from_a_lost_node_lead_to_no_advice_to_roll_back(
     assert hint("add:2", 100, 0, 0) == ""
     assert hint("add:2", 150, 30, 0) == ""
     assert "`funker rollback add`" in hint("add:2", 200, 60, 30)
+
+
+def test_a_function_belongs_to_its_environment_while_its_first_deploy_is_pending():
+    labels = EnvironmentLabel("shop", "preview/1", "-1", ("web",), branch="1").label()
+    snapshot = json.loads(Planner().snapshot(0.0, 0.0, [deployed(name="web-1", labels=labels)]))
+    assert [each["functions"] for each in snapshot["environments"]] == [["web-1"]]

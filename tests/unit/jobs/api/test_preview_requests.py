@@ -59,8 +59,8 @@ class JobService:
     async def staging(self):
         await self.run(NAME, project="shop", is_preview=False)
 
-    async def job(self, function=NAME, caller="billing"):
-        self.store.add([NewJob(function, caller=caller)], time.time())
+    async def job(self, function=NAME, caller="billing", callback=""):
+        self.store.add([NewJob(function, caller=caller, callback=callback)], time.time())
 
     async def call(self, replica="1"):
         record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
@@ -73,10 +73,13 @@ class JobService:
 
 
 @pytest.fixture
-def service(tmp_path, monkeypatch):
+def service(tmp_path, monkeypatch, request):
+    location = str(tmp_path / "jobs.db")
+    if getattr(request, "param", "") == "postgresql":
+        location = request.getfixturevalue("postgres").schema()
     monkeypatch.setattr(dispatcher, "STATUS_CACHE_TTL_S", 0)
     monkeypatch.setattr(dispatcher, "MAX_STATUS_DELAY_S", 0)  # this router responds at once
-    with closing(Store(str(tmp_path / "jobs.db"))) as store:
+    with closing(Store(location)) as store:
         yield JobService(store)
 
 
@@ -97,6 +100,7 @@ TAKEN = {
     "key": [SUBMITS],
     "function with a job": [PRODUCTION, GETS_JOB],
     "function with a call": [PRODUCTION, SERVES],
+    "callback of a waiting job": [("job", "orders", "billing", NAME)],
     "staging": [("staging",), GETS_JOB],
     "preview of another project": [("preview", "blog"), GETS_JOB],
     "key after a preview": [PREVIEW, REMOVAL, SUBMITS],
@@ -115,11 +119,13 @@ async def test_a_name_is_free_unless_others_have_left_records(service, history):
     assert await service.claim() == (history in FREE)
 
 
+@pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
 async def test_a_preview_may_submit_a_job_to_a_function_that_it_adds_later(service):
     await service.run(SIBLING, project="shop")
     await service.job(NAME, SIBLING)
     assert not await service.claim("blog")
     assert await service.claim()
+    assert await service.claim()  # now as the name's owner
 
 
 async def test_only_a_key_with_access_to_all_jobs_claims_a_name(service):

@@ -18,6 +18,7 @@ from funker.jobs.db.schema import jobs, metadata, notes, runners, steps
 from funker.jobs.move import command, transfer
 from funker.jobs.move import rows as rows_module
 from funker.jobs.move.merge import later_schedule_note
+from funker.jobs.queue import preview_names
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.triggers.cron import add_runs
 from funker.progress_log import progress_handler
@@ -146,6 +147,15 @@ def test_a_repeated_move_brings_back_no_job_that_has_run(stores):
     write(new, jobs.delete())
     assert move(old, new)["jobs"] == 0
     assert rows(new, jobs) == []
+
+
+def test_a_move_back_returns_no_name_to_a_preview_that_has_lost_it(stores):
+    old, new = stores
+    preview_names.claim(old, "send-mail", "shop", NOW)
+    move(old, new)
+    preview_names.record(new, {}, ["send-mail"], NOW)
+    move(new, old)
+    assert not preview_names.belongs_to(old, "send-mail", "shop")
 
 
 @pytest.mark.parametrize("phase", PHASES)

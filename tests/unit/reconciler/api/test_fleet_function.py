@@ -6,6 +6,7 @@ import asyncio
 import functools
 import json
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, NoReturn
 
@@ -22,6 +23,7 @@ from funker.backends.errors import (
 )
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
 from funker.backends.operations.held import require_held
+from funker.deploy import deployed_environment
 from funker.deploy.remote import KeyDeployer, KeyPlan
 from funker.images.registry import PushError
 from funker.project import last_applied
@@ -522,6 +524,31 @@ def test_a_deployer_can_t_take_the_controller_s_names(fleet: FleetHarness) -> No
         fleet.deploy(name="funker")
     with pytest.raises(SpecError, match="funker-store is reserved"):
         fleet.send("secret_set", name="funker-store", value="eA==")
+
+
+def test_a_preview_is_refused_if_a_key_gets_its_name_during_the_pull(
+    fleet: FleetHarness, monkeypatch
+):
+    keys = [Key("ci", "", call=(fleet_function.PREVIEW,))]
+    prepare = fleet.backend.prepare_existing
+
+    def pull(*arguments, **options):
+        keys.append(Key("web-1", "", token="hash"))
+        return prepare(*arguments, **options)
+
+    monkeypatch.setattr(fleet.backend, "prepare_existing", pull)
+    monkeypatch.setattr(fleet.backend, "keys", lambda: keys, raising=False)
+    monkeypatch.setattr(fleet.backend, "preview_host", str, raising=False)
+    monkeypatch.setattr(deployed_environment, "claim_preview_name", lambda *_: None)
+    expires = int(time.time()) + 60
+    label = EnvironmentLabel("shop", "preview/1", "-1", ("web",), branch="1", expires=expires)
+    config = {"name": "web-1", "image": "web:1", "may_call": [], "labels": label.label()}
+    with pytest.raises(NameTaken, match="web-1 is the name of a key"):
+        fleet.send(
+            "deploy", fleet_function.PREVIEW, config=config, project="shop/preview/1", wait=True
+        )
+    assert len(keys) == 2
+    assert not fleet.backend.deployed_specs
 
 
 def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(

@@ -21,7 +21,10 @@ SECRETS = (
     *("stripe", "shop-stripe", "shop-previews", "shop-preview-stripe"),
     *("blog-preview-stripe", "old-shop-preview-stripe"),
 )
-KEYS = (function_key("web-42", "p", ()), Key("billing-42", "p", call=(JOBS,), token="t"))
+KEYS = (
+    function_key("web-42", "p", ()),
+    Key("billing-42", "p", call=(JOBS,), serve=("render-42", "*"), token="t"),
+)
 
 
 def preview_config(label: EnvironmentLabel = PREVIEW, **fields: object) -> FunctionConfig:
@@ -157,6 +160,9 @@ def test_a_preview_replaces_its_own_function_and_keeps_none_of_its_settings(host
     )
 
 
-def test_a_preview_may_not_take_the_name_of_a_key():
-    with pytest.raises(NameTaken, match="billing-42 is the name of a key"):
-        authorize(preview_config(PREVIEW._replace(names=("billing",)), name="billing-42"))
+@pytest.mark.parametrize(
+    ("name", "problem"), [("billing", "the name of a key"), ("render", "a function that runs out")]
+)
+def test_a_preview_may_not_take_a_name_that_a_key_has_or_serves(name, problem):
+    with pytest.raises(NameTaken, match=f"{name}-42 is {problem}"):
+        authorize(preview_config(PREVIEW._replace(names=(name,)), name=f"{name}-42"))
