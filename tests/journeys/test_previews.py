@@ -303,10 +303,9 @@ def test_a_preview_takes_back_its_own_names_but_not_those_of_removed_others(empt
     shop.deploy(6)
     shop.run("rm", "--key", shop.key, "--environment", "shop/preview/6")
 
-    key = shop.directory / "pay-6.key"
-    key.write_text(shop.run("keys", "create", "pay-6", "--call", "database,funker.jobs").stdout)
-    submit = ("call", "funker.jobs", "do=submit", "function=database")
-    shop.run(*submit, env={"FUNKER_KEY_FILE": str(key)})
+    token = shop.run("keys", "create", "pay-6", "--call", "database", "--json").json["token"]
+    status, _ = shop.platform.request("/async-function/database", "{}", token=token)
+    assert status == 202
     shop.run("keys", "rm", "pay-6")
     shop.run("deploy", shop.platform.write("def handle(): pass", "web-8"), "--isolation", "none")
     shop.run("call", "web-8")
