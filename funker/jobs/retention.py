@@ -14,8 +14,8 @@ import time
 from collections.abc import Mapping
 from typing import NamedTuple, Self
 
+from funker.jobs.db import preview_names
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.queue import preview_names
 from funker.jobs.queue.store import REMOVE_BATCH_SIZE, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import FunkerError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from funker.jobs.api.context import JobsContext, JobsRequest
-from funker.jobs.queue import preview_names
+from funker.jobs.db import preview_names
 from funker.jobs.queue.store import Store
 from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import Call

@@ -244,7 +244,7 @@ function_images = sa.Table(
     sa.Column("deployed_at", sa.Double, nullable=False, server_default="0"),
 )
 
-#: See `funker.jobs.queue.preview_names`.
+#: See `funker.jobs.db.preview_names`.
 preview_names = sa.Table(
     "preview_names",
     metadata,

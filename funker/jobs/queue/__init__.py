@@ -20,7 +20,6 @@ cancellation        the SQL queries that cancel jobs
 concurrency_keys    limits how many jobs with the same concurrency key run at a time
 anonymous_keys      idempotency keys of unauthenticated requests
 owners              finds the jobs of a key, and transfers them to another
-preview_names       which names a preview may take, without getting the jobs of others
 search              text search over jobs
 serialize           converts jobs and their outcomes to JSON
 hidden_errors       what anonymous clients see of a job's error, with `--hide-errors`

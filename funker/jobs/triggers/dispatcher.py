@@ -18,8 +18,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
-from funker.jobs.db import images
-from funker.jobs.queue import preview_names
+from funker.jobs.db import images, preview_names
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread

@@ -43,7 +43,7 @@ def funker(machine: Machine, monkeypatch, capsys):
     monkeypatch.setenv("FUNKER_STATE_DIR", str(machine.root))
     monkeypatch.setenv("FUNKER_BACKEND", "local")
     monkeypatch.setattr(function_status, "_JOB_SERVICE_TIMEOUT_S", 2.0)
-    monkeypatch.setattr(deployed_environment, "_CANCEL_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(deployed_environment, "_JOBS_TIMEOUT_S", 1.0)
     monkeypatch.setattr(stalled_processes, "_ROUTER_TIMEOUT_S", 0.0)
 
     def run(*words) -> Finished:

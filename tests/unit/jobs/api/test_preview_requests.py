@@ -13,9 +13,9 @@ import pytest
 from funker.jobs import retention
 from funker.jobs.api import jobs_function
 from funker.jobs.api.context import JobsContext
+from funker.jobs.db import preview_names
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore, RouterProgress
-from funker.jobs.queue import preview_names
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers import dispatcher

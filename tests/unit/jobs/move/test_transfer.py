@@ -14,11 +14,11 @@ import pytest
 import sqlalchemy as sa
 
 from funker.backends import job_stores
+from funker.jobs.db import preview_names
 from funker.jobs.db.schema import jobs, metadata, notes, runners, steps
 from funker.jobs.move import command, transfer
 from funker.jobs.move import rows as rows_module
 from funker.jobs.move.merge import later_schedule_note
-from funker.jobs.queue import preview_names
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.triggers.cron import add_runs
 from funker.progress_log import progress_handler

@@ -11,8 +11,7 @@ from collections.abc import Collection, Mapping
 import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
-from funker.jobs.db.schema import jobs, preview_names
-from funker.jobs.queue.store import State
+from funker.jobs.db.schema import IS_RUNNING, IS_WAITING, jobs, preview_names
 from funker.protocol.key_permissions import CALLBACK
 
 _c = preview_names.c
@@ -54,11 +53,10 @@ def has_foreign_jobs(store: Database, name: str, project: str) -> bool:
         query = sa.select(_c.removed_at).where(_c.name == name, _c.project == project)
         if (removed_at := connection.scalar(query)) is None:
             is_other = jobs.c.caller.not_in(own_names)
-            is_unfinished = jobs.c.state.in_([State.WAITING, State.RUNNING])
             conditions = [
                 jobs.c.caller == name,
                 sa.and_(jobs.c.function == name, is_other),
-                sa.and_(is_unfinished, jobs.c.callback == name, is_other),
+                sa.and_(IS_WAITING | IS_RUNNING, jobs.c.callback == name, is_other),
             ]
         else:
             # A key may have had the name since. The preview's last calls also submit jobs after
