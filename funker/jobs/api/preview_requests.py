@@ -24,13 +24,12 @@ class ClaimPreviewName(JobsRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         if not await jobs.can_access_all(call.caller):
             raise Unauthorized(f"{call.caller} may not read the jobs of {self.name}")
-        await jobs.triggers.refresh_status()  # the name may have just changed its owner
+        await jobs.triggers.refresh_preview_names()  # the name may have just changed its owner
 
         def read(store: Store) -> tuple[bool, bool]:
-            return (
-                preview_names.belongs_to(store, self.name, self.project),
-                preview_names.has_foreign_jobs(store, self.name, self.project),
-            )
+            removed_at = preview_names.removal_time(store, self.name, self.project)
+            has_jobs = preview_names.has_foreign_jobs(store, self.name, self.project, removed_at)
+            return removed_at is not None, has_jobs
 
         is_own, has_foreign_jobs = await jobs.store_thread.run(read)
         has_foreign_calls = not is_own and await jobs.history.has_served(self.name)

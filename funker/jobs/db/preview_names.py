@@ -38,31 +38,37 @@ def claim(store: Database, name: str, project: str, now: float) -> None:
     store.upsert(preview_names, [{"name": name, "project": project, "removed_at": now}])
 
 
-def belongs_to(store: Database, name: str, project: str) -> bool:
-    """Whether the last function with this name was in a preview of the project."""
+def removal_time(store: Database, name: str, project: str) -> float | None:
+    """Return when the project's preview function with this name was removed, or 0 if it exists.
+
+    None unless the last function with this name was in a preview of the project.
+    """
+    query = sa.select(_c.removed_at).where(_c.name == name, _c.project == project)
     with store.transaction() as connection:
-        query = sa.select(_c.name).where(_c.name == name, _c.project == project)
-        return connection.scalar(query) is not None
+        removed_at: float | None = connection.scalar(query)
+    return removed_at
 
 
-def has_foreign_jobs(store: Database, name: str, project: str) -> bool:
-    """Whether a function with this name would get jobs that aren't of the project's previews."""
+def has_foreign_jobs(store: Database, name: str, project: str, removed_at: float | None) -> bool:
+    """Whether a function with this name would get jobs that aren't of the project's previews.
+
+    `removed_at` is the name's `removal_time`.
+    """
     is_other: sa.ColumnElement[bool]
     own_names = sa.select(_c.name).where(_c.project == project)
+    if removed_at is None:
+        is_other = jobs.c.caller.not_in(own_names)
+        conditions = [
+            jobs.c.caller == name,
+            sa.and_(jobs.c.function == name, is_other),
+            sa.and_(IS_WAITING | IS_RUNNING, jobs.c.callback == name, is_other),
+        ]
+    else:
+        # A key may have had the name since. The preview's last calls also submit jobs after
+        # its removal, but these go to its own functions.
+        is_other = sa.and_(jobs.c.function.not_in(own_names), jobs.c.function != CALLBACK)
+        conditions = [sa.and_(jobs.c.caller == name, jobs.c.created_at > removed_at, is_other)]
     with store.transaction() as connection:
-        query = sa.select(_c.removed_at).where(_c.name == name, _c.project == project)
-        if (removed_at := connection.scalar(query)) is None:
-            is_other = jobs.c.caller.not_in(own_names)
-            conditions = [
-                jobs.c.caller == name,
-                sa.and_(jobs.c.function == name, is_other),
-                sa.and_(IS_WAITING | IS_RUNNING, jobs.c.callback == name, is_other),
-            ]
-        else:
-            # A key may have had the name since. The preview's last calls also submit jobs after
-            # its removal, but these go to its own functions.
-            is_other = sa.and_(jobs.c.function.not_in(own_names), jobs.c.function != CALLBACK)
-            conditions = [sa.and_(jobs.c.caller == name, jobs.c.created_at > removed_at, is_other)]
         return any(connection.scalar(sa.select(sa.exists().where(each))) for each in conditions)
 
 

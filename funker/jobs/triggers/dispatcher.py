@@ -34,7 +34,7 @@ from funker.jobs.triggers.cron import (
 from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.canaries import canary_of
 from funker.names.environments import Environment, Environments
-from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.messages import Call
 from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
 from funker.spec import SpecError, Triggers
@@ -217,6 +217,15 @@ class TriggeredJobs:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self.router.query("status")))
 
+    async def refresh_preview_names(self) -> None:
+        """Record the names of previews from a new status. Raises `FunkerError` if that fails."""
+        status = RouterStatus.from_json(await self.router.query("status"))
+        if not status.has_catalogue:
+            raise RouterUnavailable("the router has no list of functions yet")
+        await self._update(status)
+        async with self._update_lock:
+            await self._record_previews()  # raises the error that `_update` has suppressed
+
     async def schedules(self) -> list[dict[str, Any]]:
         await self._refresh()
         functions = self._functions
@@ -256,7 +265,8 @@ class TriggeredJobs:
                 await self._change_triggers(changes)
             await self._record_images(status)
             if changes or status.changed is None:
-                await self._record_previews()
+                with contextlib.suppress(FunkerError):  # each claim of a name tries again
+                    await self._record_previews()
         self._has_functions.set()
 
     async def _record_images(self, status: RouterStatus) -> None:
@@ -279,11 +289,10 @@ class TriggeredJobs:
         others = [*current.keys() - projects.keys()]
         removed_at = time.time() - MAX_STATUS_DELAY_S
         if current != self._recorded_previews:
-            with contextlib.suppress(FunkerError):  # each claim of a name tries again
-                await self._store_thread.run(
-                    lambda store: preview_names.record(store, projects, others, removed_at)
-                )
-                self._recorded_previews = current
+            await self._store_thread.run(
+                lambda store: preview_names.record(store, projects, others, removed_at)
+            )
+            self._recorded_previews = current
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

@@ -21,7 +21,7 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers import dispatcher
 from funker.names.environments import Environment
 from funker.protocol.call_record import CallRecord
-from funker.protocol.errors import Unauthorized
+from funker.protocol.errors import FunkerError, RouterUnavailable, Unauthorized
 from funker.protocol.key_permissions import CALLBACK, CONTROL, JOBS
 from funker.protocol.messages import Call
 
@@ -36,9 +36,15 @@ class JobService:
         self.store, self.thread = store, StoreThread(store)
         self._calls = CallHistoryStore(store)
         self._status = {"snapshot_age_s": 0.0}
+        #: Why the job service can't record the router's functions, if it can't.
+        self.fault = ""
 
         async def query(what, **_):
-            return self._status if what == "status" else [JOBS]
+            if what != "status":
+                return [JOBS]
+            if self.fault == "failed query":
+                raise RouterUnavailable("no response")
+            return {"snapshot_age_s": None} if self.fault == "new router" else self._status
 
         router = SimpleNamespace(query=query)
         runner = SimpleNamespace(update_function=lambda *_: None)
@@ -128,6 +134,25 @@ async def test_a_preview_may_submit_a_job_to_a_function_that_it_adds_later(servi
     assert await service.claim()  # now as the name's owner
 
 
+@pytest.mark.parametrize("fault", ["failed query", "new router", "failed write"])
+async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
+    service, monkeypatch, fault
+):
+    def record(*_):
+        raise FunkerError("the disk is full")
+
+    await service.preview()
+    with monkeypatch.context() as patch:
+        patch.setattr(service, "fault", fault)
+        if fault == "failed write":
+            patch.setattr(preview_names, "record", record)
+        await service.run(NAME)
+        await service.call()
+        with pytest.raises(FunkerError, match=r"no response|no list of functions|disk is full"):
+            await service.claim()
+    assert not await service.claim()
+
+
 async def test_only_a_key_with_access_to_all_jobs_claims_a_name(service):
     with pytest.raises(Unauthorized):
         await service.claim(caller=SIBLING)
@@ -139,5 +164,5 @@ async def test_the_name_of_a_removed_preview_is_forgotten_after_its_jobs(service
     for days, expected in ((91, [True, True]), (100, [False, True])):
         now = time.time() + days * 86_400
         await retention.sweep(service.thread, retention.Retention.read({}), now)
-        kept = [preview_names.belongs_to(service.store, name, "shop") for name in (NAME, SIBLING)]
-        assert kept == expected
+        rows = [preview_names.removal_time(service.store, name, "shop") for name in (NAME, SIBLING)]
+        assert [row is not None for row in rows] == expected
