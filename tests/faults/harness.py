@@ -15,7 +15,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +34,7 @@ HERE = Path(__file__).parent
 PROGRAM, LOAD = HERE / "program", HERE / "load.py"
 ROUTER, RECONCILER, JOBS = "funker.router", "funker.reconciler", "funker.jobs"
 GATEWAY, AGENT = "funker.gateway", "funker.backends.local.agent"
+CGROUPS = Path("/sys/fs/cgroup")
 
 #: Selects the processes that may be killed.
 Find = Callable[[dict[int, Process]], list[Process]]
@@ -114,9 +115,9 @@ class Harness(ABC):
     def gateway(self) -> AbstractContextManager[str]:
         """Run a gateway, and give its address for the callers, as `HOST:PORT`."""
 
+    @abstractmethod
     def cpu_priority(self) -> AbstractContextManager[None]:
-        """Give callers, controller and replicas more CPU time than other tests, if possible."""
-        return nullcontext()
+        """Give callers, replicas and the running controller more CPU time than other tests."""
 
     @abstractmethod
     def callers_output(self) -> str | None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,12 +18,16 @@ from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from tests.faults import processes
-from tests.faults.harness import Harness, as_argument, python
+from tests.faults.harness import CGROUPS, Harness, as_argument, python
 from tests.faults.kinds import AGENT_OUTAGE, DATABASE
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS
 from tests.ports import free_port
 from tests.postgres import Postgres
+from tests.waiting import until
+
+#: The share of 16 sessions, which is about as many as three other tests keep busy.
+CPU_SHARES = 16 * 1024
 
 
 class LocalHarness(Harness):
@@ -65,6 +70,21 @@ class LocalHarness(Harness):
             yield address
         finally:
             self.backend.up({"FUNKER_HTTP": "off"})
+
+    @contextlib.contextmanager
+    def cpu_priority(self) -> Iterator[None]:
+        """Needs root and cgroup v1. With v2, the processes would have to leave systemd's groups."""
+        own = re.search(r"[:,]cpu(?:,.*)?:/(.*)", Path("/proc/self/cgroup").read_text())
+        if not own or not os.access(parent := CGROUPS / "cpu" / own[1], os.W_OK):
+            yield
+            return
+        group = Path(tempfile.mkdtemp(prefix="funker-test-", dir=parent))
+        try:
+            (group / "cpu.shares").write_text(str(CPU_SHARES))
+            _move_to(group, [os.getpid(), *self.processes()])  # new processes inherit the group
+            yield
+        finally:
+            until(lambda: _try_to_remove(group), f"the removal of {group}")
 
     def callers_output(self) -> str | None:
         assert self._callers is not None
@@ -141,3 +161,16 @@ class LocalHarness(Harness):
             remove_tree(self._root)
             super().close()
         assert not left, f"left running: {left}"
+
+
+def _move_to(cgroup: Path, pids: Iterable[int]) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            (cgroup / "cgroup.procs").write_text(str(pid))
+
+
+def _try_to_remove(cgroup: Path) -> bool:
+    _move_to(cgroup.parent, map(int, (cgroup / "cgroup.procs").read_text().split()))
+    with contextlib.suppress(OSError):  # a process has just started another one, or is exiting
+        cgroup.rmdir()
+    return not cgroup.exists()

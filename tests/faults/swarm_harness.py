@@ -24,7 +24,7 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
 from tests.faults import processes
-from tests.faults.harness import PROGRAM, Harness, as_argument
+from tests.faults.harness import CGROUPS, PROGRAM, Harness, as_argument
 from tests.faults.judge.excuses import MIN_PARTITION_S
 from tests.faults.kinds import PARTITION
 from tests.faults.processes import Process
@@ -37,7 +37,6 @@ NODE_VARIABLE = "FUNKER_LAB_NODE"
 #: The ledger's directory in containers.
 LEDGER_MOUNT = "/ledger"
 KEY_FILE = "client-key"
-CGROUPS = Path("/sys/fs/cgroup")
 #: Seconds until the first engine declares a silent engine dead, and until all engines have.
 DECLARED_DEAD_S, NOTICED_S = 4.0, 5.0
 #: Gives a node's containers about half of the CPU time beside two other busy swarms.

@@ -160,9 +160,9 @@ class LeaseCampaign(Campaign):
 def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
     harness: Harness, handler: str, seed: int, log: Callable[[str], None]
 ) -> None:
-    # A gateway requests leases only from 100 calls a second on. Beside the swarms of other tests,
-    # the callers wouldn't reach that rate on a slow machine.
-    with harness.cpu_priority(), harness.gateway() as gateway:
+    # A gateway requests leases only from 100 calls a second on. Beside other tests, the callers
+    # wouldn't keep up that rate on a slow machine.
+    with harness.gateway() as gateway, harness.cpu_priority():
         verdict = LeaseCampaign(harness, leased_calls(handler, gateway, seed), seed, log).run()
 
     log(str(verdict))
