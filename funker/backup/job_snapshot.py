@@ -35,5 +35,11 @@ def count_jobs(store: Path) -> int:
         return int(connection.execute("SELECT count(*) FROM jobs").fetchone()[0])
 
 
+def has_tables(store: Path) -> bool:
+    """Raises `sqlite3.Error`."""
+    with _connect(store) as connection:
+        return connection.execute("SELECT 1 FROM sqlite_master").fetchone() is not None
+
+
 def _connect(store: Path) -> contextlib.closing[sqlite3.Connection]:
     return contextlib.closing(sqlite3.connect(f"{store.as_uri()}?mode=rw", uri=True))

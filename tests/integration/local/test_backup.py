@@ -127,6 +127,26 @@ def test_a_directory_in_use_is_refused_and_an_unused_one_is_not(
     assert machine.call("add", x=2, y=3) == 5
 
 
+def test_a_job_store_without_tables_counts_as_none_but_a_damaged_one_does_not(
+    backup: Backup, machine: Machine, tmp_path: Path
+) -> None:
+    machine.up()
+    machine.down()
+    ok(machine, "backup", "--new-key", tmp_path / "key")
+    for file in machine.root.glob("jobs.db*"):
+        file.unlink()
+    machine.state.jobs.write_bytes(b"not a database" * 100)
+    assert "file is not a database" in run(machine, "backup", tmp_path / "a.age").stderr
+    assert "a job store that can't be read" in run(machine, *backup.restore).stderr
+
+    machine.state.jobs.unlink()
+    with closing(sqlite3.connect(machine.state.jobs)) as connection:
+        connection.execute("PRAGMA journal_mode = WAL")  # the first step of a new job service
+    assert ok(machine, "backup", tmp_path / "a.age", "--json").json["contents"]["jobs"] == 0
+    ok(machine, *backup.restore)
+    assert ok(machine, "jobs", "result", backup.job).stdout == "3\n"
+
+
 def test_an_interrupted_restore_blocks_up_until_it_is_repeated(
     backup: Backup, machine: Machine
 ) -> None:

@@ -47,7 +47,7 @@ def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
             if top.exists()
             for path in _walk(top)
         ]
-        has_jobs = state.jobs.exists()
+        has_jobs = files.has_job_store(state)
         archive.expect(sum(path.lstat().st_size for path in code))
         archive.expect(state.jobs.stat().st_size if has_jobs else 0)
         for header, content in small_files:
@@ -111,7 +111,7 @@ def _add_jobs(state: StateDirectory, archive: ArchiveWriter) -> int:
     except sqlite3.Error as error:
         raise BackupError(
             f"can't copy {state.jobs}: {error}",
-            hint="Its disk needs room for a second copy of the file.",
+            hint="If its disk is full, make room for a second copy of the file.",
         ) from error
     return count
 

@@ -72,7 +72,7 @@ def _existing(state: StateDirectory) -> list[str]:
         *(f"the secret {path.name}" for path in state.contents("secret").glob("[!.]*")),
     ]
     try:
-        if state.jobs.exists() and count_jobs(state.jobs):
+        if files.has_job_store(state) and count_jobs(state.jobs):
             existing.append("jobs")
     except sqlite3.Error:
         existing.append("a job store that can't be read")
