@@ -233,6 +233,7 @@ services:
       FUNKER_OPENFAAS_PRIVATE: ${FUNKER_OPENFAAS_PRIVATE:-}
       FUNKER_OPENFAAS_METRICS: ${FUNKER_OPENFAAS_METRICS:-}
       FUNKER_GATEWAYS: ${FUNKER_GATEWAYS:-}
+      FUNKER_GATEWAYS_HOST: funker-gateway
       # Reverse proxies in front of the gateway whose X-Forwarded-* headers are trusted.
       FUNKER_TRUSTED_PROXIES: ${FUNKER_TRUSTED_PROXIES:-}
       # The dashboard's host name, in addition to the names of the gateway's node.
@@ -247,8 +248,9 @@ services:
         # The last two aliases are for functions written for OpenFaaS.
         aliases: [funker-gateway, gateway.openfaas, gateway.openfaas.svc.cluster.local]
     secrets: [funker-gateway-key]
-    # Time for graceful shutdown: the gateway drains its requests before it exits.
-    stop_grace_period: 10s
+    # Before it exits, the gateway lets its requests finish: for 8 s, or for 30 s if it finds a
+    # ready gateway under FUNKER_GATEWAYS_HOST.
+    stop_grace_period: 35s
     deploy:
       <<: *deploy
       # If the number of replicas differs from this label, an operator has scaled the gateway, and

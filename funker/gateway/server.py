@@ -13,6 +13,8 @@ FUNKER_TRUSTED_PROXIES  comma-separated addresses and networks of the proxies wh
                         `X-Forwarded-*` headers are trusted
 FUNKER_GATEWAYS         the number of gateways. With more than one, a gateway that shuts down first
                         lets its clients move to the others
+FUNKER_GATEWAYS_HOST    the name under which Docker's DNS lists all gateways. A gateway that shuts
+                        down gives its requests 30 s instead of 8 s if another one serves
 FUNKER_PAGE_HOST        the dashboard's host name, in addition to localhost
 FUNKER_CADDY_KEY_FILE   the file with the secret that authenticates the gateway's own Caddy
 FUNKER_CADDY_QUESTIONS  the listen address for Caddy's on-demand TLS checks, like FUNKER_HTTP
@@ -24,6 +26,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import gc
 import logging
 import mmap
@@ -32,7 +35,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 import uvloop
@@ -40,6 +43,7 @@ import uvloop
 from funker.client.caller_settings import max_body, router_address
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import TAKEOVER_WAIT_S
+from funker.gateway import other_gateways
 from funker.gateway.access_log import AccessLog
 from funker.gateway.adopted.directory import Signer
 from funker.gateway.adopted.prober import Prober
@@ -118,6 +122,29 @@ class Sockets(NamedTuple):
         return cls(http, optional("FUNKER_CADDY_QUESTIONS"), optional("FUNKER_PROXY_HTTP"))
 
 
+async def _close(
+    servers: Mapping[Listener, asyncio.Server],
+    environ: Mapping[str, str],
+    port: int,
+    on_tick: Callable[[], None],
+) -> None:
+    """Let the in-flight requests finish. Their timeouts still apply meanwhile."""
+    has_others = environ.get("FUNKER_GATEWAYS", "") not in ("", "1")
+    wait_for_other = None
+    if name := environ.get("FUNKER_GATEWAYS_HOST"):
+        wait_for_other = functools.partial(other_gateways.wait_until_one_serves, name, port)
+    closing = asyncio.gather(
+        *(
+            http.close(server, has_others=has_others, wait_for_other=wait_for_other)
+            for http, server in servers.items()
+        )
+    )
+    while not closing.done():
+        await asyncio.wait([closing], timeout=TICK_INTERVAL_S)
+        on_tick()
+    closing.result()
+
+
 async def serve(
     environ: Mapping[str, str], sockets: Sockets, processes: Processes, budgets: Budgets
 ) -> None:
@@ -182,18 +209,22 @@ async def serve(
             asyncio.get_running_loop().add_signal_handler(signal_number, should_exit.set)
         processes.watch_parent(should_exit.set)
         servers = {http: await http.listen(sock) for http, sock in listeners.items()}
+        host, port = sockets.http.getsockname()[:2]
         if processes.is_parent:
-            host, port = sockets.http.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
         tasks = [asyncio.create_task(loop) for loop in loops]
-        while not (should_exit.is_set() or _first_done(tasks)) and processes.are_all_running():
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
+
+        def on_tick() -> None:
             for http in servers:
                 http.on_tick()
             proxy_port.on_tick(time.monotonic())
             reservations.report()
             admitter.on_tick(time.monotonic())
+
+        while not (should_exit.is_set() or _first_done(tasks)) and processes.are_all_running():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
+            on_tick()
         if ended := _first_done(tasks):
             cause = ended.exception() or "the connection to the router is closed"
             processes.failure = f"the function cache can't be refreshed: {cause}"
@@ -201,10 +232,7 @@ async def serve(
             log.error("%s, so the gateway exits", processes.failure)
         processes.stop_children()
         proxy_port.is_closing = True
-        has_others = environ.get("FUNKER_GATEWAYS", "") not in ("", "1")
-        await asyncio.gather(
-            *(http.close(server, has_others=has_others) for http, server in servers.items())
-        )
+        await _close(servers, environ, port, on_tick)
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)

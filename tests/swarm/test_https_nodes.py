@@ -203,7 +203,7 @@ def test_a_displaced_gateway_runs_until_its_successor_has_reached_a_router(
     until(lambda: not site.nodes_of("router"), "the router's end")
     site.update_node(home, Availability="active")
     until(lambda: passes(home, "/healthz"), "the successor")
-    time.sleep(15)  # longer than the displaced gateway's grace period
+    time.sleep(15)  # a gateway that shuts down accepts connections for less time
     assert not passes(home, GATEWAY_READINESS_PATH)
     assert passes(other, GATEWAY_READINESS_PATH)
 
@@ -253,25 +253,27 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
     with contextlib.closing(DockerClient(site.cluster.hosts[NODES.index(other)])) as engine:
         (anchor,) = engine.containers.list(filters={"label": "funker.control=anchor"})
         program = (
+            "import sys\n"
             "from funker.util.direct_http import request\n"
-            "for wait in (3, *[0.05] * 20):\n"
-            "    request('funker-gateway:8080', f'/function/shop?wait={wait}', timeout_s=30)"
+            "for wait in (sys.argv[1], *[0.05] * 20):\n"
+            "    request('funker-gateway:8080', f'/function/shop?wait={wait}', timeout_s=60)"
         )
 
-        def send_requests(delay_s: float) -> None:
+        def send_requests(delay_s: float, wait_s: float) -> None:
             time.sleep(delay_s)
             while not is_back.is_set():
-                done = anchor.exec_run(["python3", "-c", program])
+                done = anchor.exec_run(["python3", "-c", program, str(wait_s)])
                 assert done.exit_code == 0, done.output.decode()
 
         is_back = threading.Event()
-        with ThreadPoolExecutor() as pool:
-            clients = pool.map(send_requests, range(4))
+        with ThreadPoolExecutor(7) as pool:
+            # At any time, one of the slow requests needs more than the 8 s of a sole gateway.
+            clients = pool.map(send_requests, (0, 1, 2, 3, 0, 8, 16), (3, 3, 3, 3, 24, 24, 24))
             try:
                 for node in {caddy, gateway}:
                     site.update_node(node, Availability="active")
                 until(lambda: site.nodes_of("gateway") == [gateway], "the gateway's return")
-                time.sleep(10)  # the displaced gateway's grace period
+                time.sleep(10)  # until the displaced gateway refuses connections
             finally:
                 is_back.set()
             list(clients)

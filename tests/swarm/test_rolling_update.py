@@ -5,13 +5,17 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 from typing import Any
 
 import docker
 import pytest
 
 from funker.backends.swarm.control_plane import saved_settings
+from funker.util import direct_http
 from tests.cluster import Cluster
 from tests.command_line import Funker
 from tests.http_load import under_load
@@ -209,6 +213,42 @@ def test_one_of_two_gateways_always_responds_during_updates(
     assert load.errors == []
     assert task_ids(manager, "router", "gateway") < tasks
     assert run.ok("up", "--image", slow).stdout == unchanged
+
+
+def test_two_gateways_finish_slow_requests_during_an_update(
+    run: Funker, manager: docker.DockerClient, tmp_path: Path
+) -> None:
+    (tmp_path / "handler.py").write_text("import time\ndef handle():\n    time.sleep(20)\n")
+    options = ("--public", "--isolation", "none", "--replicas", "1", "--slots", "16")
+    run.ok("deploy", tmp_path, "slow", *options)
+    run.ok("up", "--gateways", "2")
+    before = task_ids(manager, "gateway")
+    addresses = [
+        manager.api.inspect_node(task["NodeID"])["Status"]["Addr"]
+        for task in tasks_of(manager, "gateway")
+    ]
+
+    def is_served(host: str) -> bool:
+        began_at = time.monotonic()
+        try:
+            direct_http.request(f"{host}:{PORT}", "/function/slow", timeout_s=60)
+        except ConnectionError:
+            if time.monotonic() > began_at + 5:
+                raise
+            return False  # the port is closed, so a load balancer would choose the other gateway
+        return True
+
+    requests = []
+    with ThreadPoolExecutor(17) as pool:
+        update = pool.submit(run.ok, "up", env={"FUNKER_HTTP_TIMEOUT": "3m"}, timeout=300)
+        while not update.done():
+            requests += [pool.submit(is_served, host) for host in addresses]
+            wait([update], timeout=4)
+    update.result()
+    assert not before & task_ids(manager, "gateway")
+    assert sum(request.result() for request in requests) >= 4
+    run.ok("up", "--gateways", "1")
+    run.ok("rm", "-y", "slow")
 
 
 def test_a_rollback_stops_at_a_migrated_job_store(

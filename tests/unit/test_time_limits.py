@@ -20,7 +20,7 @@ from funker.cli.commands import call
 from funker.client import jobs
 from funker.client.transport import base, deadlines, direct, direct_call, router_session, threaded
 from funker.deploy import keys, remote
-from funker.gateway import app
+from funker.gateway import app, other_gateways
 from funker.gateway.api import builtin_calls, on_demand_tls
 from funker.gateway.http import connection as client_connection
 from funker.gateway.http import listener, parser
@@ -70,6 +70,13 @@ def shortest_duration(setting: str, text: str) -> float:
     return min(parse_duration(value) for value in re.findall(rf"{setting} (\d+[sm])\b", text))
 
 
+#: Until a gateway has exited, if no other one serves.
+GATEWAY_SHUTDOWN_S = (
+    listener.SHUTDOWN_DELAY_S
+    + listener.GRACEFUL_SHUTDOWN_TIMEOUT_S
+    + listener.FORCED_SHUTDOWN_TIMEOUT_S
+    + reservations.CLOSE_TIMEOUT_S
+)
 #: To connect again after a broken connection: a caller, and a replica.
 CALLER_CONNECT_S = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
 REPLICA_CONNECT_S = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
@@ -221,13 +228,15 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (collector.FINAL_FETCH_TIMEOUT_S + 2 * jobs_server.SHUTDOWN_TIMEOUT_S,
          stop_grace_period("jobs"),
             "the job service finishes its last calls and releases its claim"),
-        (listener.SHUTDOWN_DELAY_S + listener.GRACEFUL_SHUTDOWN_TIMEOUT_S
-         + listener.FORCED_SHUTDOWN_TIMEOUT_S + reservations.CLOSE_TIMEOUT_S,
-            min(stop_grace_period("gateway"), forked_module.GRACE_PERIOD_S),
-            "the gateway finishes its requests, with and without Docker"),
+        (GATEWAY_SHUTDOWN_S, forked_module.GRACE_PERIOD_S,
+            "the gateway finishes its requests without Docker"),
+        (GATEWAY_SHUTDOWN_S + listener.SHUTDOWN_EXTENSION_S, stop_grace_period("gateway"),
+            "and on a swarm, while another gateway serves"),
+        (other_gateways.RESPONSE_TIMEOUT_S, listener.STOP_ACCEPTING_LEAD_S,
+            "an unreachable gateway doesn't hide one that serves"),
         (shortest_duration("grace_period", CADDY), shortest_duration("stop_grace_period:", CADDY),
             "Caddy finishes its requests"),
-        (stop_grace_period("gateway"), shortest_duration("lb_try_duration", CADDY),
+        (GATEWAY_SHUTDOWN_S, shortest_duration("lb_try_duration", CADDY),
             "new requests wait in Caddy for the next gateway"),
     ],
     "what has stopped is noticed": [

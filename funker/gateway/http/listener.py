@@ -6,7 +6,7 @@ import asyncio
 import logging
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from email.utils import formatdate
 
 from funker.gateway.http.connection import (
@@ -23,13 +23,18 @@ log = logging.getLogger(__name__)
 SHUTDOWN_DELAY_S = 1
 #: How long in-flight requests may take to finish on shutdown.
 GRACEFUL_SHUTDOWN_TIMEOUT_S = 8.0
-#: Time for sending error responses to the requests that outlast `GRACEFUL_SHUTDOWN_TIMEOUT_S`.
+#: They get this much more time if another gateway serves, because waiting then causes no outage.
+SHUTDOWN_EXTENSION_S = 22.0
+#: Time for sending error responses to the requests that haven't finished by then.
 FORCED_SHUTDOWN_TIMEOUT_S = 0.25
 #: A sole gateway stops accepting connections this long before `GRACEFUL_SHUTDOWN_TIMEOUT_S` ends,
 #: and no earlier, because its successor can bind the port only after it has exited.
 STOP_ACCEPTING_LEAD_S = 3
 #: Length of the kernel's queue of connections that haven't been accepted yet.
 BACKLOG = 2048
+
+#: Returns once another gateway serves.
+WaitForOther = Callable[[], Coroutine[None, None, None]]
 
 
 class Listener:
@@ -62,12 +67,18 @@ class Listener:
         for connection in list(self._state.connections):
             connection.on_tick(now)
 
-    async def close(self, server: asyncio.Server, *, has_others: bool) -> None:
+    async def close(
+        self,
+        server: asyncio.Server,
+        *,
+        has_others: bool,
+        wait_for_other: WaitForOther | None = None,
+    ) -> None:
         """Shut down gracefully: finish in-flight requests, then close all connections.
 
         With `has_others`, clients get time to move to another gateway before this one refuses
         connections. A sole gateway keeps accepting while slow requests finish, to minimize
-        downtime.
+        downtime. Requests get `SHUTDOWN_EXTENSION_S` more if `wait_for_other` returns in time.
         """
         self._state.is_draining = True
         if has_others:
@@ -84,7 +95,7 @@ class Listener:
         server.close()
         for connection in list(self._state.connections):
             connection.shutdown()
-        if not await self._wait_closed(deadline - time.monotonic()):
+        if not await self._wait_for_requests(deadline, wait_for_other):
             log.warning(
                 "graceful shutdown timed out, so %d requests fail", len(self._state.connections)
             )
@@ -93,6 +104,20 @@ class Listener:
             await self._wait_closed(FORCED_SHUTDOWN_TIMEOUT_S)
         for connection in list(self._state.connections):
             connection.transport.abort()
+
+    async def _wait_for_requests(
+        self, deadline: float, wait_for_other: WaitForOther | None
+    ) -> bool:
+        """Wait until the deadline, or its extension. Return whether all requests have finished."""
+        if wait_for_other is None:
+            return await self._wait_closed(deadline - time.monotonic())
+        other = asyncio.create_task(wait_for_other())
+        try:
+            if await self._wait_closed(deadline - time.monotonic()):
+                return True
+            return other.done() and await self._wait_closed(SHUTDOWN_EXTENSION_S)
+        finally:
+            other.cancel()
 
     async def _wait_closed(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for all connections to close. Return whether they did."""
