@@ -268,17 +268,18 @@ class SwarmHarness(Harness):
             _change(self._engine.client, node, Availability="active")
 
     @contextlib.contextmanager
-    def without_node(self, node: str) -> Iterator[dict[int, Process]]:
+    def without_node(self, node: str) -> Iterator[tuple[float, dict[int, Process]]]:
         """Cut a node off and kill its engine and containers, until the end of the block.
 
-        Yields the processes that the node had when it was cut off.
+        Yields the Unix time at which the node was cut off, and the processes that it had then.
         """
         number = node.removeprefix("node")
         self._lab("link", number, "down")
+        cut_at = time.time()
         running = self.processes(node)
         self._lab("kill", number)
         try:
-            yield running
+            yield cut_at, running
         finally:
             self._lab("link", number, "up")
             self._lab("restart", number)

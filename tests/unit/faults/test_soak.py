@@ -71,6 +71,9 @@ def replica_process(pid, function):
     return Process(pid, 0, ("python3",), {"FUNKER_FUNCTION": function})
 
 
+CUT_AT = 1000.0
+
+
 class FakeSwarm(SwarmHarness):
     """node2 has the job service and some replicas. node3 leads, and has the only router."""
 
@@ -108,7 +111,7 @@ class FakeSwarm(SwarmHarness):
         pass
 
     def without_node(self, node):
-        return contextlib.nullcontext(self.processes(node))
+        return contextlib.nullcontext((CUT_AT, self.processes(node)))
 
 
 def test_a_round_of_node_faults_records_each_kind_with_the_roles_and_slots_it_hit(monkeypatch):
@@ -136,6 +139,7 @@ def test_a_round_of_node_faults_records_each_kind_with_the_roles_and_slots_it_hi
     losses = {fault.node: fault for fault in soak.ledger.faults if fault.kind == kinds.NODE_LOSS}
     assert losses["node3"].roles == [kinds.HAD_ROUTER, kinds.HAD_ONLY_ROUTER, kinds.WAS_LEADER]
     assert losses["node2"].roles == []
+    assert losses["node2"].began == CUT_AT
     assert losses["node2"].callers == 17
     slots = {"tax": 4 + 3, "tax--next": 3, "shop": 0, "funker.jobs": 17}
     assert (losses["node2"].slots, losses["node2"].slots_by_function) == (4 + 3 + 17, slots)

@@ -126,8 +126,9 @@ class NodeFaultInjector(User):
         status = until(self._router_status, "the router's status")
         with (
             self.fault(kinds.NODE_LOSS, node=node, roles=self._roles(node)) as fault,
-            self._harness.without_node(node) as running,
+            self._harness.without_node(node) as (cut_at, running),
         ):
+            fault.began = cut_at  # a busy machine can take half a minute to cut a link
             fault.callers += count_internal_callers(status)
             slots = count_slots(status, node, running)
             if processes.running(running, JOBS):
