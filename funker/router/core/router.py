@@ -444,6 +444,11 @@ class Router:
         if caller is not None and not caller.calls:
             del self._callers[caller.peer]  # the replica sent a PING before READY
         replica = self._replicas.join(peer, ready, now)
+        if old is not None:
+            replica.silent_at = old.silent_at
+        elif ready.held:
+            # It has worked while this router didn't know it, as during a long partition.
+            replica.silent_at = now
         self.long_polls.changed("status", ready.function)
         if (problem := _incompatibility(ready)) is None:
             replica.pool.load_failures.loaded()

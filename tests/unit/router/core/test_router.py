@@ -515,6 +515,36 @@ def test_a_caller_s_timeout_restarts_when_its_replica_returns_from_the_same_part
     assert router.receive(REPLICA_1, Result(id=ID)) == [(CALLER, Result(id=ID))]
 
 
+@pytest.mark.parametrize("partition_s", [LOST_AFTER_S - 1, 3 * LOST_AFTER_S])
+@pytest.mark.parametrize("is_caller_first", [False, True])
+@pytest.mark.parametrize("is_answered", [False, True])
+@pytest.mark.parametrize("does_caller_return", [False, True])
+def test_a_caller_has_time_to_reconnect_after_its_replica_has_joined_again(
+    partition_s: float, is_caller_first: bool, is_answered: bool, does_caller_return: bool
+) -> None:
+    """After a partition, a call may still arrive on a connection that the caller has closed."""
+    router = with_running_call()
+    router.advance(partition_s)
+    returns = [
+        lambda: router.submit_call(resend=True),
+        lambda: router.join_replica(free=0, held=(ID,)),
+    ]
+    for peer_returns in returns if is_caller_first else reversed(returns):
+        peer_returns()
+    if is_answered:
+        router.receive(REPLICA_1, Result(id=ID))
+    router.feed(Unreachable(CALLER))
+
+    assert router.advance_with_pings(LOST_AFTER_S - 1, replicas=[REPLICA_1]) == []
+
+    if does_caller_return:
+        assert queried(router.submit_call(resend=True)) == [(REPLICA_1, ID)]
+        assert router.receive(REPLICA_1, Result(id=ID)) == [(CALLER, Result(id=ID))]
+    else:
+        stop = Ack(id=ID) if is_answered else Cancel(id=ID)
+        assert router.advance_with_pings(2, replicas=[REPLICA_1]) == [(REPLICA_1, stop)]
+
+
 def test_a_caller_that_stays_silent_has_its_call_stopped() -> None:
     router = with_running_call()
     router.advance_with_pings(LOST_AFTER_S - 0.5)
