@@ -309,7 +309,6 @@ def test_a_preview_takes_back_its_own_names_but_not_those_of_removed_others(empt
     shop.run("keys", "rm", "pay-6")
     shop.run("deploy", shop.platform.write("def handle(): pass", "web-8"), "--isolation", "none")
     shop.run("call", "web-8")
-    until(lambda: "web-8" in shop.run("calls", "web-8", "--json").stdout, "the call's record")
     shop.run("rm", "-y", "web-8")
 
     for branch, name in ((6, "pay-6"), (8, "web-8")):

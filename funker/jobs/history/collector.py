@@ -109,6 +109,13 @@ class CallHistory:
         return [record for record in records if covers(grants, record.function)]
 
     async def has_served(self, function: str) -> bool:
+        """Whether the router or the store has the record of a call that reached a replica.
+
+        Raises `CallError` if no router responds.
+        """
+        recent = await self._router.query("calls", function=function)
+        if any(CallRecord.from_json(record).replica for record in recent):
+            return True
         return await self._run(lambda store: store.has_served(function))
 
     async def payload_samples(

@@ -67,6 +67,8 @@ class TriggeredJobs:
         self._recorded_images: dict[str, tuple[str, str]] = {}
         #: By function, the project of its preview or None, as last given to `preview_names.record`.
         self._recorded_previews: dict[str, str | None] | None = None
+        #: Unix time of the first status that differed from `_recorded_previews`.
+        self._previews_changed_at = math.inf
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
@@ -224,7 +226,7 @@ class TriggeredJobs:
             raise RouterUnavailable("the router has no list of functions yet")
         await self._update(status)
         async with self._update_lock:
-            await self._record_previews()  # raises the error that `_update` has suppressed
+            await self._record_previews(time.time())  # raises the error that `_update` suppressed
 
     async def schedules(self) -> list[dict[str, Any]]:
         await self._refresh()
@@ -245,6 +247,7 @@ class TriggeredJobs:
     async def _update(self, status: RouterStatus) -> None:
         if not status.has_catalogue:
             return
+        received_at = time.time()  # the steps below wait for the store, which may be slow
         async with self._update_lock:  # an older status must not overwrite a newer one
             names = status.changed
             if names is None:
@@ -266,7 +269,7 @@ class TriggeredJobs:
             await self._record_images(status)
             if changes or status.changed is None:
                 with contextlib.suppress(FunkerError):  # each claim of a name tries again
-                    await self._record_previews()
+                    await self._record_previews(received_at)
         self._has_functions.set()
 
     async def _record_images(self, status: RouterStatus) -> None:
@@ -283,16 +286,18 @@ class TriggeredJobs:
                 await self._store_thread.run(record)
                 self._recorded_images = deployed
 
-    async def _record_previews(self) -> None:
+    async def _record_previews(self, received_at: float) -> None:
         current = {name: self.environments.preview_project(name) for name in self._functions}
         projects = {name: project for name, project in current.items() if project is not None}
         others = [*current.keys() - projects.keys()]
-        removed_at = time.time() - MAX_STATUS_DELAY_S
         if current != self._recorded_previews:
+            self._previews_changed_at = min(self._previews_changed_at, received_at)
+            removed_at = self._previews_changed_at - MAX_STATUS_DELAY_S
             await self._store_thread.run(
                 lambda store: preview_names.record(store, projects, others, removed_at)
             )
             self._recorded_previews = current
+        self._previews_changed_at = math.inf
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

@@ -36,10 +36,13 @@ class JobService:
         self.store, self.thread = store, StoreThread(store)
         self._calls = CallHistoryStore(store)
         self._status = {"snapshot_age_s": 0.0}
+        self._calls_in_router: list[CallRecord] = []
         #: Why the job service can't record the router's functions, if it can't.
         self.fault = ""
 
-        async def query(what, **_):
+        async def query(what, function="", **_):
+            if what == "calls":
+                return [r.to_json() for r in self._calls_in_router if r.function == function]
             if what != "status":
                 return [JOBS]
             if self.fault == "failed query":
@@ -72,6 +75,11 @@ class JobService:
         record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
         self._calls.add([record], RouterProgress("epoch", 0, 0, 0, False))
 
+    async def recent_call(self, replica="1"):
+        """Add a call whose record the job service hasn't fetched yet."""
+        record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
+        self._calls_in_router.append(record)
+
     async def claim(self, project="shop", caller=CONTROL):
         body = json.dumps({"do": "claim_preview_name", "name": NAME, "project": project}).encode()
         call = Call(id=secrets.token_hex(16), function=JOBS, caller=caller, body=body)
@@ -94,7 +102,8 @@ SUBMITS, GETS_JOB, SERVES = ("job", "billing", NAME), ("job",), ("call",)
 FREE = {
     "unused": [],
     "refused calls": [("call", ""), ("call", None)],
-    "earlier preview": [PREVIEW, SUBMITS, GETS_JOB, SERVES],
+    "recent refused calls": [("recent_call", ""), ("recent_call", None)],
+    "earlier preview": [PREVIEW, SUBMITS, GETS_JOB, SERVES, ("recent_call",)],
     "last calls of a preview": [
         *(PREVIEW, REMOVAL, SERVES, GETS_JOB),
         *(("job", SIBLING, NAME), ("job", CALLBACK, NAME)),
@@ -106,6 +115,7 @@ TAKEN = {
     "key": [SUBMITS],
     "function with a job": [PRODUCTION, GETS_JOB],
     "function with a call": [PRODUCTION, SERVES],
+    "function with a recent call": [PRODUCTION, ("recent_call",)],
     "callback of a waiting job": [("job", "orders", "billing", NAME)],
     "staging": [("staging",), GETS_JOB],
     "preview of another project": [("preview", "blog"), GETS_JOB],
@@ -150,6 +160,31 @@ async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
         await service.call()
         with pytest.raises(FunkerError, match=r"no response|no list of functions|disk is full"):
             await service.claim()
+    assert not await service.claim()
+
+
+@pytest.mark.parametrize("fault", ["slow store", "failed write"])
+async def test_a_job_of_a_new_key_counts_even_if_the_removal_is_recorded_late(
+    service, monkeypatch, fault
+):
+    add = Store.add
+
+    def submit_job_first(store, *arguments):
+        add(store, [NewJob("billing", caller=NAME)], time.time())
+        return add(store, *arguments)
+
+    def record(*_):
+        raise FunkerError("the disk is full")
+
+    await service.preview()
+    with monkeypatch.context() as patch:
+        if fault == "slow store":
+            patch.setattr(Store, "add", submit_job_first)
+        else:
+            patch.setattr(preview_names, "record", record)
+        await service.run()
+    if fault == "failed write":
+        await service.job("billing", NAME)
     assert not await service.claim()
 
 
