@@ -47,7 +47,8 @@ class Peer:
         self.last_seen = now
         #: When the connection was found to be broken. None while it works.
         self.disconnected_at: float | None = None
-        #: When the peer was last found to be silent while it had open calls.
+        #: When the peer was last found to be silent while it had open calls, or joined with calls
+        #: as an unknown replica.
         self.silent_at = float("-inf")
 
     def mark_unreachable(self, now: float) -> None:

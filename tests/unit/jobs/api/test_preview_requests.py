@@ -144,18 +144,19 @@ async def test_a_preview_may_submit_a_job_to_a_function_that_it_adds_later(servi
     assert await service.claim()  # now as the name's owner
 
 
+def fail_to_write(*_):
+    raise FunkerError("the disk is full")
+
+
 @pytest.mark.parametrize("fault", ["failed query", "new router", "failed write"])
 async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
     service, monkeypatch, fault
 ):
-    def record(*_):
-        raise FunkerError("the disk is full")
-
     await service.preview()
     with monkeypatch.context() as patch:
         patch.setattr(service, "fault", fault)
         if fault == "failed write":
-            patch.setattr(preview_names, "record", record)
+            patch.setattr(preview_names, "record", fail_to_write)
         await service.run(NAME)
         await service.call()
         with pytest.raises(FunkerError, match=r"no response|no list of functions|disk is full"):
@@ -173,15 +174,12 @@ async def test_a_job_of_a_new_key_counts_even_if_the_removal_is_recorded_late(
         add(store, [NewJob("billing", caller=NAME)], time.time())
         return add(store, *arguments)
 
-    def record(*_):
-        raise FunkerError("the disk is full")
-
     await service.preview()
     with monkeypatch.context() as patch:
         if fault == "slow store":
             patch.setattr(Store, "add", submit_job_first)
         else:
-            patch.setattr(preview_names, "record", record)
+            patch.setattr(preview_names, "record", fail_to_write)
         await service.run()
     if fault == "failed write":
         await service.job("billing", NAME)
