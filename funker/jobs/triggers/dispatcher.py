@@ -48,8 +48,8 @@ MAX_CHECK_INTERVAL_S = 60.0
 MIN_CHECK_INTERVAL_S = 1.0
 #: How long requests may reuse the router's last list of schedules and subscriptions.
 STATUS_CACHE_TTL_S = 0.1
-#: Maximum time from a function's removal to the status that reports it. In that time, a new key
-#: with the function's name can already submit jobs.
+#: A preview's removal is dated this long before the status that reports it. In that time, a new key
+#: with the function's name can have submitted jobs. See `confirm_caller` for a later status.
 MAX_STATUS_DELAY_S = 2 * MIN_STATUS_INTERVAL_S
 
 
@@ -173,7 +173,9 @@ class TriggeredJobs:
             if job.function in denied:
                 refused.setdefault(job.source, {"refused": []})["refused"].append(job.function)
         jobs = [job for job in jobs if job.function not in denied]
-        ids = await self._runner.run_and_wake(lambda store: event_jobs.add(store, jobs, now))
+        ids = await self._runner.run_and_wake(
+            lambda store: event_jobs.add(store, jobs, time.time())
+        )
         ids_by_source: dict[str, dict[str, str]] = {}
         for job, id in zip(jobs, ids, strict=True):
             ids_by_source.setdefault(job.source, {})[job.function] = id
@@ -218,6 +220,14 @@ class TriggeredJobs:
     async def _query_status(self) -> None:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self.router.query("status")))
+
+    async def confirm_caller(self, caller: str) -> None:
+        """Refresh the status if the caller may be a new key with the name of a removed preview.
+
+        The removal then precedes the key's jobs, however late the long poll reports it.
+        """
+        if not self._has_functions.is_set() or self.environments.preview_project(caller):
+            await self.refresh_status()
 
     async def refresh_preview_names(self) -> None:
         """Record the names of previews from a new status. Raises `FunkerError` if that fails."""

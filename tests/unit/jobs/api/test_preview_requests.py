@@ -43,6 +43,8 @@ class JobService:
         async def query(what, function="", **_):
             if what == "calls":
                 return [r.to_json() for r in self._calls_in_router if r.function == function]
+            if what == "function":
+                return {"function": function}
             if what != "status":
                 return [JOBS]
             if self.fault == "failed query":
@@ -50,7 +52,7 @@ class JobService:
             return {"snapshot_age_s": None} if self.fault == "new router" else self._status
 
         router = SimpleNamespace(query=query)
-        runner = SimpleNamespace(update_function=lambda *_: None)
+        runner = SimpleNamespace(update_function=lambda *_: None, run_and_wake=self.thread.run)
         self._triggers = dispatcher.TriggeredJobs(self.thread, runner, router)
         history = CallHistory(self._calls, None, None, router)
         self._jobs = JobsContext(self.thread, runner, self._triggers, history, None)
@@ -61,6 +63,16 @@ class JobService:
         self._status["functions"] = {name: {"triggers": {}} for name in names}
         self._status["environments"] = [environment.to_json()] if project else []
         await self._triggers.refresh_status()
+
+    async def submit_before_the_status(self, how):
+        """As a key with the name of a function whose removal the job service hasn't seen yet."""
+        self._status["functions"] = {"billing": {"triggers": {"subscribe": ["paid"]}}}
+        self._status["environments"] = []
+        if how == "event":
+            call = Call(id=secrets.token_hex(16), function=JOBS, caller=NAME)
+            await self._triggers.publish([{"type": "paid"}], call)
+        else:
+            await self._jobs.submit(NewJob("billing", caller=NAME))
 
     async def preview(self, project="shop"):
         await self.run(NAME, SIBLING, project=project)
@@ -183,6 +195,23 @@ async def test_a_job_of_a_new_key_counts_even_if_the_removal_is_recorded_late(
         await service.run()
     if fault == "failed write":
         await service.job("billing", NAME)
+    assert not await service.claim()
+
+
+@pytest.mark.parametrize("how", ["job", "event"])
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_a_job_of_a_new_key_counts_even_if_it_arrives_before_the_status(
+    service, how, is_restarted
+):
+    await service.preview()
+    if is_restarted:
+        service = JobService(service.store)
+    await service.submit_before_the_status(how)
+    assert not await service.claim()
+
+
+async def test_a_recent_call_counts_even_if_the_store_has_no_record_of_it(service):
+    await service.recent_call()
     assert not await service.claim()
 
 
