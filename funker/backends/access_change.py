@@ -31,6 +31,7 @@ from funker.backends.interfaces.access import AccessManager
 from funker.backends.models import Deployment
 from funker.backends.operations.held import require_held
 from funker.progress_log import report_progress
+from funker.protocol.defaults import MIN_REFRESH_INTERVAL_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
@@ -175,7 +176,10 @@ class _AccessChange:
                 return [f"{self._name} gets {options} once its old replicas have stopped"]
         except BackendError as error:  # the version is deployed all the same
             return [f"{self._name} keeps its narrower access for now: {error.message}"]
-        return propagation.wait_for_version(self._backend, self._spec, is_new=False)
+        warnings = propagation.wait_for_version(self._backend, self._spec, is_new=False)
+        if widens:  # so that no gateway refuses the user's next request by the old settings
+            time.sleep(MIN_REFRESH_INTERVAL_S)
+        return warnings
 
     def undo(self, timeout_s: float) -> list[Exposure]:
         """Restore the access after a failure. Return what it allows beyond the new version's."""

@@ -39,6 +39,9 @@ MAX_SLOTS = 1024
 DEFAULT_SHARED_SLOTS = 100
 #: The reconciler's next catalogue is overdue this long after the previous one, in seconds.
 CATALOGUE_OVERDUE_S = 5.0
+#: A gateway queries the router's status at most this often, in seconds. For so long, it can refuse
+#: a client by settings that the router has replaced.
+MIN_REFRESH_INTERVAL_S = 0.1
 #: The gateway's port for adopted services, which reverse proxies in the swarm connect to.
 PROXY_PORT = 8082
 #: `FUNKER_SECRET_ENV_NAME=FILE` makes a replica set the variable NAME to the file's content.

@@ -9,13 +9,11 @@ from collections.abc import Callable, Sequence
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.function_cache import FunctionCache
-from funker.protocol.defaults import CATALOGUE_OVERDUE_S
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S, MIN_REFRESH_INTERVAL_S
 from funker.protocol.errors import AmbiguousFunction, CallError, FunctionNotFound, RouterUnavailable
 from funker.protocol.messages import Error
 from funker.protocol.status import RouterStatus
 
-#: Rate limit for refreshes on a cache miss. Most misses come from unauthenticated clients.
-MIN_REFRESH_INTERVAL_S = 0.1
 #: Timeout of a refresh after a cache miss.
 ROUTER_QUERY_TIMEOUT_S = 2.0
 #: The router rounds the age of the reconciler's last report by up to this much.
@@ -136,8 +134,8 @@ class FunctionCacheRefresher:
     async def refresh(self) -> bool:
         """Refresh the cache now, after a cache miss.
 
-        Concurrent callers share one query. Returns False if no router provides the function list in
-        time.
+        Concurrent callers share one query, and queries are rate-limited, because most misses come
+        from unauthenticated clients. Returns False if no router provides the function list in time.
         """
         requested_at = time.monotonic()
         with contextlib.suppress(CallError, TimeoutError):

@@ -18,9 +18,10 @@ import zmq
 from funker.client.call_encoding import request
 from funker.client.transport.threaded import Routed
 from funker.gateway.request.admitter import BUDGETS_BYTES, Admitter, Budgets, Verdicts
-from funker.gateway.request.cache_refresh import MIN_REFRESH_INTERVAL_S, FunctionCacheRefresher
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.errors import Denial
 from funker.gateway.request.forwarded import ClientAddresses
+from funker.protocol.defaults import MIN_REFRESH_INTERVAL_S
 from funker.protocol.http_tokens import credential
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import Key

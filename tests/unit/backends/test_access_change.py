@@ -16,6 +16,7 @@ from funker.backends.access_change import (
 from funker.backends.errors import AccessNotEnforced, DeployFailed, EngineUnavailable, Overtaken
 from funker.backends.models import Deployment, OldReplicas
 from funker.progress_log import progress_handler
+from funker.protocol.defaults import MIN_REFRESH_INTERVAL_S
 from funker.spec import FunctionSpec
 from funker.spec.access import Access, AccessState
 
@@ -116,6 +117,13 @@ def raising(error):
 # Widening
 
 
+@pytest.mark.parametrize(("access", "waits"), [(PUBLIC, True), (HOOK, False), (PRIVATE, False)])
+def test_a_deploy_that_widens_access_waits_until_the_gateways_have_it(backend, access, waits):
+    backend.start_with(HOOK)
+    assert deploy(backend, access).is_confirmed
+    assert (backend.now >= MIN_REFRESH_INTERVAL_S) == waits
+
+
 @pytest.mark.parametrize(
     ("old", "listed", "is_lifted"),
     [
@@ -173,7 +181,7 @@ def test_a_deploy_widens_access_as_soon_as_the_old_replicas_have_stopped(backend
     backend.start_with(PRIVATE)
     backend.old, backend.old_stop_at = ALIVE, 5
     assert deploy(backend, PUBLIC) == DEPLOYED
-    assert (backend.state.current, backend.now) == (PUBLIC, 5)
+    assert (backend.state.current, backend.now) == (PUBLIC, 5.5)  # one sleep for the gateways
 
 
 def test_a_deploy_leaves_widening_to_the_reconciler_if_old_replicas_stay(backend):
