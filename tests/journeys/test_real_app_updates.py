@@ -83,6 +83,13 @@ def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_platform, gitea
         "Funker_Authorization": f"Bearer {token}",
         "Authorization": f"Basic {base64.b64encode(b'ada:lovelace').decode()}",
     }
+
+    def list_commits():
+        """Gitea processes pushes in the background, and reports an empty repository until then."""
+        response = site.request("GET", "/api/v1/repos/ada/shop/commits?sha=main", **login)
+        assert response.status in (200, 409), response
+        return response.status == 200 and json.loads(response.body)
+
     clone.mkdir()
     git("init")
     for version in (2, 3):
@@ -93,14 +100,8 @@ def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_platform, gitea
         assert git(*push).returncode != 0, "Gitea's password alone doesn't open the app"
         pushed = git(*header, *push)
         assert pushed.returncode == 0, pushed.stderr
-
-    def list_commits():
-        """Gitea processes pushes in the background, and reports an empty repository until then."""
-        response = site.request("GET", "/api/v1/repos/ada/shop/commits?sha=main", **login)
-        assert response.status in (200, 409), response
-        return response.status == 200 and json.loads(response.body)
-
-    commits = until(list_commits, "Gitea's list of commits")
+        # Only the first push marks the repository as not empty, and a stop can discard that work.
+        commits = until(list_commits, "Gitea's list of commits")
     assert [commit["commit"]["message"] for commit in commits] == ["commit 3\n", "commit 2\n"]
 
 
