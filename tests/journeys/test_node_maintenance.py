@@ -73,8 +73,12 @@ def until_no_problems(swarm):
 
 
 def scale_registry(swarm, replicas):
-    swarm.engines["node1"].services.get("funker_registry").scale(replicas)
+    engine = swarm.engines["node1"]
+    engine.services.get("funker_registry").scale(replicas)
     until(lambda: ("registry" in swarm.nodes()["node1"]["controller"]) == bool(replicas))
+    # `funker nodes` omits a task that is told to stop, but its container can still take a push.
+    filters = {"label": "com.docker.swarm.service.name=funker_registry"}
+    until(lambda: len(engine.api.containers(filters=filters)) == replicas, "the registry's state")
 
 
 def constrain_registry_proxy(swarm, *constraints):
@@ -166,7 +170,8 @@ def test_a_function_that_a_failed_push_has_pinned_is_a_problem_until_its_next_de
     scale_registry(swarm, 0)
     try:
         warning = "echo runs on node1 only, which has its image; the push has failed"
-        assert warning in deploy(swarm).stderr
+        deployed = deploy(swarm)
+        assert warning in deployed.stderr, str(deployed)
     finally:
         scale_registry(swarm, 1)
     until_ls_shows(swarm, "Runs only on node1, because its push failed")
