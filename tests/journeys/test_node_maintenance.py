@@ -73,12 +73,12 @@ def until_no_problems(swarm):
 
 
 def scale_registry(swarm, replicas):
-    engine = swarm.engines["node1"]
-    engine.services.get("funker_registry").scale(replicas)
+    node1 = swarm.engines["node1"]
+    node1.services.get("funker_registry").scale(replicas)
     until(lambda: ("registry" in swarm.nodes()["node1"]["controller"]) == bool(replicas))
     # `funker nodes` omits a task that is told to stop, but its container can still take a push.
     filters = {"label": "com.docker.swarm.service.name=funker_registry"}
-    until(lambda: len(engine.api.containers(filters=filters)) == replicas, "the registry's state")
+    until(lambda: len(node1.api.containers(filters=filters)) == replicas, "the registry's state")
 
 
 def constrain_registry_proxy(swarm, *constraints):
