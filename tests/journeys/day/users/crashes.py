@@ -29,7 +29,6 @@ class CrashLoopUser(User):
 
     def set_up(self) -> None:
         self._steps = 0
-        self._last_note = ""
 
     def first_step_s(self, stagger_s: float) -> float:
         # A rollback is reported at once, and would delay the outage's message by five minutes.
@@ -42,18 +41,18 @@ class CrashLoopUser(User):
         expected = f"stable {self._steps}"
         with self.operation(runs=0) as release:
             self.deploy("kiosk", STABLE.format(result=expected), *options)
+            # `funker ls` shows an earlier step's note until the reconciler has seen the deploys.
+            earlier_note = self._rollback_note()
         if self.has_failed(release):
             return
         with self.fault(BAD_VERSION, function="kiosk"), self.operation(runs=0):
             self.deploy("kiosk", CRASHING, *options)
             deadline = time.monotonic() + ROLLBACK_S
-            # `funker ls` shows the last step's note until the reconciler has seen the deploys.
-            while "crash loop" not in (note := self._rollback_note()) or note == self._last_note:
+            while "crash loop" not in (note := self._rollback_note()) or note == earlier_note:
                 if self.soak.interrupted.is_set():
                     return
                 assert time.monotonic() < deadline, f"no rollback in {ROLLBACK_S:g} s: {note!r}"
                 self.pause(3)
-            self._last_note = note
             self.pause(5)  # the abandoned replicas stop
             assert (result := self.call("kiosk")) == expected, f"{result!r} after {note!r}"
 
