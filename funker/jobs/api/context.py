@@ -121,7 +121,7 @@ class JobsContext:
             callback=await self._full_callback(job, service),
             caller=await self.owner(job.caller),
         )
-        await self.triggers.confirm_caller(job.caller)
+        await self.triggers.refresh_if_preview(job.caller)
 
         def add(store: Store) -> tuple[str, list[str], list[Job]]:
             if job.debounce and (stored := store.locked(job.id)):

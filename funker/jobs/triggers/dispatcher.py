@@ -49,7 +49,7 @@ MIN_CHECK_INTERVAL_S = 1.0
 #: How long requests may reuse the router's last list of schedules and subscriptions.
 STATUS_CACHE_TTL_S = 0.1
 #: A preview's removal is dated this long before the status that reports it. In that time, a new key
-#: with the function's name can have submitted jobs. See `confirm_caller` for a later status.
+#: with the function's name can have submitted jobs. `refresh_if_preview` covers a later status.
 MAX_STATUS_DELAY_S = 2 * MIN_STATUS_INTERVAL_S
 
 
@@ -221,10 +221,11 @@ class TriggeredJobs:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self.router.query("status")))
 
-    async def confirm_caller(self, caller: str) -> None:
+    async def refresh_if_preview(self, caller: str) -> None:
         """Refresh the status if the caller may be a new key with the name of a removed preview.
 
-        The removal then precedes the key's jobs, however late the long poll reports it.
+        If the router responds, the removal is dated before the key's jobs, even if the long poll
+        reports it late.
         """
         if not self._has_functions.is_set() or self.environments.preview_project(caller):
             await self.refresh_status()

@@ -125,6 +125,7 @@ FREE = {
 }
 TAKEN = {
     "key": [SUBMITS],
+    "recent call": [("recent_call",)],
     "function with a job": [PRODUCTION, GETS_JOB],
     "function with a call": [PRODUCTION, SERVES],
     "function with a recent call": [PRODUCTION, ("recent_call",)],
@@ -207,11 +208,6 @@ async def test_a_job_of_a_new_key_counts_even_if_it_arrives_before_the_status(
     if is_restarted:
         service = JobService(service.store)
     await service.submit_before_the_status(how)
-    assert not await service.claim()
-
-
-async def test_a_recent_call_counts_even_if_the_store_has_no_record_of_it(service):
-    await service.recent_call()
     assert not await service.claim()
 
 
