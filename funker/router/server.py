@@ -507,6 +507,8 @@ class RouterServer:
                 return self._core.access.grants(peer, query.id)
             case "job_owner" if self._core.access.may_serve(peer, JOBS):
                 return self._core.access.job_owner(query.id)
+            case "preview_project" if self._core.access.may_serve(peer, JOBS):
+                return self._core.preview_project(query.id)
             case "key":
                 has_bypass = self._core.bypasses.outlive_key(query.id, time.monotonic())
                 return has_bypass or self._core.access.may_connect(query.id)

@@ -14,6 +14,7 @@ from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
 from funker.jobs.api import option_warnings
 from funker.jobs.api.client_admission import ClientAdmission
+from funker.jobs.api.owner_check import OwnerCheck
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue import anonymous_keys, callbacks, serialize
 from funker.jobs.queue.callback_allowlist import AllowedHosts
@@ -69,6 +70,7 @@ class JobsContext:
         self.runner = runner
         self.triggers = triggers
         self._hosts = hosts
+        self._owner_check = OwnerCheck(store_thread)
         #: Set by `for_call`, unless the caller isn't an HTTP client.
         self.admission: ClientAdmission | None = None
 
@@ -119,9 +121,8 @@ class JobsContext:
         job = job._replace(
             function=job.function and await self.triggers.full_name(job.function, service),
             callback=await self._full_callback(job, service),
-            caller=await self.owner(job.caller),
+            caller=await self.new_owner(job.caller),
         )
-        await self.triggers.refresh_if_preview(job.caller)
 
         def add(store: Store) -> tuple[str, list[str], list[Job]]:
             if job.debounce and (stored := store.locked(job.id)):
@@ -231,6 +232,12 @@ class JobsContext:
         if not function_of_canary(caller):
             return caller
         return str(await self.triggers.router.query("job_owner", id=caller))
+
+    async def new_owner(self, key: str) -> str:
+        """Return the `owner` for jobs that a key is about to get. See `OwnerCheck`."""
+        owner = await self.owner(key)
+        await self._owner_check.run(self.triggers.router, key, owner)
+        return owner
 
     async def visible_owner(self, caller: str) -> str | None:
         """Return the owner whose jobs the caller may list and modify. None for all owners."""

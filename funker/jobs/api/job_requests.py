@@ -299,7 +299,7 @@ class Retry(_BulkRequest):
         are_named = bool(listed) and not self.bulk
         # Taking over a whole group would run unreviewed jobs that a revoked key has submitted.
         named = listed if are_named else []
-        new_owner = await jobs.owner(call.caller)
+        new_owner = await jobs.new_owner(call.caller)
         owners = {job.caller for job in named} - {call.caller, new_owner, ""}
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
         orphans = [job.id for job in named if job.caller in revoked and job.state in FINAL]
@@ -341,8 +341,9 @@ class Transfer(JobsRequest):
             hint = f"Use the command line, or a key with `--call funker.jobs,{FLEET}`."
             raise FunkerError(f"the key {call.caller} may not transfer jobs", hint=hint)
         ids = await self._selected_ids(jobs, call)
-        owner = await jobs.owner(self.to_key or call.caller)
-        await self._check_permissions(jobs, ids, owner, call)
+        key = self.to_key or call.caller
+        await self._check_permissions(jobs, ids, await jobs.owner(key), call)
+        owner = await jobs.new_owner(key)
         counts = await in_batches(
             jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
         )
@@ -432,7 +433,7 @@ class Publish(JobsRequest):
         published = await jobs.triggers.publish(
             self.events,
             call,
-            owner=await jobs.owner(call.caller),
+            owner=await jobs.new_owner(call.caller),
             environment=self.environment,
             find_denied=denied,
         )

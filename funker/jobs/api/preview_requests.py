@@ -6,7 +6,6 @@ import time
 
 from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.jobs.db import preview_names
-from funker.jobs.queue.store import Store
 from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import Call
 
@@ -25,18 +24,12 @@ class ClaimPreviewName(JobsRequest):
         if not await jobs.can_access_all(call.caller):
             raise Unauthorized(f"{call.caller} may not read the jobs of {self.name}")
         await jobs.triggers.refresh_preview_names()  # the name may have just changed its owner
-
-        def read(store: Store) -> tuple[bool, bool]:
-            removed_at = preview_names.removal_time(store, self.name, self.project)
-            has_jobs = preview_names.has_foreign_jobs(store, self.name, self.project, removed_at)
-            return removed_at is not None, has_jobs
-
-        is_own, has_foreign_jobs = await jobs.store_thread.run(read)
-        has_foreign_calls = not is_own and await jobs.history.has_served(self.name)
-        is_free = not has_foreign_jobs and not has_foreign_calls
-        if is_free and not is_own:
-            # A first deploy that fails can leave jobs and calls before any status has the function.
-            await jobs.store_thread.run(
-                lambda store: preview_names.claim(store, self.name, self.project, time.time())
-            )
-        return {"is_free": is_free}
+        run, name, project = jobs.store_thread.run, self.name, self.project
+        if await run(lambda store: preview_names.project_of(store, name)) == project:
+            return {"is_free": True}
+        has_jobs = await run(lambda store: preview_names.has_foreign_jobs(store, name, project))
+        if has_jobs or await jobs.history.has_served(name):
+            return {"is_free": False}
+        # A first deploy that fails can leave jobs and calls before any status has the function.
+        await run(lambda store: preview_names.claim(store, name, project, time.time()))
+        return {"is_free": True}

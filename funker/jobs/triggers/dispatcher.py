@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
+from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.db import images, preview_names
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import NewJob, Store
@@ -48,9 +48,6 @@ MAX_CHECK_INTERVAL_S = 60.0
 MIN_CHECK_INTERVAL_S = 1.0
 #: How long requests may reuse the router's last list of schedules and subscriptions.
 STATUS_CACHE_TTL_S = 0.1
-#: A preview's removal is dated this long before the status that reports it. In that time, a new key
-#: with the function's name can have submitted jobs. `refresh_if_preview` covers a later status.
-MAX_STATUS_DELAY_S = 2 * MIN_STATUS_INTERVAL_S
 
 
 class TriggeredJobs:
@@ -67,8 +64,6 @@ class TriggeredJobs:
         self._recorded_images: dict[str, tuple[str, str]] = {}
         #: By function, the project of its preview or None, as last given to `preview_names.record`.
         self._recorded_previews: dict[str, str | None] | None = None
-        #: Unix time of the first status that differed from `_recorded_previews`.
-        self._previews_changed_at = math.inf
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
@@ -221,15 +216,6 @@ class TriggeredJobs:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self.router.query("status")))
 
-    async def refresh_if_preview(self, caller: str) -> None:
-        """Refresh the status if the caller may be a new key with the name of a removed preview.
-
-        If the router responds, the removal is dated before the key's jobs, even if the long poll
-        reports it late.
-        """
-        if not self._has_functions.is_set() or self.environments.preview_project(caller):
-            await self.refresh_status()
-
     async def refresh_preview_names(self) -> None:
         """Record the names of previews from a new status. Raises `FunkerError` if that fails."""
         status = RouterStatus.from_json(await self.router.query("status"))
@@ -237,7 +223,7 @@ class TriggeredJobs:
             raise RouterUnavailable("the router has no list of functions yet")
         await self._update(status)
         async with self._update_lock:
-            await self._record_previews(time.time())  # raises the error that `_update` suppressed
+            await self._record_previews()  # raises the error that `_update` suppressed
 
     async def schedules(self) -> list[dict[str, Any]]:
         await self._refresh()
@@ -258,7 +244,6 @@ class TriggeredJobs:
     async def _update(self, status: RouterStatus) -> None:
         if not status.has_catalogue:
             return
-        received_at = time.time()  # the steps below wait for the store, which may be slow
         async with self._update_lock:  # an older status must not overwrite a newer one
             names = status.changed
             if names is None:
@@ -280,7 +265,7 @@ class TriggeredJobs:
             await self._record_images(status)
             if changes or status.changed is None:
                 with contextlib.suppress(FunkerError):  # each claim of a name tries again
-                    await self._record_previews(received_at)
+                    await self._record_previews()
         self._has_functions.set()
 
     async def _record_images(self, status: RouterStatus) -> None:
@@ -297,18 +282,15 @@ class TriggeredJobs:
                 await self._store_thread.run(record)
                 self._recorded_images = deployed
 
-    async def _record_previews(self, received_at: float) -> None:
+    async def _record_previews(self) -> None:
         current = {name: self.environments.preview_project(name) for name in self._functions}
         projects = {name: project for name, project in current.items() if project is not None}
         others = [*current.keys() - projects.keys()]
         if current != self._recorded_previews:
-            self._previews_changed_at = min(self._previews_changed_at, received_at)
-            removed_at = self._previews_changed_at - MAX_STATUS_DELAY_S
             await self._store_thread.run(
-                lambda store: preview_names.record(store, projects, others, removed_at)
+                lambda store: preview_names.record(store, projects, others, time.time())
             )
             self._recorded_previews = current
-        self._previews_changed_at = math.inf
 
     async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
         """Replace the triggers of these functions. None means that a function was removed."""

@@ -301,6 +301,16 @@ class Router:
         """Resolve a name to a function that the peer may call, or return the error."""
         return self._lookup.resolve(name, peer, credential, "", now, service=service)
 
+    def preview_project(self, key: str) -> dict[str, str | None] | None:
+        """Return the `project` if only a preview's function has a key with this name.
+
+        The `project` is None for any other key. The result is None for an unknown key.
+        """
+        if not (keys := self.access.keys_named(key)):
+            return None
+        is_user_key = any(each.token for each in keys)
+        return {"project": None if is_user_key else self._names.environments.preview_project(key)}
+
     def job_capacities(
         self, peer: bytes, backlogs: Mapping[str, Backlog], now: float
     ) -> dict[str, JobCapacity]:

@@ -171,6 +171,9 @@ class Access:
         key = self._caller(peer, "", name)
         return key.call if key is not None and self.may_serve(peer, JOBS) else ()
 
+    def keys_named(self, name: str) -> Sequence[Key]:
+        return self._names.get(name, ())
+
     def job_owner(self, name: str) -> str:
         """Return the name of the key that owns the jobs which the key `name` submits.
 

@@ -117,8 +117,7 @@ class JobService:
             stopped={}, throttles=SimpleNamespace(exhausted=dict),
         )  # fmt: skip
         triggers = TriggeredJobs(thread, runner, SimpleNamespace(query=query))
-        triggers._functions = {"new": Triggers(subscribe=["paid"])}
-        triggers._refresh = triggers.refresh_status = nothing
+        triggers._functions, triggers._refresh = {"new": Triggers(subscribe=["paid"])}, nothing
         self._jobs = JobsContext(thread, runner, triggers, SimpleNamespace(grants=grants), None)
 
     async def send(self, caller, do, parent=None, **fields):

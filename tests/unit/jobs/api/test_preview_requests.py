@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 import time
@@ -11,22 +12,27 @@ from types import SimpleNamespace
 import pytest
 
 from funker.jobs import retention
-from funker.jobs.api import jobs_function
+from funker.jobs.api import jobs_function, owner_check
 from funker.jobs.api.context import JobsContext
 from funker.jobs.db import preview_names
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore, RouterProgress
-from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue import owners
+from funker.jobs.queue.store import NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers import dispatcher
 from funker.names.environments import Environment
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunkerError, RouterUnavailable, Unauthorized
-from funker.protocol.key_permissions import CALLBACK, CONTROL, JOBS
+from funker.protocol.key_permissions import CONTROL, FLEET, JOBS, Key, function_key
 from funker.protocol.messages import Call
+from funker.router.core.functions.catalogue import Catalogue
+from funker.router.core.router import Router
 
 NAME = "send-mail"
 SIBLING = "web-mail"
+USER_KEY = Key(NAME, "user", call=("billing", JOBS), token="hash")
+WAYS_TO_GET_A_JOB = ["submit", "publish", "transfer", "retry"]
 
 
 class JobService:
@@ -36,43 +42,67 @@ class JobService:
         self.store, self.thread = store, StoreThread(store)
         self._calls = CallHistoryStore(store)
         self._status = {"snapshot_age_s": 0.0}
+        self._router = Router(epoch="epoch", now=0.0)
         self._calls_in_router: list[CallRecord] = []
         #: Why the job service can't record the router's functions, if it can't.
         self.fault = ""
 
-        async def query(what, function="", **_):
+        async def query(what, function="", id="", **_):
             if what == "calls":
                 return [r.to_json() for r in self._calls_in_router if r.function == function]
             if what == "function":
                 return {"function": function}
-            if what != "status":
-                return [JOBS]
+            if what == "job_owner":
+                return self._router.access.job_owner(id)
+            if what == "grants":
+                return {NAME: ["billing", JOBS, FLEET], "revoked": []}.get(id, [JOBS])
             if self.fault == "failed query":
                 raise RouterUnavailable("no response")
+            if what == "preview_project":
+                return self._router.preview_project(id)
             return {"snapshot_age_s": None} if self.fault == "new router" else self._status
 
         router = SimpleNamespace(query=query)
-        runner = SimpleNamespace(update_function=lambda *_: None, run_and_wake=self.thread.run)
+        runner = SimpleNamespace(
+            update_function=lambda *_: None, run_and_wake=self.thread.run, wake=lambda: None,
+            policies={},
+        )  # fmt: skip
         self._triggers = dispatcher.TriggeredJobs(self.thread, runner, router)
         history = CallHistory(self._calls, None, None, router)
         self._jobs = JobsContext(self.thread, runner, self._triggers, history, None)
 
     async def run(self, *names, project="", is_preview=True):
         """Replace all functions. Without a project, they are in production."""
-        environment = Environment("a", "-mail", frozenset(), frozenset(names), project, is_preview)
-        self._status["functions"] = {name: {"triggers": {}} for name in names}
-        self._status["environments"] = [environment.to_json()] if project else []
+        environments = environments_of(names, project, is_preview)
+        self._status["functions"] = {
+            name: {"triggers": {"subscribe": ["paid"]} if name in ("billing", SIBLING) else {}}
+            for name in ("billing", *names)
+        }
+        self._status["environments"] = [each.to_json() for each in environments]
         await self._triggers.refresh_status()
 
-    async def submit_before_the_status(self, how):
-        """As a key with the name of a function whose removal the job service hasn't seen yet."""
-        self._status["functions"] = {"billing": {"triggers": {"subscribe": ["paid"]}}}
-        self._status["environments"] = []
-        if how == "event":
-            call = Call(id=secrets.token_hex(16), function=JOBS, caller=NAME)
-            await self._triggers.publish([{"type": "paid"}], call)
+    async def send(self, caller, do, **fields):
+        body = json.dumps({"do": do, **fields}).encode()
+        call = Call(id=secrets.token_hex(16), function=JOBS, caller=caller, body=body)
+        return await jobs_function.handle(self._jobs, call)
+
+    async def get_job(self, keys, how="submit", project="", is_preview=True):
+        """Let the last of the router's `keys` get a job. The router's status doesn't change."""
+        environments = environments_of([key.name for key in keys], project, is_preview)
+        self._router.on(Catalogue({}, keys=keys, environments=environments), 0.0)
+        caller = keys[-1].name if keys else NAME
+        if how == "submit":
+            await self.send(caller, "submit", function="billing")
+        elif how == "publish":
+            await self.send(caller, "publish", events=[{"type": "paid"}])
         else:
-            await self._jobs.submit(NewJob("billing", caller=NAME))
+            ids = self.store.add([NewJob("billing", caller="revoked")], time.time())
+            (job,) = self.store.begin(ids, time.time(), {})
+            self.store.end(job, Transition(State.DEAD), time.time())
+            await self.send(caller, how, ids=ids)
+
+    def owned_jobs(self):
+        return len(owners.ids_of(self.store, NAME))
 
     async def preview(self, project="shop"):
         await self.run(NAME, SIBLING, project=project)
@@ -93,9 +123,13 @@ class JobService:
         self._calls_in_router.append(record)
 
     async def claim(self, project="shop", caller=CONTROL):
-        body = json.dumps({"do": "claim_preview_name", "name": NAME, "project": project}).encode()
-        call = Call(id=secrets.token_hex(16), function=JOBS, caller=caller, body=body)
-        return (await jobs_function.handle(self._jobs, call))["is_free"]
+        reply = await self.send(caller, "claim_preview_name", name=NAME, project=project)
+        return reply["is_free"]
+
+
+def environments_of(names, project, is_preview):
+    environment = Environment("a", "-mail", frozenset(), frozenset(names), project, is_preview)
+    return [environment] if project else []
 
 
 @pytest.fixture
@@ -104,13 +138,16 @@ def service(tmp_path, monkeypatch, request):
     if getattr(request, "param", "") == "postgresql":
         location = request.getfixturevalue("postgres").schema()
     monkeypatch.setattr(dispatcher, "STATUS_CACHE_TTL_S", 0)
-    monkeypatch.setattr(dispatcher, "MAX_STATUS_DELAY_S", 0)  # this router responds at once
+    monkeypatch.setattr(owner_check, "CACHE_TTL_S", 0)
     with closing(Store(location)) as store:
         yield JobService(store)
 
 
 PREVIEW, REMOVAL, PRODUCTION = ("preview",), ("run",), ("run", NAME)
 SUBMITS, GETS_JOB, SERVES = ("job", "billing", NAME), ("job",), ("call",)
+OWN_KEY = function_key(NAME, "function", ("billing", JOBS))
+CANARY_KEY = function_key(f"{NAME}--next", "canary", ("billing", JOBS))._replace(canary_of=NAME)
+KEY_SUBMITS = ("get_job", [USER_KEY])
 FREE = {
     "unused": [],
     "refused calls": [("call", ""), ("call", None)],
@@ -118,9 +155,9 @@ FREE = {
     "earlier preview": [PREVIEW, SUBMITS, GETS_JOB, SERVES, ("recent_call",)],
     "last calls of a preview": [
         *(PREVIEW, REMOVAL, SERVES, GETS_JOB),
-        *(("job", SIBLING, NAME), ("job", CALLBACK, NAME)),
+        ("get_job", [OWN_KEY], "submit", "shop"),
     ],
-    "failed first deploy": [("claim",), SERVES, ("job", NAME, NAME)],
+    "failed first deploy": [("claim",), SERVES, ("get_job", [CANARY_KEY], "submit", "shop")],
     "function without records": [PRODUCTION],
 }
 TAKEN = {
@@ -132,10 +169,16 @@ TAKEN = {
     "callback of a waiting job": [("job", "orders", "billing", NAME)],
     "staging": [("staging",), GETS_JOB],
     "preview of another project": [("preview", "blog"), GETS_JOB],
-    "key after a preview": [PREVIEW, REMOVAL, SUBMITS],
+    "key after a preview": [PREVIEW, REMOVAL, KEY_SUBMITS],
     "function after a preview": [PREVIEW, REMOVAL, PRODUCTION, GETS_JOB],
     "function in place of a preview": [PREVIEW, PRODUCTION, SERVES],
-    "key after a claim": [("claim",), SUBMITS],
+    "key after a claim": [("claim",), KEY_SUBMITS],
+    "key, then an older status": [PREVIEW, KEY_SUBMITS, ("run", "other"), PREVIEW],
+    "key beside a preview": [PREVIEW, ("get_job", [OWN_KEY, USER_KEY], "submit", "shop")],
+    "unlisted function": [PREVIEW, REMOVAL, ("get_job", [OWN_KEY])],
+    "unlisted canary": [PREVIEW, REMOVAL, ("get_job", [CANARY_KEY])],
+    "unlisted staging": [PREVIEW, REMOVAL, ("get_job", [OWN_KEY], "submit", "shop", False)],
+    "unlisted preview of another project": [PREVIEW, ("get_job", [OWN_KEY], "submit", "blog")],
     "function after a claim": [("claim",), PRODUCTION, GETS_JOB],
     "refused claim": [GETS_JOB, ("claim",)],
 }
@@ -177,38 +220,68 @@ async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
     assert not await service.claim()
 
 
-@pytest.mark.parametrize("fault", ["slow store", "failed write"])
-async def test_a_job_of_a_new_key_counts_even_if_the_removal_is_recorded_late(
-    service, monkeypatch, fault
+@pytest.mark.parametrize("how", WAYS_TO_GET_A_JOB)
+@pytest.mark.parametrize("is_removal_known", [False, True])
+@pytest.mark.parametrize("is_preview_s_key", [False, True])
+async def test_only_the_preview_s_own_jobs_leave_its_name_free(
+    service, how, is_removal_known, is_preview_s_key
 ):
-    add = Store.add
-
-    def submit_job_first(store, *arguments):
-        add(store, [NewJob("billing", caller=NAME)], time.time())
-        return add(store, *arguments)
-
     await service.preview()
-    with monkeypatch.context() as patch:
-        if fault == "slow store":
-            patch.setattr(Store, "add", submit_job_first)
-        else:
-            patch.setattr(preview_names, "record", fail_to_write)
+    if is_removal_known:
         await service.run()
-    if fault == "failed write":
-        await service.job("billing", NAME)
-    assert not await service.claim()
+    await service.get_job([OWN_KEY if is_preview_s_key else USER_KEY], how, "shop")
+    assert service.owned_jobs() == 1
+    await service.run()
+    assert await service.claim() == is_preview_s_key
 
 
-@pytest.mark.parametrize("how", ["job", "event"])
-@pytest.mark.parametrize("is_restarted", [False, True])
-async def test_a_job_of_a_new_key_counts_even_if_it_arrives_before_the_status(
-    service, how, is_restarted
-):
+@pytest.mark.parametrize("how", WAYS_TO_GET_A_JOB)
+@pytest.mark.parametrize("fault", ["failed query", "unknown key", "failed write"])
+async def test_a_key_gets_no_job_while_it_may_pass_for_a_preview(service, monkeypatch, how, fault):
     await service.preview()
-    if is_restarted:
-        service = JobService(service.store)
-    await service.submit_before_the_status(how)
+    service.fault = fault
+    if fault == "failed write":
+        monkeypatch.setattr(preview_names, "revoke", fail_to_write)
+    with pytest.raises(FunkerError, match=r"no response|doesn't know the key|disk is full"):
+        await service.get_job([] if fault == "unknown key" else [USER_KEY], how)
+    assert service.owned_jobs() == 0
+
+
+async def test_other_keys_submit_jobs_without_asking_the_router_about_previews(service):
+    await service.run()
+    service.fault = "failed query"
+    await service.get_job([USER_KEY])
+    assert service.owned_jobs() == 1
+
+
+@pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
+async def test_a_revoked_name_is_free_again_without_the_jobs_of_the_key(service):
+    await service.preview()
+    await service.get_job([USER_KEY])
+    await service.run(NAME, project="shop")  # a status from before the key was created
+    await service.run()
     assert not await service.claim()
+    await service.send(CONTROL, "transfer", from_key=NAME)
+    assert await service.claim()
+    assert preview_names.project_of(service.store, NAME) == "shop"
+
+
+async def test_submissions_share_a_lookup_and_keep_their_order(service, monkeypatch):
+    lookups, finished = [], []
+    monkeypatch.setattr(owner_check, "CACHE_TTL_S", 60)
+    monkeypatch.setattr(preview_names, "project_of", lambda _, name: lookups.append(name))
+    check = owner_check.OwnerCheck(service.thread)
+
+    async def submit(number):
+        await check.run(None, NAME, NAME)
+        finished.append(number)
+
+    tasks = []
+    while len(finished) < 2:  # one per iteration of the event loop, until the lookup is done
+        tasks.append(asyncio.create_task(submit(len(tasks))))
+        await asyncio.sleep(0)
+    await asyncio.gather(*tasks)
+    assert (lookups, finished) == ([NAME], [*range(len(tasks))])
 
 
 async def test_only_a_key_with_access_to_all_jobs_claims_a_name(service):
@@ -222,5 +295,5 @@ async def test_the_name_of_a_removed_preview_is_forgotten_after_its_jobs(service
     for days, expected in ((91, [True, True]), (100, [False, True])):
         now = time.time() + days * 86_400
         await retention.sweep(service.thread, retention.Retention.read({}), now)
-        rows = [preview_names.removal_time(service.store, name, "shop") for name in (NAME, SIBLING)]
+        rows = [preview_names.project_of(service.store, name) for name in (NAME, SIBLING)]
         assert [row is not None for row in rows] == expected

@@ -155,7 +155,7 @@ def test_a_move_back_returns_no_name_to_a_preview_that_has_lost_it(stores):
     move(old, new)
     preview_names.record(new, {}, ["send-mail"], NOW)
     move(new, old)
-    assert preview_names.removal_time(old, "send-mail", "shop") is None
+    assert preview_names.project_of(old, "send-mail") is None
 
 
 @pytest.mark.parametrize("phase", PHASES)
