@@ -23,9 +23,11 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 from pathlib import Path
+from typing import cast
 
 import zmq
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.connection import new_context
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.hidden_errors import HIDE_ERRORS
@@ -76,6 +78,7 @@ from funker.router.core.state.liveness import MAX_SEND_DELAY_S
 from funker.router.core.state.open_calls import Phase
 from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.health_reports import JobServiceHealth
+from funker.router.core.stats.last_projects import LastProjects
 from funker.router.core.stats.outbox import SETTLE_INTERVAL_S
 from funker.router.failover import catalogue_cache
 from funker.router.failover.dispatch_log_file import DispatchLogFile
@@ -166,6 +169,7 @@ class RouterServer:
         )
         self._reports = ReconcilerReports(first_version=self._core.stamp)
         self._log = CallLog(first=self._core.stamp)
+        self._last_projects = LastProjects()
         self._settle_at = self._started_at
         self._directory = Path(settings.dispatch_log_dir) if settings.dispatch_log_dir else None
         if self._directory and (body := catalogue_cache.load(self._directory)) is not None:
@@ -296,9 +300,10 @@ class RouterServer:
                 case (Query() | Snapshot()) as request:
                     self._public.send(peer, encode(self._reply(peer, request, self._public)))
                     return
-                case Ready(function=function, image=image, link=0 | 1):  # not a reconnect
-                    if self._core.access.may_serve(peer, function):
-                        self._log.on_joined(function, image)
+                case Ready() as ready if self._core.access.may_serve(peer, ready.function):
+                    self._last_projects.on_seen(ready.function)
+                    if ready.link <= 1:  # not a reconnect
+                        self._log.on_joined(ready.function, ready.image)
                 case Call() as call if len(frames[1]) > MAX_CALL_HEADER_BYTES:
                     self._public.send(peer, encode(_too_large(call, len(frames[1]))))
                     return
@@ -316,6 +321,7 @@ class RouterServer:
                 for topic in ("status", *_GATEWAY_QUERIES):
                     self._core.long_polls.changed(topic, "")
             self._gateways = gateways
+            self._last_projects.on_catalogue(catalogue.functions, catalogue.environments)
         self._log.update(self._reports.functions, None if is_complete else catalogue.changed)
         self._log.record_replica_counts(
             catalogue.desired_replicas, time.time(), is_complete=is_complete
@@ -509,6 +515,8 @@ class RouterServer:
                 return self._core.access.job_owner(query.id)
             case "preview_project" if self._core.access.may_serve(peer, JOBS):
                 return self._core.preview_project(query.id)
+            case "last_projects" if self._core.access.may_serve(peer, JOBS):
+                return self._last_projects.of([query.function])
             case "key":
                 has_bypass = self._core.bypasses.outlive_key(query.id, time.monotonic())
                 return has_bypass or self._core.access.may_connect(query.id)
@@ -538,6 +546,9 @@ class RouterServer:
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)
+        if query.what == "receipts":
+            records = map(CallRecord._make, cast(list[list[object]], body["calls"]))
+            body["last_projects"] = self._last_projects.of(each.function for each in records)
         reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
 

@@ -13,7 +13,7 @@ from funker.protocol.messages import Call
 class ClaimPreviewName(JobsRequest):
     """Assign a `name` to the previews of a `project` if it `is_free`.
 
-    It isn't while jobs or recorded calls of another function or key remain under that name.
+    It isn't while jobs or calls of another function or key remain under that name.
     """
 
     do = "claim_preview_name"
@@ -23,10 +23,16 @@ class ClaimPreviewName(JobsRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         if not await jobs.can_access_all(call.caller):
             raise Unauthorized(f"{call.caller} may not read the jobs of {self.name}")
-        await jobs.triggers.refresh_preview_names()  # the name may have just changed its owner
+        status = await jobs.triggers.refresh_preview_names()  # the owner may have just changed
         run, name, project = jobs.store_thread.run, self.name, self.project
+        # The router may still hold the calls of a function that no status has shown.
+        last = await jobs.triggers.router.query("last_projects", function=name)
+        await run(lambda store: preview_names.revoke_from_others(store, last, time.time()))
         if await run(lambda store: preview_names.project_of(store, name)) == project:
             return {"is_free": True}
+        # The calls that a removed function is still serving will be recorded under its name.
+        if (function := status.functions.get(name)) and (function.inflight or function.replicas):
+            return {"is_free": False}
         has_jobs = await run(lambda store: preview_names.has_foreign_jobs(store, name, project))
         if has_jobs or await jobs.history.has_served(name):
             return {"is_free": False}

@@ -54,6 +54,16 @@ def revoke(store: Database, name: str, project: str, now: float) -> None:
         connection.execute(update.values(project=_REVOKED, removed_at=now))
 
 
+def revoke_from_others(store: Database, projects: Mapping[str, str | None], now: float) -> None:
+    """Revoke each name unless it belongs to the given project. None stands for no project."""
+    query = sa.select(_c.name, _c.project).where(_c.name.in_(projects), _c.project != _REVOKED)
+    with store.reading() as connection:
+        rows = connection.execute(query).all()
+    for name, project in rows:
+        if project != projects[name]:
+            revoke(store, name, project, now)
+
+
 def project_of(store: Database, name: str) -> str | None:
     """Return the project whose previews have this name, or were the last to have it."""
     query = sa.select(_c.project).where(_c.name == name, _c.project != _REVOKED)

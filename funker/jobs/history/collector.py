@@ -165,7 +165,10 @@ class CallHistory:
             reply["dropped_at"],
             reply["complete"],
         )
-        await retry_until_available(lambda: self._run(lambda store: store.add(records, router)))
+        projects = reply.get("last_projects")  # routers up to release 0.3.0 don't send it
+        await retry_until_available(
+            lambda: self._run(lambda store: store.add(records, router, projects))
+        )
 
     async def _store_rollups(self, reply: Mapping[str, Any]) -> None:
         rollups = [Rollup.from_json(row) for row in _rows(reply)]

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import sqlalchemy as sa
 
+from funker.jobs.db import preview_names
 from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.schema import json_sum_backfill, metadata
 from funker.protocol.call_record import CallRecord
@@ -133,8 +134,21 @@ class CallHistoryStore:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(self, records: Sequence[CallRecord], router: RouterProgress) -> None:
-        """Store records from a router. If a call finishes more than once, its last record wins."""
+    def add(
+        self,
+        records: Sequence[CallRecord],
+        router: RouterProgress,
+        last_projects: Mapping[str, str | None] | None = None,
+    ) -> None:
+        """Store records from a router. If a call finishes more than once, its last record wins.
+
+        A preview first loses each name under which a call was served, unless `last_projects` says
+        that the name was last its project's.
+        """
+        served = {record.function for record in records if record.replica}
+        if served and last_projects is not None:
+            projects = {name: last_projects.get(name) for name in filter(_is_name, served)}
+            preview_names.revoke_from_others(self._database, projects, router.heard_at)
         rows = []
         # Write in a fixed order, or two processes storing the same records could deadlock.
         for record in sorted(records, key=lambda record: record.id):

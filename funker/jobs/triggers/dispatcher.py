@@ -216,14 +216,15 @@ class TriggeredJobs:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self.router.query("status")))
 
-    async def refresh_preview_names(self) -> None:
-        """Record the names of previews from a new status. Raises `FunkerError` if that fails."""
+    async def refresh_preview_names(self) -> RouterStatus:
+        """Record the names of previews from a new status, and return it. Raises `FunkerError`."""
         status = RouterStatus.from_json(await self.router.query("status"))
         if not status.has_catalogue:
             raise RouterUnavailable("the router has no list of functions yet")
         await self._update(status)
         async with self._update_lock:
             await self._record_previews()  # raises the error that `_update` suppressed
+        return status
 
     async def schedules(self) -> list[dict[str, Any]]:
         await self._refresh()

@@ -28,6 +28,7 @@ from funker.protocol.key_permissions import CONTROL, FLEET, JOBS, Key, function_
 from funker.protocol.messages import Call
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.router import Router
+from funker.router.core.stats.last_projects import LastProjects
 
 NAME = "send-mail"
 SIBLING = "web-mail"
@@ -44,6 +45,7 @@ class JobService:
         self._status = {"snapshot_age_s": 0.0}
         self._router = Router(epoch="epoch", now=0.0)
         self._calls_in_router: list[CallRecord] = []
+        self._last_projects = LastProjects()
         #: Why the job service can't record the router's functions, if it can't.
         self.fault = ""
 
@@ -58,11 +60,17 @@ class JobService:
                 return {NAME: ["billing", JOBS, FLEET], "revoked": []}.get(id, [JOBS])
             if self.fault == "failed query":
                 raise RouterUnavailable("no response")
+            if what == "last_projects":
+                return self._last_projects.of([function])
             if what == "preview_project":
                 return self._router.preview_project(id)
             return {"snapshot_age_s": None} if self.fault == "new router" else self._status
 
-        router = SimpleNamespace(query=query)
+        self._query = query
+        self.start()
+
+    def start(self):
+        router = SimpleNamespace(query=self._query)
         runner = SimpleNamespace(
             update_function=lambda *_: None, run_and_wake=self.thread.run, wake=lambda: None,
             policies={},
@@ -79,7 +87,18 @@ class JobService:
             for name in ("billing", *names)
         }
         self._status["environments"] = [each.to_json() for each in environments]
+        self._last_projects.on_catalogue(self._status["functions"], environments)
         await self._triggers.refresh_status()
+
+    async def missed(self, project="", is_preview=True):
+        """Let the router list a function that no status shows."""
+        self._last_projects.on_catalogue([NAME], environments_of([NAME], project, is_preview))
+
+    async def unlisted_replica(self):
+        self._last_projects.on_seen(NAME)
+
+    async def new_router(self):
+        self._last_projects, self._calls_in_router = LastProjects(), []
 
     async def send(self, caller, do, **fields):
         body = json.dumps({"do": do, **fields}).encode()
@@ -115,7 +134,8 @@ class JobService:
 
     async def call(self, replica="1"):
         record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
-        self._calls.add([record], RouterProgress("epoch", 0, 0, 0, False))
+        progress = RouterProgress("epoch", time.time(), 0, 0, False)
+        self._calls.add([record], progress, self._last_projects.of([NAME]))
 
     async def recent_call(self, replica="1"):
         """Add a call whose record the job service hasn't fetched yet."""
@@ -157,7 +177,14 @@ FREE = {
         *(PREVIEW, REMOVAL, SERVES, GETS_JOB),
         ("get_job", [OWN_KEY], "submit", "shop"),
     ],
-    "failed first deploy": [("claim",), SERVES, ("get_job", [CANARY_KEY], "submit", "shop")],
+    "failed first deploy": [
+        *(("claim",), ("missed", "shop"), SERVES),
+        ("get_job", [CANARY_KEY], "submit", "shop"),
+    ],
+    "preview before a new router": [PREVIEW, SERVES, REMOVAL, ("new_router",)],
+    "missed preview": [PREVIEW, REMOVAL, ("missed", "shop"), SERVES, ("recent_call",)],
+    "missed function without records": [PREVIEW, REMOVAL, ("missed",)],
+    "refused call at a new router": [PREVIEW, SERVES, REMOVAL, ("new_router",), ("call", "")],
     "function without records": [PRODUCTION],
 }
 TAKEN = {
@@ -181,6 +208,7 @@ TAKEN = {
     "unlisted preview of another project": [PREVIEW, ("get_job", [OWN_KEY], "submit", "blog")],
     "function after a claim": [("claim",), PRODUCTION, GETS_JOB],
     "refused claim": [GETS_JOB, ("claim",)],
+    "call of an unknown function": [PREVIEW, REMOVAL, ("new_router",), SERVES],
 }
 
 
@@ -189,6 +217,37 @@ async def test_a_name_is_free_unless_others_have_left_records(service, history):
     for action, *arguments in (*(FREE | TAKEN)[history], REMOVAL):
         await getattr(service, action)(*arguments)
     assert await service.claim() == (history in FREE)
+
+
+@pytest.mark.parametrize(
+    "successor",
+    [("missed",), ("missed", "blog"), ("missed", "shop", False), ("unlisted_replica",)],
+    ids=["production", "another project", "staging", "unlisted"],
+)
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_the_calls_of_a_function_that_no_status_showed_take_the_name(
+    service, successor, is_stored
+):
+    await service.preview()
+    await service.run()
+    await getattr(service, successor[0])(*successor[1:])
+    if is_stored:
+        await service.call()
+        await service.new_router()
+    else:
+        await service.recent_call()
+    assert not await service.claim()
+
+
+@pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
+async def test_only_calls_that_another_function_served_revoke_a_name(service):
+    await service.preview()
+    await service.call()
+    await service.missed()
+    await service.call(replica="")
+    assert preview_names.project_of(service.store, NAME) == "shop"
+    await service.call()
+    assert preview_names.project_of(service.store, NAME) is None
 
 
 @pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
@@ -221,14 +280,19 @@ async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
 
 
 @pytest.mark.parametrize("how", WAYS_TO_GET_A_JOB)
-@pytest.mark.parametrize("is_removal_known", [False, True])
+@pytest.mark.parametrize("removal", ["unknown", "recorded", "failed write", "restart"])
 @pytest.mark.parametrize("is_preview_s_key", [False, True])
 async def test_only_the_preview_s_own_jobs_leave_its_name_free(
-    service, how, is_removal_known, is_preview_s_key
+    service, monkeypatch, how, removal, is_preview_s_key
 ):
     await service.preview()
-    if is_removal_known:
-        await service.run()
+    if removal == "restart":
+        service.start()
+    if removal != "unknown":
+        with monkeypatch.context() as patch:
+            if removal == "failed write":
+                patch.setattr(preview_names, "record", fail_to_write)
+            await service.run()
     await service.get_job([OWN_KEY if is_preview_s_key else USER_KEY], how, "shop")
     assert service.owned_jobs() == 1
     await service.run()
