@@ -83,7 +83,8 @@ def scheduled_function(harness: Harness, name: str) -> Iterator[None]:
     finally:
         harness.backend.remove(name)
     jobs = jobs[: jobs.index(last) + 1]
-    runs = [run for run in ledger.read(directory).runs if run.at <= at(last["ended_at"])]
+    ended_by = at(last["ended_at"]) + 0.001  # rounded down to milliseconds, and a run takes less
+    runs = [run for run in ledger.read(directory).runs if run.at <= ended_by]
     assert check_schedule(jobs, runs, SCHEDULE_INTERVAL_S) == []
 
 
