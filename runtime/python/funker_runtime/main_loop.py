@@ -238,6 +238,7 @@ class MainLoop:
             case State.FAILED:
                 self._startup_reported = True
                 if self._parent_pipe is not None:
+                    self._log.flush(OUTPUT_TIMEOUT_S)  # the failed deploy quotes the output
                     self._parent_pipe.send({"state": "failed", **self._replica.failure})
 
     def _report_url_statuses(self) -> None:

@@ -121,6 +121,14 @@ def test_a_failed_deploy_quotes_only_the_new_version(shared_machine, is_prefligh
     assert {"old", "newest"} & set(failed.value.output_tail.splitlines()) == {"newest"}
 
 
+@pytest.mark.parametrize("isolation", ["none", "process", "container"])
+def test_a_failed_deploy_quotes_the_end_of_a_long_output(shared_machine, isolation: str) -> None:
+    code = "import os\nos.write(1, b'.\\n' * 30_000 + b'last\\n')\nimport nosuch\n"
+    with pytest.raises(DeployFailed) as failed:
+        shared_machine.deploy(code, isolation=isolation)
+    assert "last" in failed.value.output_tail.splitlines()
+
+
 def test_a_long_call_doesnt_hold_up_a_deploy(shared_machine) -> None:
     sleeps = "import time\ndef handle(seconds=0):\n    time.sleep(seconds)\n    return {}\n"
     shared_machine.deploy(sleeps.format(1))
