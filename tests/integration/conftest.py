@@ -363,11 +363,16 @@ def _replica_starter(
     temporary = tempfile.TemporaryDirectory(prefix="fs-", ignore_cleanup_errors=True)
 
     def start(
-        code: str, *, name: str = "echo", command: list[str] | None = None, **variables: str
+        code: str,
+        *,
+        name: str = "echo",
+        file: str = "handler.py",
+        command: list[str] | None = None,
+        **variables: str,
     ) -> SupervisedReplica:
         directory = root / f"{name}-{len(started)}"
         directory.mkdir()
-        (directory / "handler.py").write_text(textwrap.dedent(code))
+        (directory / file).write_text(textwrap.dedent(code))
         (directory / "reporting.py").write_text(REPORTING_MODULE)
         port = free_port()
         own = {

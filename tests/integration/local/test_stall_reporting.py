@@ -235,8 +235,8 @@ def test_an_unresponsive_job_service_is_reported_but_a_restarted_one_is_not(
     monitor: Monitor,
 ) -> None:
     machine = monitor.machine
-    kill(machine.controller()["jobs"])
-    until(lambda: machine.controller()["jobs"], "the next process")
+    kill(killed := machine.controller()["jobs"])
+    until(lambda: machine.controller()["jobs"] not in (None, killed), "the next process")
     assert "jobs" not in monitor.ls()
     jobs = machine.controller()["jobs"]
     os.kill(jobs, signal.SIGSTOP)

@@ -399,8 +399,9 @@ export async function handle({n, all, hang}, {signal}) {
 }
 """
     node = str(Path(sys.executable).with_name("node"))
-    replica = start_replica("", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json")
-    (replica.directory / "handler.mjs").write_text(code)
+    replica = start_replica(
+        code, file="handler.mjs", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json"
+    )
     results = call_concurrently(replica, *[{"n": n, "all": 20} for n in range(20)])
     assert [n for n, _ in results] == [*range(20)]
     assert len({pid for _, pid in results}) == 1

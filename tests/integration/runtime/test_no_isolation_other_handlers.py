@@ -73,9 +73,7 @@ def server(start_unisolated, tmp_path):
 def javascript(start_unisolated):
     def start(code, **variables):
         node = str(Path(sys.executable).with_name("node"))
-        replica = start_unisolated("", FUNKER_JAVASCRIPT=node, **variables)
-        (replica.directory / "handler.mjs").write_text(code)
-        return replica
+        return start_unisolated(code, file="handler.mjs", FUNKER_JAVASCRIPT=node, **variables)
 
     return start
 
