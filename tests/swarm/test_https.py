@@ -60,14 +60,21 @@ acme {
 @pytest.fixture(scope="module")
 def caddy(
     engine: DockerClient, module_names: Names, tmp_path_factory: pytest.TempPathFactory
-) -> str:
+) -> Iterator[str]:
     """The name of an image with Caddy."""
     directory = tmp_path_factory.mktemp("caddy")
     (directory / "Dockerfile").write_text(DOCKERFILE)
     (directory / "acme.caddyfile").write_text(ACME)
     tag = local_image(module_names("caddy"))
     engine.images.build(path=str(directory), tag=tag, rm=True, forcerm=True)
-    return tag
+    yield tag
+    # The swarm removes a container after its service, and until then the image can't be removed.
+    # The final cleanup only waits for containers with a test's name, not for the controller's.
+    of_tasks = {"ancestor": tag, "label": "com.docker.swarm.task"}
+    until(
+        lambda: not engine.api.containers(all=True, filters=of_tasks),
+        "the removal of the controller's containers",
+    )
 
 
 @pytest.fixture(autouse=True)
