@@ -131,7 +131,11 @@ DRAW_CHART = """async (values) => {
   const box = document.body.appendChild(document.createElement("div")), words = new Set();
   const at = values.map((_, n) => 60 * n), marks = [{ at: 1800, text: "v3" }, { at: 1740, text: "v2" }];
   await new Promise((done) => {
-    CanvasRenderingContext2D.prototype.fillText = (text) => { words.add(text); setTimeout(done); };
+    CanvasRenderingContext2D.prototype.fillText = function (text) {
+      if (!box.contains(this.canvas)) return; // the graph of an earlier call may be drawn again
+      words.add(text);
+      setTimeout(done);
+    };
     const series = [{ values, color: "ink", kind: "line" }];
     render(h(Chart, { at, marks, series, format: String, onHover() {} }), box);
   });
