@@ -97,6 +97,7 @@ class Log:
         self._tasks_lock = threading.Lock()
         #: When the buffer passed its high-water mark or last made progress. None while below it.
         self._full_since: float | None = None
+        self._last_write_at = time.monotonic()
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def watch(self, output: Source) -> None:
@@ -128,10 +129,12 @@ class Log:
         return outputs
 
     def flush(self, seconds: float) -> None:
-        """Wait until all lines are written. If stdout is blocked, give up after `seconds`."""
+        """Wait until all lines are written. Give up if stdout accepts nothing for `seconds`."""
         deadline = time.monotonic() + MAX_FLUSH_S
         while not self._written.wait(seconds) and time.monotonic() < deadline:
-            if any(self._buffers.values()) and not self._write_poller().poll(0):
+            # A slow reader also leaves the pipe full most of the time.
+            is_stalled = time.monotonic() - self._last_write_at >= seconds
+            if is_stalled and any(self._buffers.values()) and not self._write_poller().poll(0):
                 return
 
     def run_in_thread(self, task: Callable[[], None]) -> None:
@@ -281,6 +284,7 @@ class Log:
             return
         except OSError:  # a closed terminal or a full disk must not fail a call
             buffer.clear()
+        self._last_write_at = time.monotonic()
         self._update_backpressure(progressed=True)
 
 
