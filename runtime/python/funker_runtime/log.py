@@ -95,7 +95,7 @@ class Log:
         self._written.set()
         # Keeps `_written` from being set while a newly queued task has yet to run.
         self._tasks_lock = threading.Lock()
-        #: When the buffer passed its high-water mark or last made progress. None while below it.
+        #: When the buffer passed its high-water mark. None while below it.
         self._full_since: float | None = None
         self._last_write_at = time.monotonic()
         threading.Thread(target=self._run, name="log", daemon=True).start()
@@ -180,7 +180,7 @@ class Log:
         """Return the remaining seconds of backpressure, or at most 0 if there is none."""
         if self._full_since is None:
             return 0.0
-        return self._full_since + MAX_STALL_S - time.monotonic()
+        return max(self._full_since, self._last_write_at) + MAX_STALL_S - time.monotonic()
 
     def is_blocked(self) -> bool:
         """Return whether new output must be dropped because stdout is still blocked."""
@@ -270,10 +270,10 @@ class Log:
         self._buffers[stream] += data
         self._update_backpressure()
 
-    def _update_backpressure(self, *, progressed: bool = False) -> None:
+    def _update_backpressure(self) -> None:
         if sum(map(len, self._buffers.values())) < HIGH_WATER_BYTES:
             self._full_since = None
-        elif self._full_since is None or progressed:
+        elif self._full_since is None:
             self._full_since = time.monotonic()
 
     def _write(self, stream: int) -> None:
@@ -285,7 +285,7 @@ class Log:
         except OSError:  # a closed terminal or a full disk must not fail a call
             buffer.clear()
         self._last_write_at = time.monotonic()
-        self._update_backpressure(progressed=True)
+        self._update_backpressure()
 
 
 def _timestamp() -> str:
