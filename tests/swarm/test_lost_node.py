@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 import urllib.error
 import urllib.request
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,8 +19,17 @@ if TYPE_CHECKING:
 #: Seconds from the loss in which all calls after the takeover have to succeed. This includes the
 #: time at which the swarm notices the loss and changes its DNS records.
 WATCHED_S = 30.0
-#: Prints 0 if the control socket is open. Only the active router opens this socket.
-PROBE_CONTROL_SOCKET = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
+ROUTERS = {"label": "funker.control=router"}
+#: Prints a router's role. Only the active router opens the control port. A standby counts once it
+#: has copied a catalogue with the test's function, because the lost node may have the reconciler.
+PRINT_ROLE = """
+import os, pathlib, socket
+from funker.router.failover import catalogue_cache
+if socket.socket().connect_ex(("127.0.0.1", 5572)) == 0:
+    print("active")
+elif b'"near"' in (catalogue_cache.load(pathlib.Path(os.environ["FUNKER_HANDOUTS"])) or b""):
+    print("standby")
+"""
 
 
 def test_the_second_router_takes_over_from_a_lost_node(
@@ -31,7 +40,8 @@ def test_the_second_router_takes_over_from_a_lost_node(
     funker.ok("up", "--registry", registry, "--gateways", "2", "--http", "8080", env=two_nodes.env)
     words = ("--public", "--isolation", "process", "--replicas", "2")
     funker.ok("deploy", tmp_path, "near", *words, env=two_nodes.env)
-    (lost,) = (number for number in (1, 2) if _is_active_router(two_nodes, number))
+    # Routers that start before DNS lists them are both active, until one of them steps down.
+    lost = until(lambda: _node_of_active_router(two_nodes), "one active router and one standby")
     survivor = 3 - lost
     address = next(
         line.split()[2] for line in two_nodes.lab("nodes").splitlines() if line[0] == str(survivor)
@@ -45,7 +55,7 @@ def test_the_second_router_takes_over_from_a_lost_node(
     watched_until = time.monotonic() + WATCHED_S
 
     until(lambda: _get_body(url) == b"2", "a response from the other node")
-    assert _is_active_router(two_nodes, survivor)
+    assert _router_role(two_nodes, survivor) == "active"
     assert _router(two_nodes, survivor) == standby, "the swarm has started another router"
     while time.monotonic() < watched_until:
         assert _get_body(url) == b"2"
@@ -104,15 +114,23 @@ def _until_node_is_down(cluster, name: str) -> None:
 def _router(cluster, number: int) -> str:
     """Return the ID of the router's container on this node."""
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
-        (router,) = client.containers.list(filters={"label": "funker.control=router"})
+        (router,) = client.containers.list(filters=ROUTERS)
         return router.id
 
 
-def _is_active_router(cluster, number: int) -> bool:
-    """Return whether the router on this node is the active router."""
+def _node_of_active_router(cluster) -> int | None:
+    """Return the number of the active router's node, if the other node has a standby."""
+    roles = (_router_role(cluster, 1), _router_role(cluster, 2))
+    return {("active", "standby"): 1, ("standby", "active"): 2}.get(roles)
+
+
+def _router_role(cluster, number: int) -> str:
+    """Return the role of this node's router. While it starts or stops, it has neither role."""
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
-        router = client.containers.get(_router(cluster, number))
-        return router.exec_run(["python3", "-c", PROBE_CONTROL_SOCKET]).output == b"0\n"
+        with suppress(docker.errors.APIError):
+            for router in client.containers.list(filters=ROUTERS):
+                return router.exec_run(["python3", "-c", PRINT_ROLE]).output.decode().strip()
+        return ""
 
 
 def _get_body(url: str) -> bytes:
