@@ -20,14 +20,19 @@ if TYPE_CHECKING:
 #: time at which the swarm notices the loss and changes its DNS records.
 WATCHED_S = 30.0
 ROUTERS = {"label": "funker.control=router"}
-#: Prints a router's role. Only the active router opens the control port. A standby counts once it
-#: has copied a catalogue with the test's function, because the lost node may have the reconciler.
+#: Prints a router's role. Only the active router opens the control port, and a standby forwards
+#: the router port. A standby counts once it has copied a catalogue with the test's function,
+#: because the lost node may have the reconciler.
 PRINT_ROLE = """
 import os, pathlib, socket
+from funker.protocol.key_files import CONTROL_PORT, ROUTER_PORT
 from funker.router.failover import catalogue_cache
-if socket.socket().connect_ex(("127.0.0.1", 5572)) == 0:
+def is_open(port):
+    return socket.socket().connect_ex(("127.0.0.1", port)) == 0
+catalogue = catalogue_cache.load(pathlib.Path(os.environ["FUNKER_HANDOUTS"])) or b""
+if is_open(CONTROL_PORT):
     print("active")
-elif b'"near"' in (catalogue_cache.load(pathlib.Path(os.environ["FUNKER_HANDOUTS"])) or b""):
+elif is_open(ROUTER_PORT) and b'"near"' in catalogue:
     print("standby")
 """
 
@@ -129,7 +134,9 @@ def _router_role(cluster, number: int) -> str:
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
         with suppress(docker.errors.APIError):
             for router in client.containers.list(filters=ROUTERS):
-                return router.exec_run(["python3", "-c", PRINT_ROLE]).output.decode().strip()
+                exit_code, output = router.exec_run(["python3", "-c", PRINT_ROLE])
+                if exit_code == 0:
+                    return output.decode().strip()
         return ""
 
 
