@@ -86,7 +86,7 @@ if TYPE_CHECKING:
     from funker_runtime.sdk.subscribers import subscriber
     from funker_runtime.sdk.typed import typed
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "AmbiguousFunction",
