@@ -16,10 +16,10 @@ ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore \
 COPY constraints.txt /tmp/
 RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-check \
         --constraint /tmp/constraints.txt \
-        apprise cronsim cryptography docker h11 httptools obstore \
-        opentelemetry-exporter-otlp-proto-http opentelemetry-sdk prometheus-client \
+        apprise cronsim cryptography docker h11 httptools jsonschema-rs obstore \
+        opentelemetry-exporter-otlp-proto-http opentelemetry-sdk pathspec prometheus-client \
         'psycopg[binary]' pydantic pyrage pyzmq rich ruamel.yaml sqlalchemy starlette typer urllib3 \
-        uvloop watchfiles \
+        uvloop watchfiles webencodings \
     && python3 -m compileall -q --invalidation-mode unchecked-hash \
         -x '/(ensurepip|idlelib|lib2to3|test|tests|tkinter|turtledemo)/' \
         "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" \
