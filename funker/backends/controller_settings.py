@@ -77,8 +77,6 @@ class ControllerSetting(NamedTuple):
     replaces: str = ""
     #: On the local backend, the only process that gets the variable. None for all.
     process: Literal["agent", "jobs"] | None = None
-    #: The flag's name up to release 0.2.0-3.
-    alias: str = ""
     secret: SecretFile | None = None
     #: Whether the value is saved as a setting, but never shown.
     is_hidden: bool = False
@@ -174,7 +172,7 @@ _ROWS = (
     ControllerSetting("FUNKER_PAGE_HOST", "dashboard_host", "text",
         "Serve the dashboard at this host name, in addition to localhost on the gateway's "
         "machine. `off` disables this.",
-        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both", alias="--page-host"),
+        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),
     ControllerSetting("FUNKER_PREVIEW_HOST", "preview_host", "text",
         "Serve previews on subdomains of this host name, such as web-42.HOST. `off` disables this.",
         group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),

@@ -137,8 +137,6 @@ class Function(NamedTuple):
         concurrency_key: str | None = None,
         concurrency_limit: int | None = None,
         debounce: str | None = None,
-        share: str | None = None,
-        at_once: int | None = None,
     ) -> Submission:
         """Set options for a job. Call `submit` on the returned object to submit it.
 
@@ -153,18 +151,7 @@ class Function(NamedTuple):
         - `concurrency_key`: limit how many of the function's jobs with this key run at a time.
         - `concurrency_limit`: that limit, by default 2.
         - `debounce`: cancel earlier jobs with the same key that wait for their start or a retry.
-
-        `share` is an alias for `concurrency_key`, and `at_once` for `concurrency_limit`. Passing
-        both names of an option raises `TypeError`.
         """
-        if share is not None:
-            if concurrency_key is not None:
-                raise TypeError("later() got both concurrency_key and its alias share")
-            concurrency_key = share
-        if at_once is not None:
-            if concurrency_limit is not None:
-                raise TypeError("later() got both concurrency_limit and its alias at_once")
-            concurrency_limit = at_once
         options = {
             "share": None if concurrency_key is None else str(concurrency_key),
             "at_once": concurrency_limit,

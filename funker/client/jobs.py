@@ -74,10 +74,6 @@ class Job:
         content_type, body = call_encoding.encode_value(value)
         return bool(self._send(jobs_api.signal(self.id, name, content_type, body))["is_new"])
 
-    def answer(self, name: str, value: Any = None, /) -> bool:
-        """Alias for `signal`."""
-        return self.signal(name, value)
-
     def steps(self) -> list[dict[str, Any]]:
         """Return the job's steps: those that have finished, and those that it is waiting for."""
         with contextlib.suppress(PayloadTooLarge):

@@ -52,7 +52,6 @@ REFUSING = {
     },
     "jobs transfer": "jobs transfer order-1 --to users",
     "jobs signal": "jobs signal order-1 approved",
-    "jobs answer": "jobs answer order-1 approved",
     "keys create": "keys create another --call echo",
     "keys rotate": "keys rotate echo",
     "keys shared": "keys shared",

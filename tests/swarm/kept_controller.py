@@ -33,7 +33,7 @@ def before_teardown(next_test: pytest.Item | None) -> None:
 def running() -> Iterator[None]:
     """Run the controller during the block, and afterwards if the next test can use it."""
     funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
-    funker.ok("up", "--reset", "--http", str(_port()), "--page-host", DASHBOARD_HOST)
+    funker.ok("up", "--reset", "--http", str(_port()), "--dashboard-host", DASHBOARD_HOST)
     yield
     if not _is_wanted:
         down = funker.ok("down", "-y")

@@ -143,7 +143,7 @@ def test_the_dashboard_and_a_function_never_share_a_host_name(
 ) -> None:
     refused = funker("deploy", "--http-host", DASHBOARD_HOST, examples / "add", name)
     assert (refused.code, "the dashboard has it" in refused.stderr) == (2, True)
-    refused = funker("up", "--page-host", SHOP_HOST)
+    refused = funker("up", "--dashboard-host", SHOP_HOST)
     assert (refused.code, f"{shop.checkout} has it" in refused.stderr) == (2, True)
     assert "nothing was changed" in funker.ok("up").stdout
     assert gateway.get(DASHBOARD_HOST) == 200
@@ -210,7 +210,7 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
     assert versions(gateway, token, shop.price) == [2, 1]
     rollback = {"do": "rollback", "name": shop.price}
     assert gateway.call("fleet", token, **rollback)[0] == 403
-    funker.ok("up", "--remote-deploy", "--page-host", "off")
+    funker.ok("up", "--remote-deploy", "--dashboard-host", "off")
     assert [gateway.get(host) for host in ("localhost", DASHBOARD_HOST)] == [200, 404]
     status, response = gateway.call("fleet", token, **rollback)
     assert (status, response["version"]) == (200, 1)

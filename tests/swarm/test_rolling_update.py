@@ -124,7 +124,7 @@ def test_a_failed_pull_changes_nothing(
 ) -> None:
     before, tasks = state(manager), task_ids(manager, *COMPONENTS)
     missing = f"{nodes.registry}/funker-controller@sha256:{'0' * 64}"
-    failed = run("up", "--image", missing, "--page-host", "page.example.com")
+    failed = run("up", "--image", missing, "--dashboard-host", "page.example.com")
     assert failed.code == 125, failed
     assert f"node1, node2, node3 can't pull {missing}" in failed.stderr
     assert (state(manager), task_ids(manager, *COMPONENTS)) == (before, tasks)

@@ -177,7 +177,7 @@ def test_a_job_resumes_in_a_new_container_without_repeating_its_step(
     job = funker.ok("submit", hello, "order=true").stdout.strip()
     until(lambda: "approved" in funker.ok("jobs", "steps", job).stdout, "the wait for approval")
 
-    funker.ok("jobs", "answer", job, "approved", "true")
+    funker.ok("jobs", "signal", job, "approved", "true")
 
     result = funker.ok("jobs", "result", job).json
     assert result["approved"] is True

@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(
     help="Manage API keys. Each key may call and serve specific functions.",
-    invoke_without_command=True,
+    no_args_is_help=True,
     rich_markup_mode=None,
     suggest_commands=False,
 )
@@ -45,31 +45,6 @@ def _complete_key_names(ctx: typer.Context, incomplete: str) -> list[str]:
     except FunkerError:
         return []
     return [key.name for key in keys if key.name.startswith(incomplete)]
-
-
-@app.callback()
-def keys(
-    ctx: typer.Context,
-    show: Annotated[
-        Literal["client"] | None, typer.Option(metavar="client", help="Same as `shared`.")
-    ] = None,
-    format: options.Output = None,
-    json: options.Json = False,
-) -> None:
-    """Manage API keys. Each key may call and serve specific functions.
-
-    Without a command, this runs `init`.
-    """
-    # Up to release 0.1.0-1 there were only these options, and scripts use them.
-    if ctx.invoked_subcommand is None:
-        if show:
-            shared(ctx, format, json)
-        else:
-            init(ctx, format, json)
-    elif show:
-        raise UsageError("--show client is now a command: `funker keys shared`")
-    elif output_options := options.without_none(format=format, json=json or None):
-        ctx.default_map = {ctx.invoked_subcommand: output_options}
 
 
 @app.command()

@@ -67,7 +67,7 @@ def _as_text(value: object) -> str:
 def _typer_option(row: ControllerSetting) -> Any:
     flag = f"{row.flag}/--no-{row.flag[2:]}" if row.unit == "switch" else row.flag
     return typer.Option(
-        *filter(None, (flag, row.alias)),
+        flag,
         envvar=row.variable if row.read_by in ("option", "both") else None,
         metavar=row.metavar or None,
         min=row.minimum,

@@ -239,22 +239,3 @@ def test_init_changes_nothing_if_the_controller_s_keys_exist(
 ) -> None:
     assert main.run(["keys", "init"]) == OK
     assert "nothing was changed" in capsys.readouterr().out
-
-
-@pytest.mark.parametrize(
-    ("legacy", "current"),
-    [
-        (["keys"], ["keys", "init"]),
-        (["keys", "-o", "json"], ["keys", "init", "-o", "json"]),
-        (["keys", "--show", "client"], ["keys", "shared"]),
-        (["keys", "--show", "client", "--json"], ["keys", "shared", "--json"]),
-        (["keys", "--json", "ls"], ["keys", "ls", "--json"]),
-    ],
-)
-def test_legacy_forms_of_the_command_give_the_same_output(
-    legacy: list[str], current: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main.run(current) == OK
-    expected = capsys.readouterr()
-    assert main.run(legacy) == OK
-    assert capsys.readouterr() == expected

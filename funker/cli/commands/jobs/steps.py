@@ -58,7 +58,6 @@ def steps(
     output.data(render(rows, output_format, columns=columns))
 
 
-@app.command("answer", help="Alias for `funker jobs signal`.")
 @app.command()
 def signal(
     ctx: typer.Context,

@@ -38,7 +38,7 @@ class KeyRotator(User):
             try:
                 new = self._new_token()
             finally:
-                self.run("jobs", "answer", job, "approved")
+                self.run("jobs", "signal", job, "approved")
                 payout.optional = False
             self._call_jobs_api(old, status=403, do="status", id=job)
             assert self.run("jobs", "result", job) == payout.key

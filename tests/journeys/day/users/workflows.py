@@ -20,7 +20,7 @@ class Approver(User):
     def step(self) -> None:
         with self.operation() as operation:
             key = operation.key
-            words = (f"key={key}", "--idempotency-key", key, "--share", "me")
+            words = (f"key={key}", "--idempotency-key", key, "--concurrency-key", "me")
             operation.jobs.append(self.run("submit", "purchase", *words))
             self._orders.append(key)
         if len(self._orders) > 10:
@@ -32,7 +32,7 @@ class Approver(User):
 
     def _approve(self, key: str) -> None:
         with self.operation() as operation:
-            self.run("jobs", "answer", key, "approved", operation.key)
+            self.run("jobs", "signal", key, "approved", operation.key)
             assert self.run("jobs", "result", key) == operation.key
 
 
