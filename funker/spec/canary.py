@@ -134,7 +134,7 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
         content = json.loads(labels.get(LABEL, "null"))
         return content and Canary(
             float(content["share"]),
-            FunctionSpec(**content["spec"]),
+            FunctionSpec.from_stored(content["spec"]),
             DeployInfo(
                 **content["about"], **{name: content.get(name, "") for name in _OUTER_FIELDS}
             ),

@@ -111,7 +111,7 @@ class Version:
         spec = None
         if stored.get("format") == FORMAT and stored.get("spec"):
             try:
-                spec = FunctionSpec(**stored["spec"])
+                spec = FunctionSpec.from_stored(stored["spec"])
             except SpecError:
                 spec = None
         return cls(
