@@ -1,0 +1,1 @@
+"""Converts what earlier releases have stored to the current format."""
