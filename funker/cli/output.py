@@ -10,7 +10,6 @@ the command finishes its work and its exit code is true. A write with `needs_rea
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import io
 import json
@@ -41,7 +40,7 @@ class Format(StrEnum):
 
 
 def as_json(value: object, *, indent: int | None = 2) -> str:
-    return json.dumps(value, indent=indent, ensure_ascii=not _is_stdout_utf8(), default=str) + "\n"
+    return json.dumps(value, indent=indent, ensure_ascii=False, default=str) + "\n"
 
 
 def as_yaml(value: object) -> str:
@@ -49,16 +48,10 @@ def as_yaml(value: object) -> str:
 
     yaml = YAML()
     yaml.default_flow_style = False
-    yaml.allow_unicode = _is_stdout_utf8()
     stream = io.StringIO()
     # Round-trip through JSON, so that both formats show the same values, without Python tags.
     yaml.dump(json.loads(json.dumps(value, default=str)), stream)
     return stream.getvalue().removesuffix("...\n")  # the document end marker after a bare scalar
-
-
-def _is_stdout_utf8() -> bool:
-    """Whether stdout uses UTF-8. If not, JSON and YAML are only valid with their own escapes."""
-    return codecs.lookup(sys.stdout.encoding or "utf-8").name == "utf-8"
 
 
 def as_data(value: object, output_format: Format) -> str:
@@ -195,14 +188,14 @@ class ReaderGone(Exception):
 
 
 def data(text: str, *, needs_reader: bool = False) -> None:
-    """Write text to stdout and flush, since another program may be waiting for it.
+    """Write text to stdout as UTF-8 and flush, since another program may be waiting for it.
 
-    Characters that stdout can't encode, such as surrogates in file names, are backslash-escaped.
-    In JSON, this preserves the meaning of surrogates.
+    Surrogates, as in file names, are backslash-escaped. In JSON, this preserves their meaning.
     """
-    encoding = sys.stdout.encoding or "utf-8"
     with _writing(sys.stdout, needs_reader=needs_reader):
-        sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
+        if isinstance(sys.stdout, io.TextIOWrapper):  # a progress display replaces it
+            sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")
+        sys.stdout.write(text)
 
 
 @contextlib.contextmanager

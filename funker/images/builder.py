@@ -270,7 +270,7 @@ def _build_classic(planned: BuildPlan, docker: DockerClient) -> str:
     return run(
         docker,
         extra={
-            _HIDDEN_DOCKERFILE: source.dockerfile_bytes(),
+            _HIDDEN_DOCKERFILE: source.dockerfile().encode(),
             DOCKERIGNORE: patterns + f"\n{_HIDDEN_DOCKERFILE}\n".encode(),
         },
         files=files.items(),

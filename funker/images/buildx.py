@@ -74,7 +74,7 @@ class Buildx:
             options.append(f"--secret={_offer(secret, content, number, environ)}")
         log = BuildxLog(secrets.values())
         files = ((file.path, file) for file in source.context_files())
-        if self._build(source.dockerfile_bytes(), files, options, environ, log):
+        if self._build(source.dockerfile().encode(), files, options, environ, log):
             where = f"{source.dockerfile_path}:{log.line}" if log.line else source.dockerfile_path
             raise BuildError(f"{where}: {log.failure()}", hint=log.hint())
 

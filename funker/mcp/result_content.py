@@ -10,8 +10,11 @@ import base64
 import contextlib
 import json
 import re
+from email.message import Message
 from typing import Any
 from urllib.parse import quote
+
+import webencodings
 
 from funker.mcp.images import image_of
 from funker.mcp.tool_output import ToolOutput
@@ -111,11 +114,13 @@ def _decode(body: bytes, content_type: str) -> str | None:
     is_binary = mime_type.startswith(_BINARY_TYPES) or (mime_type == BYTES and b"\0" in body)
     if body and (is_binary or body.startswith(b"%PDF-") or image_of(body)):
         return None
-    is_latin_1 = re.search(r'charset="?(iso-8859-1|latin-?1|windows-1252)\b', content_type.lower())
+    header = Message()
+    header["content-type"] = content_type
     try:
-        return body.decode("cp1252" if is_latin_1 else "utf-8")
-    except UnicodeDecodeError:
+        text: str = webencodings.decode(body, header.get_content_charset("utf-8"), "strict")[0]
+    except (LookupError, UnicodeError):
         return None
+    return text
 
 
 class _Attachments:

@@ -12,7 +12,7 @@ from typing import Any
 
 from funker.mcp.normalization import normalize
 from funker.mcp.portable_schema import resolve, variants_of
-from funker.mcp.validation import has_type, is_allowed, unknown_field_error, validation_errors
+from funker.mcp.validation import has_type, is_allowed, validation_errors
 from funker.spec.signature import Signature
 from funker.spec.signature_schema import Schema
 
@@ -29,8 +29,8 @@ def checked_arguments(
         arguments = normalize(given, schema, signature)
         if signature.is_typed:  # the handler validates the values
             return arguments, _first(_typed_name_errors(arguments, schema))
-        errors = _first(validation_errors(arguments, schema))
-        return arguments, errors or _first(_unknown_fields(arguments, [schema], schema, ""))
+        unknown = _unknown_fields(arguments, [schema], schema, "")
+        return arguments, _first(itertools.chain(validation_errors(arguments, schema), unknown))
     except RecursionError:
         return {}, [TOO_DEEP]
 
@@ -76,7 +76,8 @@ def _unknown_fields(value: Any, schemas: list[Any], root: Schema, path: str) -> 
     options = [option for option in options if _has_tags_of(value, option, root)] or options
     closest = min(options, key=lambda option: len(_unknown_names(value, option)))
     if unknown := _unknown_names(value, closest):
-        yield from (unknown_field_error(prefix + name, closest["properties"]) for name in unknown)
+        known = ", ".join(closest["properties"]) or "a call without any"
+        yield from (f"there is no {prefix}{name}, only {known}" for name in unknown)
         return
     options = [option for option in options if not _unknown_names(value, option)]
     for name, item in value.items():

@@ -1,7 +1,6 @@
 """Describes functions as MCP tools with JSON Schema. Pure.
 
-All information comes from the label that stores a function's signature, so functions deployed
-up to release 0.2.0-2 work as tools without a redeploy.
+All information comes from the label that stores a function's signature.
 """
 
 from __future__ import annotations

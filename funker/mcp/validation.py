@@ -1,16 +1,17 @@
-"""Checks tool arguments against the schemas that `signature_schema` generates. Pure."""
+"""Checks values against JSON Schemas. It never fetches a `$ref`. Pure."""
 
 from __future__ import annotations
 
 import functools
-import json
-import operator
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
 
 from pydantic_core import SchemaError, SchemaValidator, core_schema
 
 from funker.spec.signature_schema import Schema
+
+if TYPE_CHECKING:
+    import jsonschema_rs
 
 #: The Python types that are valid for each JSON Schema type.
 _TYPES: Mapping[str, tuple[type, ...]] = {
@@ -22,21 +23,9 @@ _TYPES: Mapping[str, tuple[type, ...]] = {
     "object": (dict,),
     "null": (type(None),),
 }
-#: By JSON Schema keyword: the comparison that a value must pass, and its wording in errors.
-_NUMBER_LIMITS = {
-    "minimum": (operator.ge, "be at least {}"),
-    "exclusiveMinimum": (operator.gt, "be more than {}"),
-    "maximum": (operator.le, "be at most {}"),
-    "exclusiveMaximum": (operator.lt, "be less than {}"),
-}
-_STRING_LIMITS = {
-    "minLength": (operator.ge, "have at least {} characters"),
-    "maxLength": (operator.le, "have at most {} characters"),
-}
-_ARRAY_LIMITS = {
-    "minItems": (operator.ge, "have at least {} items"),
-    "maxItems": (operator.le, "have at most {} items"),
-}
+#: Errors are listed only up to this many values. The library collects all of them at once, at
+#: about 10 µs each, and the gateway serves nobody meanwhile.
+_MAX_EXPLAINED_VALUES = 5000
 
 
 def has_type(value: Any, schema: Schema) -> bool:
@@ -59,55 +48,66 @@ def is_allowed(value: Any, schema: Schema) -> bool:
     return "enum" not in schema or is_among(value, schema["enum"])
 
 
-def unknown_field_error(path: str, known: Iterable[str]) -> str:
-    return f"there is no {path}, only {', '.join(known) or 'a call without any'}"
+def is_valid(value: Any, schema: Schema) -> bool:
+    """Whether a value is known to satisfy a schema, including its formats."""
+    try:
+        return _validator(schema, checks_formats=True).is_valid(value)
+    except ValueError:  # the library can't read the schema or the value
+        return False
 
 
-def validation_errors(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
-    """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
-    if options := schema.get("anyOf"):
-        first_errors = [next(validation_errors(value, option, path), "") for option in options]
-        if all(first_errors):
-            yield "; or ".join(first_errors)
-            return
-    if "enum" in schema and not is_among(value, schema["enum"]):
-        yield f"{path} has to be one of {', '.join(map(_json, schema['enum']))}"
-    elif not has_type(value, schema):
-        yield f"{path} has to be of the type {schema['type']}, not {_json(value)[:100]}"
-    elif isinstance(value, dict):
-        yield from _object_errors(value, schema, f"{path}.".lstrip("."))
-    elif isinstance(value, list):
-        yield from _limit_errors(len(value), schema, path, _ARRAY_LIMITS)
-        prefix = schema.get("prefixItems", ())
-        for index, item in enumerate(value):
-            item_schema = prefix[index] if index < len(prefix) else schema.get("items", {})
-            yield from validation_errors(item, item_schema, f"{path}[{index}]")
-    elif isinstance(value, str):
-        yield from _limit_errors(len(value), schema, path, _STRING_LIMITS)
-        validator = _pattern_validator(schema["pattern"]) if "pattern" in schema else None
-        if validator is not None and not validator.isinstance_python(value):
-            yield f"{path} has to match {schema['pattern']}"
-    elif type(value) in (int, float):
-        yield from _limit_errors(value, schema, path, _NUMBER_LIMITS)
+def validation_errors(arguments: Any, schema: Schema) -> list[str]:
+    """Return a message for each way in which a call's arguments violate their schema.
+
+    Unknown fields are left to the caller, whose message can list the known ones.
+    """
+    try:
+        validator = _validator(schema, checks_formats=False)
+        if validator.is_valid(arguments):
+            return []
+        if _count_values(arguments) > _MAX_EXPLAINED_VALUES:
+            return ["the arguments don't match the tool's schema"]
+        errors = validator.iter_errors(arguments)
+        return [_message(error) for error in errors if error.kind.name != "additionalProperties"]
+    except ValueError as error:  # a lone surrogate, or deep nesting
+        return [f"the arguments can't be checked: {error}"]
 
 
-def _object_errors(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
-    properties = schema.get("properties", {})
-    required = schema.get("required", ())
-    yield from (f"{prefix}{name} is missing" for name in required if name not in value)
-    for name, item in value.items():
-        if (item_schema := properties.get(name, schema.get("additionalProperties", True))) is False:
-            yield unknown_field_error(prefix + name, properties)
-        elif item_schema is not True:
-            yield from validation_errors(item, item_schema, prefix + name)
+def _validator(schema: Schema, *, checks_formats: bool) -> jsonschema_rs.Draft202012Validator:
+    import jsonschema_rs  # takes memory that a gateway without tools can save
+
+    return jsonschema_rs.Draft202012Validator(
+        schema,
+        offline=True,
+        validate_formats=checks_formats,
+        keywords={"pattern": _Pattern},
+        mask="the value",
+    )
 
 
-def _limit_errors(
-    measure: float, schema: Schema, path: str, limits: Mapping[str, tuple[Any, str]]
-) -> Iterator[str]:
-    for keyword, (is_within, wording) in limits.items():
-        if isinstance(limit := schema.get(keyword), int | float) and not is_within(measure, limit):
-            yield f"{path} has to {wording.format(limit)}"
+def _message(error: jsonschema_rs.ValidationError) -> str:
+    if options := getattr(error.kind, "context", None):  # a union
+        return "; or ".join(_message(errors[0]) for errors in options if errors)
+    steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in error.instance_path)
+    path = "".join(steps).removeprefix(".")
+    return f"{path}: {error.message}" if path else error.message
+
+
+def _count_values(value: Any) -> int:
+    children = value.values() if isinstance(value, dict) else value
+    return 1 + sum(map(_count_values, children)) if isinstance(value, dict | list) else 1
+
+
+class _Pattern:
+    r"""The keyword `pattern` as in pydantic, whose `\w` also matches letters outside of ASCII."""
+
+    def __init__(self, parent_schema: Schema, value: Any, schema_path: list[str | int]) -> None:  # noqa: ARG002
+        self._pattern = value
+
+    def validate(self, instance: Any) -> None:
+        validator = _pattern_validator(self._pattern)
+        if isinstance(instance, str) and validator and not validator.isinstance_python(instance):
+            raise ValueError(f"the value does not match {self._pattern}")
 
 
 @functools.lru_cache(256)
@@ -120,7 +120,3 @@ def _pattern_validator(pattern: str) -> SchemaValidator | None:
         return SchemaValidator(core_schema.str_schema(pattern=pattern))
     except SchemaError:
         return None
-
-
-def _json(value: object) -> str:
-    return json.dumps(value, ensure_ascii=False)

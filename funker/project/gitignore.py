@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import fnmatch
 import os
 from pathlib import Path
 
-from funker.images.files.git_ignored import run_git
+from funker.images.files.git_ignored import matcher, run_git
 from funker.spec.parse.text_files import read_bytes
 
 _NAME = ".gitignore"
@@ -43,8 +42,9 @@ def dotenv_problem(directory: Path) -> str:
         dotenv = directory / ".env"
         return f"git tracks {dotenv}. Before you put secrets there, run `git rm --cached {dotenv}`"
     is_ignored = _git_says(directory, "check-ignore", "--quiet")
-    if is_ignored is None:
-        is_ignored = path.is_file() and _excludes_dotenv(read_bytes(path))
+    if is_ignored is None and path.is_file():
+        # Not `read_text`: git knows neither UTF-16 nor lines that end with CR.
+        is_ignored = matcher(read_bytes(path).decode("utf-8-sig", errors="replace"))(".env")
     if is_ignored:
         return ""
     return f"{path} doesn't exclude .env, so git would commit its secrets. Add the line `.env`"
@@ -54,14 +54,3 @@ def _git_says(directory: Path, *arguments: str) -> bool | None:
     """Ask git about `.env`. Return None without git, or outside of a repository."""
     result = run_git(directory, *arguments, "--", ".env")
     return None if result is None else result.returncode == 0
-
-
-def _excludes_dotenv(content: bytes) -> bool:
-    """Apply a .gitignore as git would: it knows neither UTF-16 nor lines that end with CR."""
-    # `git_ignored` reads such files leniently. Here, that would call a committed `.env` safe.
-    is_excluded = False
-    for line in content.decode("utf-8-sig", errors="replace").split("\n"):
-        pattern = line.rstrip("\r ").removeprefix("!").removeprefix("/").removeprefix("**/")
-        if fnmatch.fnmatchcase(".env", pattern):
-            is_excluded = not line.startswith("!")
-    return is_excluded

@@ -19,9 +19,10 @@ from funker.spec.adoption.stack_variables import StackVariables
 from funker.spec.parse.text_files import (
     MAX_SETTINGS_BYTES,
     TextError,
-    decoded_leniently,
+    decoded,
     read_bytes,
     read_stdin,
+    read_text,
 )
 
 STDIN = "-"
@@ -69,7 +70,7 @@ def read_stack_files(names: Sequence[str], environ: Mapping[str, str]) -> StackF
     def read_env_file(name: str) -> str:
         try:
             # Docker resolves the paths in all files from the directory of the first.
-            return decoded_leniently(read_bytes(_path(names[0]).parent / name))
+            return read_text(_path(names[0]).parent / name)
         except TextError as error:
             problems.append(f"{error.message}. It may name other services that this one uses")
             return ""
@@ -89,8 +90,7 @@ def _load(name: str, variables: StackVariables) -> tuple[Document, list[str]]:
     path = _path(name)
     limit = MAX_SETTINGS_BYTES
     content = read_stdin(limit=limit) if name == STDIN else read_bytes(path, limit=limit)
-    # Only comments and values that don't matter here have letters of a legacy encoding.
-    lines = [*map(_without_inner_tabs, re.split(r"\r\n|\r|\n", decoded_leniently(content)))]
+    lines = [*map(_without_inner_tabs, re.split(r"\r\n|\r|\n", decoded(content, path)))]
     try:
         with warnings.catch_warnings(action="ignore", category=ReusedAnchorWarning):
             return Document(path, text="\n".join(lines), transform=variables.interpolate), lines

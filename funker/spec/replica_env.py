@@ -217,8 +217,7 @@ def parse_variable(text: str) -> tuple[str, str | None]:
     """Split `NAME=VALUE`. A bare `NAME` has no value. Raises `SpecError`."""
     name, sign, value = text.partition("=")
     if "\0" in text:
-        hint = "Remove it. If the file is in UTF-16, save it as UTF-8."
-        raise SpecError("env", "a variable can't contain a NUL character", hint=hint)
+        raise SpecError("env", "a variable can't contain a NUL character", hint="Remove it.")
     if not name or any(character.isspace() for character in name):
         raise SpecError("env", f'"{text}" isn\'t a variable', hint="Write NAME=VALUE or NAME.")
     return name, value if sign else None

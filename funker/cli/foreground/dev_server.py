@@ -286,7 +286,7 @@ def _read_inputs(
         source = replace(source, files=files)
     contents = [content.read() for content in _contents_of(function)]
     if source.has_custom_dockerfile:
-        contents.append(source.dockerfile_bytes())
+        contents.append(source.dockerfile().encode())
     return _Inputs(function.config, source, contents)
 
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
 import subprocess
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection
 from pathlib import Path
 
-from funker.images.files import dockerignore
-from funker.images.files.selection import ignore_patterns
+from funker.images.files.selection import text_of
 
 _GIT_TIMEOUT_S = 30.0
 
@@ -21,18 +22,28 @@ def git_ignored(root: Path, paths: Collection[str]) -> set[str]:
     options = ("--others", "--ignored", "--exclude-standard", "--directory")
     ignored = _list(root, *options) if _list(root, "--cached") else None
     if ignored is None:
-        ignored = _matching(paths, ignore_patterns(root / ".gitignore"))
+        ignored = _matching(root, paths)
     return {path for path in paths if is_below(path, ignored)}
 
 
-def _matching(paths: Collection[str], lines: Sequence[str]) -> set[str]:
-    """Return the outermost paths that the lines of a .gitignore exclude."""
-    patterns = [*map(_as_docker_pattern, lines)]
-    matching: set[str] = set()
-    for path in sorted(paths):
-        if not is_below(path, matching) and dockerignore.is_excluded(path, patterns):
-            matching.add(path)
-    return matching
+def _matching(root: Path, paths: Collection[str]) -> set[str]:
+    file = root / ".gitignore"
+    matches = matcher(text_of(file) if file.is_file() else "")
+    return {path for path in paths if matches(f"{path}/" if (root / path).is_dir() else path)}
+
+
+def matcher(gitignore: str) -> Callable[[str], bool | None]:
+    """Return a function that says whether a .gitignore excludes a path, or None if no line matches.
+
+    The path of a directory ends with a slash.
+    """
+    from pathspec import GitIgnoreSpec  # slow to import
+
+    spec = GitIgnoreSpec([])
+    for line in gitignore.split("\n"):
+        with contextlib.suppress(ValueError, re.error):  # git skips an invalid pattern, too
+            spec += GitIgnoreSpec.from_lines([line])
+    return lambda path: spec.check_file(path).include
 
 
 def is_below(path: str, others: Collection[str]) -> bool:
@@ -55,10 +66,3 @@ def _list(root: Path, *options: str) -> set[str] | None:
     if result is None or result.returncode:
         return None
     return {path.rstrip("/") for path in os.fsdecode(result.stdout).split("\0") if path}
-
-
-def _as_docker_pattern(line: str) -> str:
-    """In git, a pattern without a slash before its end matches at any depth."""
-    negation = "!" if line.startswith("!") else ""
-    pattern = line.removeprefix("!").rstrip("/")
-    return negation + (pattern.lstrip("/") if "/" in pattern else f"**/{pattern}")

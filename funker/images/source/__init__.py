@@ -6,7 +6,6 @@ git_command             runs git and translates its errors
 git_cache               the on-disk cache of fetched repositories
 reader                  reads a directory or file into a `Source`
 build_inputs            finds the files of build options, and reads build secrets
-dockerfile_text         decodes a user's Dockerfile (pure)
 entrypoint              detects the handler or program that a replica runs
 workspaces              finds the workspace files and local packages that a function needs
 handler_arguments       extracts the parameters of a Python handler

@@ -18,10 +18,10 @@ from funker.images.files.copy_warnings import context_warnings, copy_warnings, i
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
 from funker.images.files.selection import (
     SourceFile,
-    bytes_of,
     describe,
     generated,
     select_files,
+    text_of,
     without_ignored,
 )
 from funker.images.languages import programs, python_packages, recipe, static_site
@@ -41,7 +41,6 @@ from funker.images.source.build_inputs import (
     path_of,
     without_secrets,
 )
-from funker.images.source.dockerfile_text import dockerfile_text
 from funker.images.source.entrypoint import (
     DEFAULT_HANDLER,
     SUFFIXES,
@@ -56,7 +55,7 @@ from funker.images.source.entrypoint import (
 from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
 from funker.spec.parse.build_options import IN_SOURCE, NO_OPTIONS, BuildOptions
-from funker.spec.parse.text_files import decoded_leniently, without_wide_encoding
+from funker.spec.parse.text_files import decoded_leniently
 from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
@@ -122,12 +121,8 @@ class Source:
 
     def dockerfile(self) -> str:
         """Return the text of the custom Dockerfile. Raises `SourceError`."""
-        return dockerfile_text(self.dockerfile_bytes(), where=self.dockerfile_path)
-
-    def dockerfile_bytes(self) -> bytes:
-        """Return the custom Dockerfile for Docker, which can't read UTF-16 and UTF-32."""
         assert self.dockerfile_path is not None
-        return without_wide_encoding(bytes_of(self.dockerfile_path))
+        return text_of(self.dockerfile_path)
 
     def context_files(self) -> list[SourceFile]:
         """Return the files that a custom Dockerfile can copy."""
@@ -447,7 +442,7 @@ def _with_inline_requirements(
 
 def _dependencies(file: SourceFile, display_path: Path) -> tuple[str, ...]:
     """Return the requirements in a Python file's PEP 723 block. Raises `SourceError`."""
-    text = file.read().decode("utf-8-sig", errors="replace")  # the compiler reports wrong encodings
+    text = decoded_leniently(file.read())  # the compiler reports wrong encodings
     try:
         return python_packages.dependencies(text)
     except ValueError as exc:

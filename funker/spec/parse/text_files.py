@@ -6,7 +6,6 @@ lines with CR LF.
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import sys
 from collections.abc import Iterator
@@ -22,14 +21,6 @@ MAX_PARSED_BYTES = 16 * _MIB
 #: Size limit for settings files. It is lower because parsing YAML takes seconds per MiB.
 MAX_SETTINGS_BYTES = _MIB
 
-#: Encodings by BOM. Longest first, because the UTF-32 LE BOM starts with the UTF-16 LE BOM.
-_BOM_ENCODINGS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 #: Collects the paths of the files that are read, inside `recorded_reads`.
 _recorded_paths: ContextVar[set[Path] | None] = ContextVar("recorded_paths", default=None)
 
@@ -41,31 +32,33 @@ class TextError(FunkerError):
 
 
 def decoded(content: bytes, where: object) -> str:
-    """Decode a file's content and strip its BOM. Raises `TextError`, which names `where`."""
-    encoding = _encoding_of(content)
+    """Decode UTF-8, or UTF-16 with a BOM. Raises `TextError`, which names `where` and the line."""
     try:
-        return content.decode(encoding)
+        text = _decode(content, errors="strict")
     except UnicodeDecodeError as error:
-        line = content[: error.start].count(b"\n") + 1
-        raise TextError(
-            f"{where}:{line}: the byte 0x{content[error.start]:02x} isn't valid {encoding.upper()}",
-            hint="Save the file as UTF-8. It may be in an older encoding, like Windows-1252.",
-        ) from None
+        before = error.object[: error.start].decode(error.encoding)
+        problem = f"the byte 0x{error.object[error.start]:02x} isn't valid {error.encoding.upper()}"
+    else:
+        if "\0" not in text:
+            return text
+        before, problem = text.partition("\0")[0], "a text file can't have a NUL character"
+    line = before.count("\n") + 1
+    raise TextError(
+        f"{where}:{line}: {problem}",
+        hint="Save the file as UTF-8. It may be in another encoding, like Windows-1252.",
+    )
 
 
 def decoded_leniently(content: bytes) -> str:
-    """Decode content and strip its BOM. Invalid bytes become replacement characters."""
-    return content.decode(_encoding_of(content), errors="replace")
+    """Decode content that is only searched, and may be binary. Invalid bytes are replaced."""
+    return _decode(content, errors="replace")
 
 
-def without_wide_encoding(content: bytes) -> bytes:
-    """Convert UTF-16 and UTF-32 with a BOM to UTF-8. Other content stays as it is."""
-    is_wide = not _encoding_of(content).startswith("utf-8")
-    return decoded_leniently(content).encode() if is_wide else content
+def _decode(content: bytes, *, errors: str) -> str:
+    import webencodings  # most commands read no file
 
-
-def _encoding_of(content: bytes) -> str:
-    return next((name for mark, name in _BOM_ENCODINGS if content.startswith(mark)), "utf-8")
+    text: str = webencodings.decode(content, "utf-8", errors)[0]
+    return text
 
 
 def read_text(path: Path, *, limit: int = MAX_PARSED_BYTES) -> str:

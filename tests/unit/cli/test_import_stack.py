@@ -128,7 +128,7 @@ def test_imported_images_get_the_runtime(run_cli, fake_backend, stack, monkeypat
     assert "    image: registry/greet@sha256:1\n" in run_cli("import", str(stack))[1]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_stack_file_may_be_saved_on_windows(run_cli, stack, encoding):
     expected = run_cli("import", "--no-build", str(stack))[1]
     stack.write_bytes(stack.read_text().replace("\n", "\r\n").encode(encoding))

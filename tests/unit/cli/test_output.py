@@ -133,4 +133,4 @@ def test_json_and_yaml_are_valid_in_any_locale(monkeypatch, encoding, write, loa
     write(value)
     text = stdout.buffer.getvalue().decode()
     assert load(text) == value
-    assert text.isascii() == (encoding != "utf-8")
+    assert "Zoë 日本" in text

@@ -53,6 +53,7 @@ def resource(data: bytes | str, mime_type: str, uri: str = URI) -> dict:
         (rb'"\\u00e9 \u0022 \u000a \ud800"', JSON, r'"\\u00e9 \" \n \ud800"'),
         (rb"write \u00e9", TEXT, r"write \u00e9"),
         ("Größe".encode("latin-1"), "text/csv; charset=ISO-8859-1", "Größe"),
+        ("東京".encode("shift_jis"), 'text/csv; Charset="Shift_JIS"', "東京"),
         (b"GIF89a is a format.", BYTES, "GIF89a is a format."),
         (b"", "image/png", ""),
     ],

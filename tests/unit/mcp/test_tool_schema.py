@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 
 import jsonschema_rs
 import pytest
@@ -17,7 +18,7 @@ from funker.mcp.tool_schema import (
     provider_warnings,
     tool_definition,
 )
-from funker.mcp.validation import validation_errors
+from funker.mcp.validation import is_valid, validation_errors
 from funker.spec import FunctionConfig
 from funker.spec.signature import Signature, read
 
@@ -36,6 +37,7 @@ class Item:
 class Shade(BaseModel):
     colour: Colour
     depth: int = Field(1, ge=-1)
+
 
 def handle({parameters}):
     '''{doc}'''
@@ -110,6 +112,9 @@ def test_other_sections_of_a_docstring_stay_in_the_description(tmp_path):
     assert tool(tmp_path, "x", doc)["description"] == "Counts.\n\nReturns\n-------\nint"
 
 
+MISMATCH = "x: the value does not match"
+
+
 def checked(parsed: Signature, arguments: dict) -> tuple[dict, list[str]]:
     schema = arguments_schema(parsed)
     normalized = normalize(arguments, schema, parsed)
@@ -122,30 +127,72 @@ def test_validation_errors_name_the_path_and_the_constraint(tmp_path):
     assert checked(parsed, valid)[1] == []
     invalid = {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}
     assert checked(parsed, invalid)[1] == [
-        "items[0].size is missing",
-        "items[0].shade.depth has to be at least -1",
-        "n has to be of the type integer, not true",
+        'items[0]: "size" is a required property',
+        "items[0].shade.depth: the value is less than the minimum of -1",
+        'n: the value is not of type "integer"',
     ]
 
 
 @pytest.mark.parametrize(
     ("parameter", "value", "error"),
     [
-        ("x: int", None, "x has to be of the type integer, not null"),
-        ("x: int", 2.5, "x has to be of the type integer, not 2.5"),
-        ("x: int", "東京", 'x has to be of the type integer, not "東京"'),
-        ("x: Literal[1, 'é']", True, 'x has to be one of 1, "é"'),
-        ("x: Annotated[str, Field(pattern='^[a-z]+$')]", "1 2", "x has to match ^[a-z]+$"),
-        ("x: Annotated[str, Field(pattern='^(a+)+$')]", "a" * 99 + "b", "x has to match ^(a+)+$"),
-        ("x: Annotated[str | None, Field(pattern='a')] = None", "b", "x has to match a"),
-        ("x: Annotated[int | None, Field(ge=1)] = None", 0, "x has to be at least 1"),
-        ("x: Annotated[str, Field(min_length=2)]", "a", "x has to have at least 2 characters"),
-        ("x: Annotated[list, Field(max_length=2)]", [1, 2, 3], "x has to have at most 2 items"),
-        ("x: tuple[int, str]", [1, 2], "x[1] has to be of the type string, not 2"),
+        ("x: int", None, 'x: the value is not of type "integer"'),
+        ("x: int", 2.5, 'x: the value is not of type "integer"'),
+        ("x: int", "東京", 'x: the value is not of type "integer"'),
+        ("x: Literal[1, 'é']", True, 'x: the value is not one of 1 or "é"'),
+        ("x: Annotated[str, Field(pattern='^[a-z]+$')]", "1 2", f"{MISMATCH} ^[a-z]+$"),
+        ("x: Annotated[str, Field(pattern='^(a+)+$')]", "a" * 99 + "b", f"{MISMATCH} ^(a+)+$"),
+        ("x: Annotated[str | None, Field(pattern='a')] = None", "b", f"{MISMATCH} a"),
+        (
+            "x: Annotated[int | None, Field(ge=1)] = None",
+            0,
+            "x: the value is less than the minimum of 1",
+        ),
+        (
+            "x: Annotated[str, Field(min_length=2)]",
+            "a",
+            "x: the value is shorter than 2 characters",
+        ),
+        (
+            "x: Annotated[list, Field(max_length=2)]",
+            [1, 2, 3],
+            "x: the value has more than 2 items",
+        ),
+        ("x: tuple[int, str]", [1, 2], 'x[1]: the value is not of type "string"'),
+        (
+            "x: int | None",
+            "a",
+            'x: the value is not of type "integer"; or x: the value is not of type "null"',
+        ),
+        ("x: list[str] | None", [1] * 10_000, "the arguments don't match the tool's schema"),
     ],
 )
 def test_constraints_are_checked(tmp_path, parameter, value, error):
     assert checked(signature(tmp_path, parameter), {"x": value})[1] == [error]
+
+
+@pytest.mark.parametrize(
+    ("parameter", "value"),
+    [
+        (r"x: Annotated[str, Field(pattern=r'^\w+$')]", "é"),
+        ("x: Annotated[str, Field(pattern='(?=a)')]", "a"),
+        ("x: datetime", "2030-01-01 10:00"),
+    ],
+)
+def test_values_that_python_accepts_are_valid(tmp_path, parameter, value):
+    assert checked(signature(tmp_path, parameter), {"x": value})[1] == []
+
+
+def test_a_reference_is_never_fetched(tmp_path):
+    (tmp_path / "any.json").write_text("{}")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.setblocking(False)
+        address = f"http://127.0.0.1:{server.getsockname()[1]}/any.json"
+        for reference in (address, (tmp_path / "any.json").as_uri()):
+            assert not is_valid(1, {"$ref": reference})
+            assert "can't be checked" in validation_errors({}, {"$ref": reference})[0]
+        with pytest.raises(BlockingIOError):
+            server.accept()
 
 
 @pytest.mark.parametrize(

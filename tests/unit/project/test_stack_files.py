@@ -32,7 +32,6 @@ def first(files):
         pytest.param(WIKI.encode("utf-8-sig"), id="BOM"),
         pytest.param(WIKI.replace("\n", "\r\n"), id="CRLF"),
         pytest.param(WIKI.replace("\n", "\r\n").encode("utf-16"), id="UTF-16"),
-        pytest.param(f"{WIKI}# café\n".encode("cp1252"), id="Windows-1252"),
         pytest.param(WIKI.replace("replicas: 2", "replicas:\t2\t# two"), id="tabs as separators"),
         pytest.param(f"---\nx-unused: &a [1]\nx-again: &a {{b: 2}}\n{WIKI}", id="extensions"),
     ],

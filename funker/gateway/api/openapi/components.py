@@ -10,18 +10,14 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from funker.mcp.portable_schema import resolve, variants_of
 from funker.mcp.schema_repair import is_valid_pattern
 from funker.mcp.subschemas import map_subschemas
-from funker.mcp.validation import is_allowed, validation_errors
+from funker.mcp.validation import is_valid
 from funker.spec.signature_schema import UNLISTED, Schema
 
 #: The prefix of a `$ref` to a named schema.
 REFERENCE = "#/components/schemas/"
 _BYTES_IN_JSON = "Text, or bytes as a data URL: data:image/png;base64,…"
-_UNION_KEYWORDS = ("anyOf", "type")
-#: The constraints on a scalar that `validation_errors` doesn't check.
-_UNCHECKED_KEYWORDS = ("$ref", "allOf", "not", "if", "format", "multipleOf")
 
 
 class Components:
@@ -127,21 +123,8 @@ def _converted(
         converted["description"] = f"{converted.get('description', '')} {sentence}".strip()
     default = schema.get("default")
     # A client would send an object, array or null, so a handler couldn't tell that it was omitted.
-    if isinstance(default, dict | list | None) or not _allows(schema, default, definitions):
+    # Validators reject a document with a default that its schema doesn't allow.
+    is_omitted = isinstance(default, dict | list | None)
+    if is_omitted or not is_valid(default, {**schema, "$defs": definitions}):
         converted.pop("default", None)
     return converted
-
-
-def _allows(schema: Schema, scalar: object, definitions: Mapping[str, Schema]) -> bool:
-    """Whether a schema is known to allow a value. Validators reject any other as its default."""
-    root = {"$defs": definitions}
-    schema = resolve(schema, root)
-    shared = {keyword: value for keyword, value in schema.items() if keyword not in _UNION_KEYWORDS}
-    options = [resolve(variant, root) | shared for variant in variants_of(schema)] or [schema]
-    return "oneOf" not in schema and any(
-        option.keys().isdisjoint(_UNCHECKED_KEYWORDS)
-        and not variants_of(option)
-        and is_allowed(scalar, option)
-        and not any(validation_errors(scalar, option))
-        for option in options
-    )

@@ -117,7 +117,7 @@ def test_a_directorys_handler_may_name_its_requirements_too(tmp_path: Path) -> N
     assert requirements.read() == b'numpy\nsix==1.17.0\ntomli; python_version < "3.12"\n'
 
 
-@pytest.mark.parametrize("encoding", ["utf-16", "utf-8-sig", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-8-sig"])
 def test_text_files_are_read_as_windows_saves_them(tmp_path: Path, encoding: str) -> None:
     texts = {
         "requirements.txt": "./lib\r\n",
@@ -274,25 +274,23 @@ def test_a_missing_handler_gets_a_suggestion(tmp_path: Path, files: list[str], h
 DOCKERFILE = 'FROM a\n# café\nCMD ["b"]\n'
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", "cp1252"])
-@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r\r\n"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r\r\n", "\r"])
 def test_a_dockerfile_is_read_as_windows_saves_it(tmp_path, encoding, line_end):
     write(tmp_path, {"Dockerfile": DOCKERFILE.replace("\n", line_end).encode(encoding)})
     source = read_source(tmp_path, name="add")
 
     assert [step.rest for step in parse_instructions(source.dockerfile())] == ["a", '["b"]']
-    assert b'CMD ["b"]' in source.dockerfile_bytes()
 
 
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
-        (DOCKERFILE.replace("\n", "\r").encode(), "Dockerfile:1: .*lone CR"),
-        (b"FROM a\nCOPY . .\rcmd b\n", "Dockerfile:2: .*lone CR"),
-        (DOCKERFILE.encode("utf-16-le"), "UTF-16"),
+        (DOCKERFILE.encode("cp1252"), "Dockerfile:2: the byte 0xe9"),
+        (DOCKERFILE.encode("utf-16-le"), "Dockerfile:2: the byte 0xe9"),
     ],
 )
-def test_a_dockerfile_that_docker_would_misread_is_refused(tmp_path, content, cause):
+def test_a_dockerfile_in_another_encoding_is_refused(tmp_path, content, cause):
     write(tmp_path, {"Dockerfile": content})
 
     with pytest.raises(SourceError, match=cause):

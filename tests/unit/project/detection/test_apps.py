@@ -246,7 +246,7 @@ def test_a_dockerfiles_server_can_run_from_source(command, others, expected):
     assert (app and app.settings) == (expected and expected | {"port": 80})
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("ends", [("\n", "\n"), ("\r\n", "\r\n"), ("\r", "\r"), ("\r", "\n")])
 def test_a_procfile_may_have_any_bom_and_line_ends(tmp_path, encoding, ends):
     (tmp_path / "Procfile").write_bytes("web: a é{}release:b{}".format(*ends).encode(encoding))
@@ -261,7 +261,7 @@ def test_a_procfile_may_have_any_bom_and_line_ends(tmp_path, encoding, ends):
         (b"web: a \\\n  b:c", "Procfile:1: .*on one line"),
         (b"web: a\nweb: b", "Procfile:2: `web` is defined twice"),
         ("web: a\N{NO-BREAK SPACE}b".encode(), "Procfile:1: .*U.00A0"),
-        ("web: a".encode("utf-16-le"), "Procfile:1: .*U.0000"),
+        ("web: a".encode("utf-16-le"), "Procfile:1: .*NUL"),
         ("web: é".encode("cp1252"), "Procfile:1: .*isn't valid UTF-8"),
     ],
 )

@@ -47,3 +47,26 @@ def test_a_file_of_a_source_that_is_parsed_has_a_limit(tmp_path: Path, file: str
 def test_lines_may_end_as_on_any_system(tmp_path: Path, end: str) -> None:
     (tmp_path / "file").write_bytes(f"one{end}two{end}".encode())
     assert read_text(tmp_path / "file") == "one\ntwo\n"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_byte_order_mark_chooses_the_encoding(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "file").write_bytes("\ufeffé\r\n".encode(encoding))
+    assert read_text(tmp_path / "file") == "é\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("a\né".encode("cp1252"), "file:2: the byte 0xe9 isn't valid UTF-8"),
+        (b"\xef\xbb\xbfa\n\n\xe9", "file:3: the byte 0xe9 isn't valid UTF-8"),
+        ("Ċ\n".encode("utf-16") + b"x", "file:2: the byte 0x78 isn't valid UTF-16"),
+        ("a\nb".encode("utf-16-le"), "file:1: .* NUL"),
+        ("a\nb".encode("utf-32"), "file:1: .* NUL"),
+    ],
+)
+def test_other_encodings_are_refused_with_the_line(tmp_path, content, message) -> None:
+    (tmp_path / "file").write_bytes(content)
+    with pytest.raises(TextError, match=message) as caught:
+        read_text(tmp_path / "file")
+    assert "Save the file as UTF-8" in caught.value.hint
