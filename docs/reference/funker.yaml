@@ -102,7 +102,6 @@ functions:
     public_paths: [/webhooks]     # without `public`: the paths that need no token
     allow_ips: [192.0.2.0/24]     # other HTTP clients get 403, even with a token
     rate_limit: 100/m             # HTTP requests of each key, or of each address without one
-    hide_errors: true             # callers without a valid token don't get the text of errors
     http_host: [thumbs.example.com, www.thumbs.example.com]
     http_redirect: true           # redirect the other hosts to the first
     http_path: /v1

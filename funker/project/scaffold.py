@@ -23,11 +23,10 @@ from funker.project.detection.functions import (
 )
 from funker.project.detection.platforms import ignored_settings
 from funker.project.discovery import app_of, find_functions
-from funker.project.reader import function_settings_file, own_fields
+from funker.project.reader import own_fields
 from funker.project.variable_references import with_references
 from funker.project.yaml_document import Document, FileError
 from funker.protocol.errors import FunkerError
-from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
@@ -39,8 +38,8 @@ from funker.spec.parse.values import SpecError, similar_name
 
 #: The `funker.yaml` of a new function whose template has none.
 FUNCTION_FILE_TEMPLATE = b"""\
-# The settings for `funker deploy`.
-hide_errors: true  # callers without a token get the call's id instead of an exception's text
+# The settings for `funker deploy`, such as:
+# timeout: 30s
 """
 #: Settings of the build that a deployed function doesn't have, and that contain no paths.
 _BUILD_FIELDS = (
@@ -112,8 +111,6 @@ def scaffold_project(
         fields |= detected.get(name, {})
         if name in running:
             fields |= _deployed_settings(running[name], sources.get(name), detected.get(name, {}))
-        elif function_settings_file(str(sources[name])) is None:
-            fields[HIDE_ERRORS] = True  # callers of a deployed function may rely on the text
         functions[name] = fields
     for name in sorted(sources.keys() & permanent.keys() - running.keys()):
         owner = permanent[name].labels[PROJECT_LABEL]

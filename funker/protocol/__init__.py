@@ -2,7 +2,7 @@
 
 messages          message types and their codec
 errors            the exception class of each error code
-hidden_errors     what anonymous callers learn of an error, with `--hide-errors`
+hidden_errors     what anonymous callers learn of an error
 status            router and function status, as sent in replies to queries
 upstreams         what routers and gateways know about adopted web services
 call_record       the record of one call

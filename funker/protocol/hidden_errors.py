@@ -1,12 +1,15 @@
-"""What a caller without a valid token learns of an error, with `--hide-errors`. Pure."""
+"""What a caller without a valid token learns of an error. Pure."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
 
 from funker.protocol import errors
 from funker.protocol.messages import Error
 
-#: The setting's key in `funker.yaml`, in a function's HTTP settings, and in the router's reply to a
-#: `function` query.
+#: A key of `FunctionStatus.http`, and of the router's reply to a `function` query. The reconciler
+#: sets it for all functions but those of `funker dev` and `funker run`.
 HIDE_ERRORS = "hide_errors"
 #: The codes whose messages are about the request or the platform. Any other message, also that of
 #: an unknown code, may quote the function's exception or output.
@@ -25,6 +28,11 @@ _PUBLIC_CODES = frozenset(
 )
 
 
+def hides_errors(reply: Mapping[str, Any]) -> bool:
+    """Read the reply to a `function` query. True also if it is empty, or a refusal."""
+    return bool(reply.get(HIDE_ERRORS, True))
+
+
 def has_private_text(error: Error) -> bool:
     """Return whether the error may contain text that the function has produced."""
     return bool(error.traceback or error.output_tail) or not _has_public_message(error)
@@ -37,7 +45,9 @@ def hidden(error: Error, *, function: str, call_id: str) -> Error:
     hint = error.hint
     if not _has_public_message(error):
         message = f"the call {call_id} failed"
-        hint = f"`funker logs {function} --call {call_id}` shows the reason."
+        hint = ""  # the gateway has one for each code, such as whether a retry is safe
+        if errors.CODES.get(error.code, errors.FunctionError).fault == "function":
+            hint = f"`funker logs {function} --call {call_id}` shows the reason."
     return Error(
         id=error.id,
         code=error.code,

@@ -26,6 +26,7 @@ from funker.backends.models import DeployedFunction, Holds, Measurement
 from funker.names.canaries import canary_of, function_of_canary
 from funker.names.environments import Environments
 from funker.protocol.errors import FunkerError
+from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import (
     START_FAILURE_PREFIX,
@@ -51,6 +52,7 @@ from funker.spec.access import Access, AccessState, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import is_canary, weight_of
 from funker.spec.environments import environments, with_environment_names
+from funker.spec.labels import temporary_owner
 from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import version_number_of
 
@@ -607,7 +609,7 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         ),
         "sleeps": scale is not None and not scale.min and not function.pinned,
         "timeout_s": float(function.spec.timeout),
-        "http": function.http.to_json(),
+        "http": _http_entry(function),
         "triggers": function.spec.triggers.model_dump(mode="json", exclude_defaults=True),
         "calls": function.spec.calls.model_dump(exclude={"record"})
         | ({"record": True} if function.records_payloads else {})
@@ -615,6 +617,14 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         | ({"share": weight} if weight else {})
         | ({"wakes": True} if wakes else {}),
     }
+
+
+def _http_entry(function: DeployedFunction) -> dict[str, Any]:
+    http = function.http.to_json()
+    is_outside_gateway = function.adopted and not http  # the empty entry says so
+    if is_outside_gateway or temporary_owner(function.labels):
+        return http
+    return http | {HIDE_ERRORS: True}
 
 
 def _describe_scaling(function: DeployedFunction) -> str:

@@ -33,7 +33,6 @@ FIELDS = (
     "public_paths",
     "allow_origins",
     "forward_identity",
-    "hide_errors",
     *(row.field for row, policy in POLICY_SETTINGS.items() if policy.canary == "access"),
 )
 _LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
@@ -65,7 +64,6 @@ class Access:
     paths: tuple[str, ...] = ()
     origins: tuple[str, ...] = ()
     forwards_identity: bool = False
-    hides_errors: bool = False
     #: The networks from which clients may come, with or without a token. Empty for all.
     networks: tuple[str, ...] = ()
     #: The only key whose identity headers count, with or without `forwards_identity`.
@@ -111,8 +109,6 @@ class Access:
             option = f"--login-proxy {key}" if key else "--forward-identity"
             senders = f"the key {key}" if key else "proxies"
             exposures.append(Exposure(option, f"it gets the identity headers of {senders}"))
-        if other.hides_errors and not self.hides_errors:
-            exposures.append(Exposure("--no-hide-errors", "its error messages are public"))
         if other.networks and not self.networks:
             exposures.append(
                 Exposure("--allow-ip 0.0.0.0/0,::/0", "it accepts clients from anywhere")
@@ -142,7 +138,6 @@ class Access:
             paths=tuple(dict.fromkeys(shared_paths)),
             origins=tuple(dict.fromkeys(shared_origins)),
             forwards_identity=identity.forwards_identity,
-            hides_errors=self.hides_errors or limit.hides_errors,
             networks=allowed_ips.shared(self.networks, limit.networks),
             login_proxy=identity.login_proxy,
         )

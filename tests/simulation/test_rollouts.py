@@ -142,7 +142,6 @@ def random_access(random):
         paths=random.choice([(), ("/hook",), ("/hook/github", "/health")]),
         origins=random.choice([(), ("*",), ("https://shop.example",)]),
         forwards_identity=random.random() < 0.5,
-        hides_errors=random.random() < 0.5,
     )
 
 

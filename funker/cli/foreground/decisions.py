@@ -46,7 +46,7 @@ _OPTIONS = {
         retries retry_backoff idempotent workflow max_inflight job_rate record
         timeout max_stream max_body schedule_overlap schedule_missed
         isolation slots max_calls max_memory ulimit writable read_only
-        may_call internet rate_limit hide_errors forward_identity login_proxy allow_origin
+        may_call internet rate_limit forward_identity login_proxy allow_origin
         port keep_prefix sticky tool description parameter
         handler runtime static static_fallback target build_secret pull base registry
     """,

@@ -15,9 +15,9 @@ from funker.gateway.http.connection import IncomingRequest, RequestHandler
 from funker.gateway.proxy.reservations import Reservation, ReservationPool
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized
-from funker.protocol.hidden_errors import hidden
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_RESERVATIONS, STALE_ACCESS
 
@@ -44,6 +44,7 @@ class ColdStartPage(RequestHandler):
         self.request = request
         self._pool = pool
         self._start_s = start_s
+        self._filter_task: asyncio.Task[None] | None = None
         self._reload_html = html_pages.reload_section(incoming.head.query)
 
     def start(self) -> None:
@@ -69,14 +70,22 @@ class ColdStartPage(RequestHandler):
         self._end(self._reload_html)
 
     def reject(self, error: Error) -> None:
+        if error.code in _RELOAD_CODES:
+            self._end(self._reload_html)
+        else:
+            self.is_waiting = False
+            self._filter_task = asyncio.create_task(self._show(error))
+
+    async def _show(self, error: Error) -> None:
         name = self.request.target.function
-        if self.request.function.http.hide_errors:
-            error = hidden(error, function=name, call_id=self.request.request_id)
-        error_html = html_pages.error_section(name, error.code, hint_for(error, name))
-        self._end(self._reload_html if error.code in _RELOAD_CODES else error_html.encode())
+        error = await ErrorFilter(self._pool.reservations.router).for_request(error, self.request)
+        self._filter_task = None
+        self._end(html_pages.error_section(name, error.code, hint_for(error, name)).encode())
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
+        if self._filter_task is not None:
+            self._filter_task.cancel()
         self._pool.prune_waiters()
 
     def stop(self) -> None:

@@ -1,7 +1,7 @@
 """Builds the response that the client receives.
 
 from_outcome    turns a call's result or error into a response (pure)
-error_filter    hides the text of errors from anonymous clients, with `--hide-errors`
+error_filter    hides the text of errors from anonymous clients
 streaming       streamed results: raw bytes, JSON arrays and server-sent events
 intercepts      responses that don't reach the function: preflights and redirects (pure)
 cors            CORS headers (pure)

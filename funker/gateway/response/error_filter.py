@@ -1,4 +1,4 @@
-"""Applies `--hide-errors`: only clients with a valid token get the text of a function's errors."""
+"""Gives the text of a function's errors only to clients with a valid token."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from funker.gateway.request.cache_refresh import ROUTER_QUERY_TIMEOUT_S
 from funker.gateway.request.errors import HeadersTooLarge
 from funker.gateway.request.function_request import Request
 from funker.protocol.errors import CallError
-from funker.protocol.hidden_errors import HIDE_ERRORS, has_private_text, hidden
+from funker.protocol.hidden_errors import has_private_text, hidden, hides_errors
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import ASLEEP
@@ -39,7 +39,7 @@ class ErrorFilter:
         if not self.applies_to(error, name):
             return error
         reply = await self._ask(name, request.credential)
-        if not (reply.get(HIDE_ERRORS) or request.function.http.hide_errors):
+        if not hides_errors(reply):
             return error
         if request.token and request.token != request.credential:  # at a public path
             reply = await self._ask(name, request.token)
@@ -51,7 +51,7 @@ class ErrorFilter:
         """Return the error as the holder of a token may see it, who was accepted a moment ago."""
         if self.applies_to(error, function):
             reply = await self._ask(function, credential)
-            if reply.get(HIDE_ERRORS) and not reply.get("caller"):
+            if hides_errors(reply) and not reply.get("caller"):
                 return hidden(error, function=function, call_id="")
         return error
 

@@ -1,4 +1,4 @@
-"""Applies `--hide-errors` to the status, result and callback of jobs for anonymous clients."""
+"""Hides the text of errors in the status, result and callback of anonymous clients' jobs."""
 
 from __future__ import annotations
 
@@ -10,24 +10,19 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.queue import retries
 from funker.jobs.queue.store import Job, Transition
 from funker.protocol.errors import CallError
-from funker.protocol.hidden_errors import HIDE_ERRORS, hidden
+from funker.protocol.hidden_errors import hidden, hides_errors
 from funker.protocol.key_permissions import ANONYMOUS_OWNER
 from funker.protocol.messages import Error
 
 
 async def must_hide(router: LoopTransport, function: str, caller: str) -> bool:
-    """Whether the function's errors are hidden from this caller.
-
-    They are if the function is no longer public, or if the setting is unknown, because the function
-    was removed or no router replies.
-    """
+    """Whether the function's errors are hidden from this caller."""
     if caller != ANONYMOUS_OWNER:
         return False
     try:
-        reply = await router.query("function", function=function)
+        return hides_errors(await router.query("function", function=function))
     except CallError:
         return True
-    return "function" not in reply or bool(reply.get(HIDE_ERRORS) or reply.get("is_private"))
 
 
 def hide_in_job(job: Job) -> Job:

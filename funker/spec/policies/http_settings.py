@@ -68,8 +68,6 @@ class HttpSettings(Value):
     allow_ips: Annotated[tuple[str, ...], BeforeValidator(parse_allowed_ips)] = ()
     #: The requests that each client may make, such as `100/m`. Empty for no limit.
     rate_limit: Annotated[str, BeforeValidator(_check_rate)] = ""
-    #: Whether callers without a valid token get a generic message instead of an error's text.
-    hide_errors: bool = False
     #: Custom domains, separated by commas. The first is the main one.
     http_host: Annotated[str, BeforeValidator(parse_hosts)] = ""
     #: Whether the gateway redirects the other domains to the main one.

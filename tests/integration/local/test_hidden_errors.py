@@ -1,4 +1,4 @@
-"""With `--hide-errors`, no text of a function's error reaches a client without a valid token."""
+"""No text of a function's error reaches a client without a valid token."""
 
 from __future__ import annotations
 
@@ -14,7 +14,13 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from funker.deploy.keys import create_key
+from funker.gateway.app import ROUTES
+from funker.gateway.request.routes import GATEWAY_PATHS
+from funker.jobs.api.jobs_function import REQUESTS as JOB_REQUESTS
+from funker.jobs.dashboard.dashboard_function import REQUESTS as DASHBOARD_REQUESTS
+from funker.protocol.key_permissions import FLEET, JOB_SERVICE_FUNCTIONS
 from tests.integration.local.conftest import TemporaryMachine, kill
+from tests.integration.local.dev_process import dev_processes
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -130,7 +136,7 @@ def assert_hidden(response):
 def gateway():
     with TemporaryMachine() as machine:
         gateway = Gateway(machine)
-        gateway.deploy("shop", "--public", "--hide-errors", "--isolation=none")
+        gateway.deploy("shop", "--public", "--isolation=none")
         yield gateway
 
 
@@ -161,9 +167,7 @@ def test_errors_and_crashes_are_hidden_in_each_runtime(gateway, language, isolat
         pytest.skip("needs Node.js")
     name = f"{language}-{isolation}"
     file, code = SOURCES[language]
-    gateway.deploy(
-        name, "--public", "--hide-errors", f"--isolation={isolation}", file=file, code=code
-    )
+    gateway.deploy(name, "--public", f"--isolation={isolation}", file=file, code=code)
     for way in ("raise", "stream", "crash"):
         path = f"/function/{name}?way={way}"
         assert_hidden(gateway.request(path, accept="text/event-stream"))
@@ -172,18 +176,81 @@ def test_errors_and_crashes_are_hidden_in_each_runtime(gateway, language, isolat
     gateway.machine.funker.ok("rm", "-y", name)
 
 
-@pytest.mark.parametrize("accept", ["application/json", "text/plain", "text/html"])
-@pytest.mark.parametrize("token", ["", INVALID, "the-app-s-own"])
-def test_only_a_valid_token_gets_the_error_text(gateway, accept, token):
-    response = gateway.request("/function/shop?way=raise", token=token, accept=accept)
-    assert response.startswith("500")
-    assert f"x-call-id: {assert_hidden(response)}" in response
-    assert SECRET in gateway.request("/function/shop?way=raise", token=gateway.token, accept=accept)
+def call_with(path="/function/shop?way=raise", **headers):
+    return lambda gateway, token, _: gateway.request(path, token=token, **headers)
+
+
+def job_at(suffix, method="GET"):
+    def request(gateway, token, webhook):
+        job = gateway.submit("shop?way=raise", token=token)
+        gateway.request(f"{job}/result?wait=60s", token=token)
+        return gateway.request(job + suffix, method, token)
+
+    return request
+
+
+def callback(gateway, token, webhook):
+    url, received = webhook
+    gateway.submit("shop?way=raise", token=token, x_callback_url=url)
+    return received.get(timeout=WAIT_TIMEOUT_S)
+
+
+#: The ways to run a public function without a token. Each returns what the client learns.
+ENTRANCES = {
+    "json": call_with(accept="application/json"),
+    "text": call_with(accept="text/plain"),
+    "browser": call_with(accept="text/html"),
+    "stream": call_with("/function/shop?way=stream", accept="text/event-stream"),
+    "own host": call_with("/?way=raise", host="shop.localhost"),
+    "openfaas": call_with("/function/shop.openfaas-fn?way=raise", user_agent="faas-cli/0.17"),
+    "job status": job_at(""),
+    "job result": job_at("/result"),
+    "job cancellation": job_at("", "DELETE"),
+    "callback": callback,
+}
+STRANGERS = ["", INVALID, "the-app-s-own"]
+#: The gateway's other endpoints, as (method, path).
+ENDPOINTS = [
+    ("POST", "/mcp"),
+    *(
+        (method, re.sub(r"{.*}", "shop", route.path))
+        for route in ROUTES
+        for method in sorted(route.methods - {"HEAD"})
+    ),
+]
+
+
+@pytest.mark.parametrize("entrance", ENTRANCES)
+def test_only_a_valid_token_gets_the_error_text(gateway, webhook, entrance):
+    for token in STRANGERS:
+        assert_hidden(ENTRANCES[entrance](gateway, token, webhook))
+    assert SECRET in ENTRANCES[entrance](gateway, gateway.token, webhook)
+
+
+@pytest.mark.parametrize("token", STRANGERS)
+def test_no_endpoint_tells_a_stranger_about_a_failed_call(gateway, token):
+    assert {path.split("/")[1] for _, path in ENDPOINTS} >= GATEWAY_PATHS
+    call_id = assert_hidden(gateway.request("/function/shop?way=raise", token=token))
+    until(lambda: SECRET in str(gateway.machine.funker("logs", "shop", "--call", call_id)))
+    params = {"name": "shop", "arguments": {"way": "raise"}}
+    tool_call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+    requests = [(method, f"{path}?name=shop", tool_call) for method, path in ENDPOINTS]
+    requests += [
+        ("POST", f"/function/{function}", {"do": operation, **fields})
+        for function in (*JOB_SERVICE_FUNCTIONS, FLEET)
+        for operation in (*JOB_REQUESTS, *DASHBOARD_REQUESTS, "logs")
+        for fields in ({}, {"id": call_id})
+    ]
+    for method, path, body in requests:
+        text = None if method == "GET" else json.dumps(body)
+        response = gateway.request(path, method, token, text, content_type="application/json")
+        assert SECRET not in response, (method, path, body)
 
 
 @pytest.mark.smoke
 def test_the_call_id_leads_to_the_error_text_in_the_logs(gateway):
     response = gateway.request("/function/shop?way=raise", x_call_id="mine")
+    assert response.startswith("500")
     assert '"error": "function_error"' in response
     call_id = assert_hidden(response)
     funker = gateway.machine.funker
@@ -202,27 +269,32 @@ def test_invalid_arguments_are_still_explained(gateway):
     assert "Traceback" not in response
 
 
-def test_the_option_applies_as_soon_as_it_is_deployed(gateway):
+def test_dev_shows_errors_to_everyone_until_a_deploy_takes_its_name(gateway):
+    machine = gateway.machine
     path = "/function/blog?way=raise"
+    source = machine.write(PYTHON, "blog")
+    with dev_processes(machine.environ, machine.sources) as dev:
+        dev("--public", "--isolation=none", str(source), cwd=machine.sources).url_of("blog")
+        assert SECRET in gateway.request(path)
+        job = gateway.submit("blog?way=raise")
+        assert SECRET in gateway.request(f"{job}/result?wait=60s")
     gateway.deploy("blog", "--public", "--isolation=none")
-    assert SECRET in gateway.request(path)
-    assert SECRET in gateway.request(gateway.submit("blog?way=raise") + "/result?wait=60s")
-    gateway.deploy("blog", "--public", "--isolation=none", "--hide-errors")
     assert_hidden(gateway.request(path))
+    assert_hidden(gateway.request(job))
 
 
 def test_a_public_path_hides_errors_from_anonymous_clients(gateway):
-    gateway.deploy("inbox", "--public-path=/hook", "--hide-errors", "--isolation=none")
+    gateway.deploy("inbox", "--public-path=/hook", "--isolation=none")
     path = "/function/inbox/hook?way=raise"
     assert_hidden(gateway.request(path))
     assert_hidden(gateway.request(path, token=INVALID))
     assert SECRET in gateway.request(path, token=gateway.token)
 
 
-def test_a_canary_s_option_applies_to_the_calls_that_it_gets(gateway):
+def test_a_canary_s_errors_are_hidden(gateway):
     gateway.deploy("cart", "--public", "--isolation=none", code="def handle(way): return 'old'")
     source = gateway.machine.write(PYTHON, "cart")
-    options = ("--public", "--isolation=none", "--hide-errors", "--canary=90%")
+    options = ("--public", "--isolation=none", "--canary=90%")
     with gateway.machine.funker.started("deploy", *options, source) as deploy:
         try:
             response = until(
@@ -236,7 +308,7 @@ def test_a_canary_s_option_applies_to_the_calls_that_it_gets(gateway):
 @pytest.mark.parametrize("kind", ["handler", "web app"])
 def test_load_errors_are_hidden(gateway, kind, tmp_path):
     name = kind.replace(" ", "-")
-    options = ["--public", "--hide-errors", "--watch=off", "-e", f"BROKEN={tmp_path}/broken"]
+    options = ["--public", "--watch=off", "-e", f"BROKEN={tmp_path}/broken"]
     if kind == "web app":
         options += [f"--port={free_port()}", "--command=python3 handler.py"]
     gateway.deploy(name, *options, code=FRAGILE)
@@ -295,7 +367,7 @@ def test_a_callback_function_gets_no_more_than_the_client(gateway, tmp_path):
 
 
 def test_the_jobs_of_a_removed_function_stay_hidden(gateway):
-    gateway.deploy("gone", "--public", "--hide-errors", "--isolation=none")
+    gateway.deploy("gone", "--public", "--isolation=none")
     job = gateway.submit("gone?way=raise")
     assert_hidden(gateway.request(f"{job}/result?wait=60s"))
     gateway.machine.funker.ok("rm", "-y", "gone")
@@ -304,7 +376,7 @@ def test_the_jobs_of_a_removed_function_stay_hidden(gateway):
 
 
 def test_the_jobs_of_a_function_that_became_private_stay_hidden(gateway):
-    gateway.deploy("closed", "--public", "--hide-errors", "--isolation=none")
+    gateway.deploy("closed", "--public", "--isolation=none")
     job = gateway.submit("closed?way=raise")
     assert_hidden(gateway.request(f"{job}/result?wait=60s"))
     gateway.deploy("closed", "--isolation=none")

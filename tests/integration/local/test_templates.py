@@ -145,7 +145,7 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
         for field in ("image", "image_name"):
             assert in_production.pop(field) != in_dev.pop(field)
     assert in_production == in_dev
-    assert (in_dev["timeout"], in_dev["hide_errors"]) == (45, True)
+    assert in_dev["timeout"] == 45
     url = re.search(r"^  (http://\S+) +# demo: private", deployed.stderr, re.M)[1]
     assert request(url, template.body, headers=headers)[0] == 401
     assert "1 function unchanged" in funker("deploy").stderr

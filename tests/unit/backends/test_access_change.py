@@ -390,9 +390,9 @@ def test_a_function_that_the_router_does_not_serve_over_http_counts_as_closed(ba
 
     def run():
         assert backend.now == 0
-        return backend.write(Access(hides_errors=True))
+        return backend.write(Access(networks=("192.0.2.0/24",)))
 
-    (warning,) = deploy(backend, Access(hides_errors=True), run).warnings
+    (warning,) = deploy(backend, Access(networks=("192.0.2.0/24",)), run).warnings
     assert warning.startswith(UNCONFIRMED)
 
 

@@ -52,8 +52,6 @@ def test_init_writes_the_settings_that_a_deploy_would_detect(run_cli, directory,
     code, _, err = run_cli("init")
     assert (code, "  command: gunicorn shop.wsgi -b :$PORT\n" in err) == (0, True)
     written = functions(run_cli)
-    for settings in written.values():
-        settings.pop("hide_errors", None)
     assert written == detected
     web, worker = written.values()
     assert (web["release_command"], worker["worker"]) == ("./migrate $DB", True)

@@ -30,7 +30,7 @@ def test_new_creates_a_working_function_and_prints_the_next_steps(
         f"{directory}/{file}\n"
         for file in ("handler.py", "funker.yaml", ".dockerignore", ".gitignore")
     )
-    assert settings_in(directory) == {"hide_errors": "true"}
+    assert settings_in(directory) == {}
     assert [line.partition("#")[0].strip() for line in err.splitlines()] == [
         "Next:",
         f"funker dev {directory}",
@@ -51,7 +51,6 @@ def test_new_has_a_function_for_each_language_that_it_names(run_cli, tmp_path):
         assert {Path(line).is_file() for line in out.splitlines()} == {True}
         assert f"{language}" in err
         settings = settings_in(tmp_path / language)
-        assert settings["hide_errors"] == "true"
         assert ("port" in settings) == ("--public" in err), "web apps have a port"
         source = read_source(tmp_path / language, command=settings.get("command"))
         assert source.python or source.build or source.packages, "it has a library"
@@ -157,6 +156,8 @@ def test_new_names_existing_files_that_its_ignore_file_excludes(run_cli, tmp_pat
 def test_a_new_function_can_become_a_project(run_cli, fake_backend, tmp_path):
     directory = tmp_path / "hello"
     run_cli("new", str(directory))
+    file = directory / "funker.yaml"
+    file.write_text(file.read_text().replace("# timeout", "timeout"))
     assert run_cli("init", str(directory))[0] == 0
     config = json.loads(run_cli("config", "-f", str(directory / "funker.yaml"), "--json")[1])
-    assert config["functions"]["hello"]["hide_errors"]
+    assert config["functions"]["hello"]["timeout"] == "30s"

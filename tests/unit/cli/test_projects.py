@@ -385,7 +385,7 @@ def test_init_lists_source_directories_and_deployed_functions(run_cli, shop):
     assert run_cli("init", "--include", "thumb", "--include", "*")[:2] == (0, "funker.yaml\n")
     functions = json.loads(run_cli("config", "--json")[1])["functions"]
     assert functions["thumb"] == {"source": "functions/thumb", "timeout": "5s", "env": {"A": "1"}}
-    assert functions["resize"] == {"source": "functions/resize", "hide_errors": True}
+    assert functions["resize"] == {"source": "functions/resize"}
     assert functions["add"] == {"image": IMAGE, "replicas": 1}
     assert run_cli("deploy", "--dry-run", "thumb")[:2] == (0, "  thumb  (unchanged)\n")
     assert run_cli("init")[0] == 2

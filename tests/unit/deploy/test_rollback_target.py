@@ -52,14 +52,13 @@ def test_an_access_limit_also_updates_the_last_applied_options():
     options = {"public": True, "allow_origins": ["https://a.example", "https://b.example"]}
     options |= {"timeout": "5s"}
     spec = FunctionSpec(name="add", image="sha256:1", labels=last_applied.label(options), **options)
-    limit = Access(paths=("/hook",), origins=("https://b.example",), hides_errors=True)
+    limit = Access(paths=("/hook",), origins=("https://b.example",))
 
     limited = with_access_limit(spec, limit)
 
     assert Access.of(limited) == limit
     assert last_applied.read(limited.labels, {}) == {
         "allow_origins": ["https://b.example"],
-        "hide_errors": True,
         "public_paths": ["/hook"],
         "timeout": "5s",
     }

@@ -21,8 +21,8 @@ def test_each_directory_becomes_a_function_or_gets_a_warning(tmp_path: Path) -> 
     warnings: list[str] = []
     content = scaffold_project(tmp_path, {}, warn=warnings.append)
     assert content["functions"] == {
-        "api": {"source": "api", "hide_errors": True},
-        "report": {"source": "Report", "hide_errors": True},
+        "api": {"source": "api"},
+        "report": {"source": "Report"},
     }
     left_out = {Path(warning.partition(" is left out")[0]) for warning in warnings}
     assert left_out == {tmp_path / name for name in ("API", "old/api", "请求")}

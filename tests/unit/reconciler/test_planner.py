@@ -231,7 +231,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
                 "rolled_back": "",
                 "routed": True,
                 "problem": "slow",
-                "http": {"host": "shop.example.com"},
+                "http": {"host": "shop.example.com", "hide_errors": True},
                 "triggers": {"subscribe": ["orders.*"]},
                 "warned": False,
                 "sleeps": False,
@@ -262,11 +262,11 @@ def test_a_host_that_two_functions_claim_goes_to_the_older_one(harness: PlannerH
     log = harness.observe(late, add_function(name="shop", created=1.0, labels=labels))
     assert log[-1] == "late: shop.example.com belongs to shop, which is older"
     functions = json.loads(harness.planner.snapshot(harness.now, 1700000000.0))["functions"]
-    assert functions["shop"]["http"] == {"host": "shop.example.com"}
-    assert functions["late"]["http"] == {}
+    assert functions["shop"]["http"] == {"host": "shop.example.com", "hide_errors": True}
+    assert functions["late"]["http"] == {"hide_errors": True}
     harness.observe(late)
     functions = json.loads(harness.planner.snapshot(harness.now, 1700000000.0))["functions"]
-    assert functions["late"]["http"] == {"host": "shop.example.com"}
+    assert functions["late"]["http"] == {"host": "shop.example.com", "hide_errors": True}
 
 
 def test_a_function_being_deployed_is_in_the_snapshot_before_it_is_observed(

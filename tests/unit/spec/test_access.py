@@ -27,7 +27,6 @@ accesses = st.builds(
     origins=st.lists(st.sampled_from(ORIGINS), unique=True).map(tuple),
     forwards_identity=st.booleans(),
     login_proxy=st.sampled_from(["", "sso", "other"]),
-    hides_errors=st.booleans(),
     networks=st.lists(st.sampled_from(NETWORKS), unique=True).map(tuple),
 )
 
@@ -40,7 +39,6 @@ def allowed(access):
         *(path for path in requests if access.public or is_below(path, access.paths)),
         *(origin for origin in ORIGINS if {origin, "*"} & {*access.origins}),
         *([access.login_proxy] if access.login_proxy else any_key),
-        *([] if access.hides_errors else ["errors"]),
         *(client for client in CLIENTS if allows(access.networks, client)),
     }
 
@@ -100,12 +98,10 @@ def test_a_restriction_stays_pending_until_another_version_is_written():
 
 def test_each_setting_of_a_spec_is_part_of_its_access():
     origins = ("*",)
-    http = {"public": True, "public_paths": ["/a"], "forward_identity": True, "hide_errors": True}
+    http = {"public": True, "public_paths": ["/a"], "forward_identity": True}
     spec = FunctionSpec(name="add", image="sha256:1", allow_origins=origins, **http)
     access = Access.of(spec)
-    assert access == Access(
-        public=True, paths=("/a",), origins=origins, forwards_identity=True, hides_errors=True
-    )
+    assert access == Access(public=True, paths=("/a",), origins=origins, forwards_identity=True)
     assert access.to_json() == http | {"origins": ["*"]}
     settings = HttpSettings.from_json(http | {"host": "a.example"})
     assert PRIVATE.applied_to(settings).to_json() == {"host": "a.example"}
@@ -114,10 +110,10 @@ def test_each_setting_of_a_spec_is_part_of_its_access():
 
 def test_what_an_access_allows_beyond_another_is_named_by_its_options():
     access = Access(paths=("/a",), origins=ORIGINS[:2], forwards_identity=True)
-    exposures = access.beyond(Access(hides_errors=True))
+    exposures = access.beyond(Access())
     assert options_of(exposures) == (
         "`--public-path /a`, `--allow-origin *`, `--allow-origin https://a.example`, "
-        "`--forward-identity`, `--no-hide-errors`"
+        "`--forward-identity`"
     )
     assert "scripts of any site can read its responses; scripts of https://a." in effects_of(
         exposures

@@ -86,7 +86,7 @@ def _announce(store: Store, rows: Sequence[Any], ended: Transition, now: float) 
         if row.parent:
             parents.wake_parent(store, row.id, now)
         if row.callback and (job := store.locked(row.id)):
-            # A load error quotes the function, and only the router knows its `--hide-errors`.
+            # A load error quotes the function.
             is_hidden = job.caller == ANONYMOUS_OWNER and ended != _ENDED
             visible = hide_in_transition(ended, job) if is_hidden else ended
             store.add(callbacks.create(job, visible, now), now)

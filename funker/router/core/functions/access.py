@@ -134,10 +134,6 @@ class Access:
     def is_same_owner(self, peer: bytes, other: bytes) -> bool:
         return self.is_open or peer[:FINGERPRINT_BYTES] == other[:FINGERPRINT_BYTES]
 
-    def is_private(self, function: str) -> bool:
-        """Return whether every call of the function needs a key or a token."""
-        return function not in self._open_functions
-
     def may_connect(self, public: str) -> bool | None:
         """Return whether a Z85-encoded public key may connect, or None if not known yet."""
         return fingerprint(public) in self._keys or (False if self._has_all_keys else None)

@@ -262,10 +262,6 @@ def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> 
     assert not access.may_become_known(gateway, "web's")
 
 
-def test_a_function_is_private_unless_it_is_public_or_has_public_paths(access: Access) -> None:
-    assert [name for name in ("open", "hook", "bill") if access.is_private(name)] == ["bill"]
-
-
 @pytest.mark.parametrize(
     ("credential", "known"),
     [("shop's", {"open", "hook", "bill"}), ("a guess", {"open", "hook"}), ("", {"open", "hook"})],
