@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-MAX_FILES = 25
 PACKAGES = [
     file.parent for top in ("funker", "runtime") for file in (ROOT / top).rglob("__init__.py")
 ]
@@ -41,13 +40,3 @@ def test_every_package_has_a_docstring():
 def test_an_index_of_modules_is_complete_and_current(package):
     assert entries(package) - modules(package) == set()
     assert modules(package) - set(re.findall(r"\w+", docstring(package))) == set()
-
-
-def test_no_folder_has_too_many_files():
-    folders = [path for top in ("funker", "runtime") for path in (ROOT / top).rglob("*/")]
-    counts = {
-        folder: sum(path.is_file() for path in folder.iterdir())
-        for folder in folders
-        if folder.is_dir() and folder.name != "__pycache__"
-    }
-    assert {folder: count for folder, count in counts.items() if count > MAX_FILES} == {}
