@@ -4,7 +4,7 @@ Every command that takes a source or a project's function goes through `select_f
 them see the same settings:
 
     no argument              all functions of the project, or else the function in this directory
-    a name or path           that function of the project, with the settings of the project's file
+    a name or path           that function of its project, with the settings of the project's file
     a project's directory    its function of the same name, or else all its functions
     any other source         one function, with the settings of the funker.yaml in its directory
 
@@ -181,11 +181,7 @@ def _from_project(
 
 
 def _from_other_project(request: Request, warn: Callable[[str], object]) -> Selection | None:
-    """Select from the project in the directory that the argument names, if there is one.
-
-    Up to release 0.2.0-4, any directory that is a function is deployed under the directory's name.
-    So a project applies only where it keeps that name, or where the directory isn't a function.
-    """
+    """Select from the project that has the directory which the argument names, if there is one."""
     from funker.images.source.git import default_name
     from funker.project import discovery, reader
 
@@ -194,21 +190,16 @@ def _from_other_project(request: Request, warn: Callable[[str], object]) -> Sele
         _warn_of_unused_settings(Path(source), warn)
     if not os.path.isdir(source) or (file := reader.find(Path(source))) is None:  # noqa: PTH112
         return None
+    in_project = request._replace(file=file)
     is_root = file.parent.samefile(source)
     if is_root and not discovery.is_function(Path(source), request.flags):
-        return _from_project(request._replace(file=file, arguments=()), warn)
-    names: Sequence[str] = ()
-    with contextlib.suppress(FunkerError):  # the directory doesn't depend on that file
-        project = reader.read_project(file, os.environ)
-        names = project.names_of([os.path.abspath(source)]) or ()  # noqa: PTH100
-    if is_root and (name := default_name(source)) in names:
-        return _from_project(request._replace(file=file, arguments=[name]), warn)
-    if names:
-        warn(
-            f"{source} doesn't get the settings that {file} has for it. To use them, run this in "
-            f"{file.parent}, or add `--file {file}`"
-        )
-    return None
+        return _from_project(in_project._replace(arguments=()), warn)
+    project = reader.read_project(file, os.environ, environment=request.environment or "")
+    if not (names := project.names_of([os.path.abspath(source)])):  # noqa: PTH100
+        return None
+    if is_root and (name := default_name(source) + project.suffix) in names:
+        names = (name,)
+    return _from_project(in_project._replace(arguments=names), warn)
 
 
 def _warn_of_unused_settings(file: Path, warn: Callable[[str], object]) -> None:

@@ -102,16 +102,16 @@ class Content(NamedTuple):
         problem = f"{self.file or self.origin['environment']} is empty, and so is the secret"
         return self.document.with_position(self.path, f"{problem}. A swarm refuses an empty secret")
 
-    def require_outside(self, source: Iterable[SourceFile], *, with_dotenv: bool = False) -> None:
+    def require_outside(self, source: Iterable[SourceFile]) -> None:
         """Raise `FileError` if a secret's file is in the source, and would leak into the image.
 
-        With `with_dotenv`, the same holds for a `.env` that has the secret's variable.
+        The same holds for a `.env` that has the secret's variable.
         """
         if self.kind != "secret":
             return
         if "file" in self.origin:
             key, file, subject = "file", self._file().resolve(), "the file"
-        elif with_dotenv and (dotenv := self._dotenv()):
+        elif dotenv := self._dotenv():
             key, file, subject = "environment", dotenv.resolve(), dotenv.name
         else:
             return
@@ -120,7 +120,7 @@ class Content(NamedTuple):
                 problem = f"{subject} is part of the function's source, and would be in the image"
                 hint = "Move the file."
                 if copied.origin:
-                    hint = f"Move the file, or add it to {copied.origin.ignore_file}."
+                    hint = f"Add the line `{copied.origin.path}` to {copied.origin.ignore_file}."
                 raise self.document.error_at((*self.path, key), problem, hint=hint)
 
     def _dotenv(self) -> Path | None:
@@ -202,9 +202,7 @@ def with_contents(
         if content is None:
             return file
         if source is not None:
-            # Projects up to release 0.2.0-5 may copy the `.env` of a mounted secret.
-            is_variable = isinstance(file, Secret) and file.is_variable
-            content.require_outside(source.files, with_dotenv=is_variable)
+            content.require_outside(source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
         name, is_new = cache.store(content, base_name, create=create)
         if is_new and not create:
@@ -223,12 +221,8 @@ def check_commands(
     environ: Mapping[str, str],
     *,
     locate: Callable[[SpecError], FunkerError],
-    warn: Callable[[str], object],
 ) -> None:
-    """Refuse a command into which a variable has put one of the function's secrets.
-
-    A mounted secret only gets a warning, because releases up to 0.2.0-5 deploy such a command.
-    """
+    """Refuse a command into which a variable has put one of the function's secrets."""
     for secret in config.secrets:
         values = {environ.get(secret.target, "")} if secret.is_variable else set()
         if content := contents.get(("secret", secret.source)):
@@ -239,13 +233,16 @@ def check_commands(
                 continue
             option = field.replace("_", "-")
             problem = f"a variable puts the secret {secret.source} into the stored command"
+            hint = (
+                "Let the program read the secret's file, or mount it as "
+                f"""`{secret.source},type=env,target=NAME` and write `sh -c 'PROGRAM "$$NAME"'`."""
+            )
             if secret.is_variable:
                 hint = (
                     f"Let the program read {secret.target}, or leave it to a shell: "
                     f"""`sh -c 'PROGRAM "${secret.target}"'`. In funker.yaml, write `$$` for `$`."""
                 )
-                raise locate(SpecError(option, problem, hint=hint))
-            warn(f"{locate(SpecError(option, problem)).message}. Let the program read its file")
+            raise locate(SpecError(option, problem, hint=hint))
 
 
 def contents_of(

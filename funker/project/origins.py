@@ -2,7 +2,7 @@
 
 A setting is hidden if its value came from a variable. Settings that take any text are hidden unless
 the label vouches for their current value. So they are hidden after `docker service update`, and in
-versions from up to release 0.2.0-5.
+versions without the label.
 
 The label is JSON: its `format`, the paths of the settings from `variables`, and a digest of each of
 the `literals`. It has no digest of a hidden value, which could be guessed from it. For a
@@ -46,8 +46,7 @@ _FREE_TEXT_FIELDS = (
     "checks",
     ARGS_FIELD,
 )
-#: The entry with the hidden paths, among the settings of a deploy with a key. Controllers
-#: up to release 0.2.0-5 ignore an unknown setting there, but refuse a new field of the request.
+#: The entry with the hidden paths, among the settings of a deploy with a key.
 _HIDDEN_PATHS = "hidden_paths"
 #: The entry with the paths of the settings from options, if the function is in a project's file.
 _FLAG_PATHS = "flag_paths"

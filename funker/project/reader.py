@@ -264,7 +264,7 @@ def read_function(
     not_in_file = {name: value for name, value in {**fields, **origin}.items() if name not in own}
     config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags})
     locate = partial(_located, layers, {**not_in_file, **flags})
-    check_commands(config, settings, {}, variables, locate=locate, warn=warn)
+    check_commands(config, settings, {}, variables, locate=locate)
     dev = _DevSections(layers, fields, flags, environ, ignored)
     return DesiredFunction(config.name, config, settings, locate=locate, dev_sections=dev)
 
@@ -392,7 +392,7 @@ def read_project(
         if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         locate = partial(_located, layers, own_flags)
-        check_commands(config, fields, contents, variables, locate=locate, warn=warnings.append)
+        check_commands(config, fields, contents, variables, locate=locate)
         dev = _DevSections(layers, fields, own_flags, environ)
         functions.append(
             DesiredFunction(

@@ -286,7 +286,7 @@ def test_a_deploy_with_a_key_passes_the_origins_on(
     [
         ("db,type=env,target=DB", "${DOTENV}", "error"),
         ("external,type=env,target=DOTENV", "${DOTENV}", "error"),
-        ("db", "${DOTENV}", "warning"),
+        ("db", "${DOTENV}", "error"),
         ("db,type=env,target=DOTENV", "$$DOTENV", ""),
     ],
 )

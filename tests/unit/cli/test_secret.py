@@ -162,9 +162,10 @@ def test_a_dollar_sign_that_cuts_a_build_secret_stops_the_build(project):
         read_secret(BuildSecret("npm", env="PASS", dotenv=".env"))
 
 
-def test_a_dotenv_in_the_source_is_refused_if_it_has_a_secret_variable(run_cli, project):
+@pytest.mark.parametrize("secret", ["PASS,type=env", "PASS"])
+def test_a_dotenv_in_the_source_is_refused_if_it_supplies_a_secret(run_cli, project, secret):
     Path("handler.py").write_text("def handle(): ...")
-    function = "functions: {hook: {source: ., secrets: ['PASS,type=env']}}"
+    function = f"functions: {{hook: {{source: ., secrets: ['{secret}']}}}}"
     project.write_text(f"secrets: {{PASS: {{environment: PASS}}}}\n{function}")
     code, _, err = run_cli("deploy")
     assert (code, ".env is part of the function's source" in err) == (2, True)

@@ -58,9 +58,11 @@ class Selected(BaseException):
         (".", ["shop/fn/a", "--file", "shop/funker.yaml"], "greet", 8),
         (".", ["shop"], "greet", 8),
         (".", ["site"], "site", 10),
-        # Released versions name these after their directories, without the project's settings.
-        (".", ["other"], "other", 60),
-        (".", ["shop/fn/a"], "a", 60),
+        (".", ["other"], "api", 11),
+        (".", ["shop/fn/a"], "greet", 8),
+        (".", ["shop/fn/a", "--environment", "qa"], "greet-qa", 9),
+        ("site", ["../shop/fn/a"], "greet", 8),
+        (".", ["shop/fn/unlisted"], "unlisted", 60),
     ],
 )
 def test_every_command_selects_the_same_function(
@@ -85,11 +87,10 @@ def test_every_command_selects_the_same_function(
     assert configs == [configs[0]] * len(commands)
 
 
-@pytest.mark.parametrize(("source", "file"), [("other", "other"), ("shop/fn/a", "shop")])
-def test_a_project_that_isn_t_applied_gets_a_warning(run_cli, fake_backend, tree, source, file):
-    code, _, err = run_cli("deploy", source)
-    assert code == 0
-    assert f"doesn't get the settings that {file}/funker.yaml has" in err
+def test_a_directory_isn_t_deployed_without_its_project_s_invalid_file(run_cli, fake_backend, tree):
+    Path("shop/funker.yaml").write_text("functions: {greet: {source: fn/a, timeout: soon}}")
+    code, _, err = run_cli("deploy", "shop/fn/a")
+    assert (code, "shop/funker.yaml:1" in err, "a" in fake_backend.specs) == (2, True, False)
 
 
 def test_deploy_s_variables_don_t_stop_other_commands(run_cli, fake_backend, tree, monkeypatch):
