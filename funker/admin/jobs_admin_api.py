@@ -25,11 +25,11 @@ class ScheduleStatus(TypedDict):
     last_id: str | None
     last_state: str | None
     next_at: str | None
-    #: The scheduled times that got no run. Missing up to release 0.3.0.
-    skipped: NotRequired[int]
-    may_run: NotRequired[bool]
+    #: The scheduled times that got no run.
+    skipped: int
+    may_run: bool
     #: Why the schedule can't run, or "".
-    says: NotRequired[str]
+    says: str
 
 
 class Retried(TypedDict):
@@ -85,16 +85,15 @@ class WaitingPlace(TypedDict):
     id: str
     jobs: int
     waits_for: str
-    #: Missing up to release 0.2.0-5, which lists only suspended jobs.
-    is_running: NotRequired[bool]
+    is_running: bool
 
 
 class WaitingPlaces(TypedDict):
     places: list[WaitingPlace]
     #: False if the places have only the oldest jobs.
     is_complete: bool
-    #: The number of all unfinished workflows. Missing up to release 0.2.0-5.
-    jobs: NotRequired[int]
+    #: The number of all unfinished workflows.
+    jobs: int
 
 
 class HistoryGap(TypedDict):
@@ -123,7 +122,7 @@ def schedules(*, function: str = "") -> BuiltinRequest[list[ScheduleStatus]]:
 
 
 def run(function: str) -> BuiltinRequest[Submitted]:
-    """An additional run of a schedule. Refused up to release 0.3.0."""
+    """An additional run of a schedule."""
     return BuiltinRequest(JOBS, "submit", function=function, manual_run=True)
 
 

@@ -216,7 +216,7 @@ def coverage(
 ) -> list[str]:
     """Return notes on the jobs about which the verdicts say nothing, or not everything."""
     notes = []
-    total = waiting.get("jobs", sum(place["jobs"] for place in waiting["places"]))
+    total = waiting["jobs"]
     sampled = [place for place, verdict in judged if verdict.result != "resumed"]
     if outside := total - len(sampled):
         alike = sum(place["jobs"] - 1 for place in sampled)
@@ -224,7 +224,7 @@ def coverage(
             f"outside the replay check's sample: {outside} of {total} unfinished jobs of "
             f"{function}, {alike} of them with the same steps as a job in it"
         )
-    if running := sum(place["jobs"] for place in waiting["places"] if place.get("is_running")):
+    if running := sum(place["jobs"] for place in waiting["places"] if place["is_running"]):
         notes.append(
             f"the replay check can't see the steps that {running} running "
             f"job{'s' * (running > 1)} of {function} may still take in the old version"
@@ -248,7 +248,7 @@ def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> l
     for verdict, places in places_by_verdict.items():
         count = sum(place["jobs"] for place in places)
         names = dict.fromkeys(repr(place["waits_for"]) for place in places if place["waits_for"])
-        verb = "run" if all(place.get("is_running") for place in places) else "wait"
+        verb = "run" if all(place["is_running"] for place in places) else "wait"
         jobs = (
             f"1 job of {function} that {verb}s"
             if count == 1

@@ -86,7 +86,7 @@ def _decode_alert(fields: Any) -> Alert:
         float(fields["began_at"]),
         _optional_time(fields["absent_since"]),
         receipts,
-        int(fields.get("occurrences", 1)),  # missing up to release 0.2.0-4
+        int(fields.get("occurrences", 1)),  # optional in this format
     )
 
 

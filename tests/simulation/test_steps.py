@@ -28,15 +28,15 @@ def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Itera
         """A request whose ticket's connection fails is executed again, through the router."""
         return range(rng.choice([1, 1, 2]))
 
-    for passed, name in enumerate(NAMES):
-        more = {"kind": "sleep", "until": 60} if passed == 4 else {}
+    for number, name in enumerate(NAMES):
+        more = {"kind": "sleep", "until": 60} if number == 4 else {}
         for is_repeated in copies():
             if is_repeated:
                 yield None
             present = store.locked(job.id)
             if (present.state, present.attempt) != (State.RUNNING, job.attempt):
                 return  # as `step_requests.HandlerRequest` says
-            step = steps.begin(store, present, now, name=name, run=run, passed=passed, **more)
+            step = steps.begin(store, present, now, name=name, run=run, **more)
         if step.state == State.WAITING:
             yield Result(id=job.id, content_type=PAUSE, body=name.encode())
         if step.state == State.RUNNING:

@@ -247,7 +247,7 @@ class Result(SingleJobRequest):
         job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
         reply = {"id": job.id, "state": job.state, **serialize.result(job)}
         if job.state != State.DONE and serialize.has_response(job):
-            # Clients up to release 0.3.0 return a response only with this state.
+            # `state` says that there is a response, and `job_state` that the job has failed.
             reply |= {"state": State.DONE, "job_state": job.state}
         if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
             reply["says"] = reason

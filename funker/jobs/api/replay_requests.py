@@ -80,8 +80,8 @@ class FrozenJob(_FunctionRequest):
 
     do = "frozen_job"
     id: str
-    #: The image that will replay the job. Missing up to release 0.2.0-5.
-    image: str | None = None
+    #: The image that will replay the job.
+    image: str
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         await self.authorize(jobs, call)
@@ -103,7 +103,7 @@ class FrozenJob(_FunctionRequest):
             "caller": job.caller,
             "scheduled_at": job.scheduled_at,
             "is_new_code": not images.has_served(
-                store, job.function, self.image or "", before=job.started_at or 0.0
+                store, job.function, self.image, before=job.started_at or 0.0
             ),
             "steps": waiting_places.frozen_journal(store, job.id, time.time()),
             **patches.check_fields(store, job, self.image),

@@ -1,1 +1,1 @@
-"""The database connection, tables and migrations."""
+"""The database connection and the tables."""

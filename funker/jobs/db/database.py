@@ -77,7 +77,7 @@ class Database:
         error. Without `migrates`, the first transaction connects, and the tables stay as they are.
         """
         url = _url(location)
-        # Releases up to 0.2.0-5 create a file with such a name.
+        # An existing file may have jobs, whatever its name.
         if is_mistaken_store(location) and not os.path.lexists(location):
             raise BadStore(f"FUNKER_STORE: {NOT_A_STORE}", hint=STORE_FORMS_HINT)
         self.is_shared = url.get_backend_name() == "postgresql"

@@ -1,17 +1,11 @@
-"""The job store's tables, and schema migrations.
-
-At startup, missing tables, indexes and columns are created from `metadata`. A new column needs a
-`server_default` for existing rows, and can be backfilled (see `json_sum_backfill`). Any other
-change needs an entry in `MIGRATIONS`.
-"""
+"""The job store's tables. `funker.migrations.job_store` says how to change them."""
 
 from __future__ import annotations
-
-from collections.abc import Sequence
 
 import sqlalchemy as sa
 
 from funker import __version__
+from funker.migrations import job_store
 from funker.protocol.errors import FunkerError
 
 metadata = sa.MetaData()
@@ -273,21 +267,7 @@ runners = sa.Table(
     sa.Column("leased_until", sa.Double, nullable=False),
 )
 
-#: The SQL statements of each migration. The first migrates version 1 to version 2, and so on.
-MIGRATIONS: Sequence[Sequence[str]] = (
-    (
-        "UPDATE jobs SET size = length(body) + coalesce(length(answer), 0)",
-        "DROP INDEX jobs_next",
-        "DROP INDEX jobs_due",
-        "DROP INDEX jobs_created",
-        "DROP INDEX jobs_key",
-    ),
-    # Exclude held jobs from this index. The new version also locks out the job service
-    # up to release 0.2.0-2, which would run held jobs and mistake a suspension for a result.
-    ("DROP INDEX IF EXISTS jobs_later",),
-)
-#: The current schema version. The initial schema is 1, and each migration adds 1.
-VERSION = len(MIGRATIONS) + 1
+VERSION = job_store.VERSION
 
 
 class NewerStore(FunkerError):
@@ -310,13 +290,7 @@ def migrate(connection: sa.Connection, name: str) -> None:
             f"{name} is of version {version}, and this program knows {VERSION}",
             hint=f"Use funker {release}, or a later one.",
         )
-    _add_columns(connection)
-    for migration in MIGRATIONS[version - 1 :]:
-        for statement in migration:
-            connection.exec_driver_sql(statement)
-    for table in metadata.sorted_tables:
-        for index in table.indexes:
-            index.create(connection, checkfirst=True)
+    job_store.migrate(connection, metadata, version)
     if is_new or version < VERSION:
         # After a downgrade, `NewerStore` names this release.
         version_values = {"version": str(VERSION), "release": __version__}
@@ -340,27 +314,3 @@ def _set_statistics(connection: sa.Connection) -> None:
     insert = "INSERT INTO sqlite_stat1 (tbl, idx, stat) VALUES ('jobs', ?, ?)"
     connection.exec_driver_sql(insert, [*_STATISTICS.items()])
     connection.exec_driver_sql("ANALYZE sqlite_schema")  # loads the statistics
-
-
-def json_sum_backfill(column: str, *names: str) -> dict[str, str]:
-    """Return a `Column.info` that backfills old rows with the sum of a JSON column's fields."""
-    terms_by_dialect = {
-        "sqlite": (f"json_extract({column}, '$.{name}')" for name in names),
-        "postgresql": (f"(({column}::json ->> '{name}')::bigint)" for name in names),
-    }
-    return {
-        dialect: " + ".join(f"coalesce({term}, 0)" for term in terms)
-        for dialect, terms in terms_by_dialect.items()
-    }
-
-
-def _add_columns(connection: sa.Connection) -> None:
-    inspector = sa.inspect(connection)
-    for table in metadata.sorted_tables:
-        existing = {column["name"] for column in inspector.get_columns(table.name)}
-        for column in table.columns:
-            if column.name not in existing:
-                definition = sa.schema.CreateColumn(column).compile(dialect=connection.dialect)
-                connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
-                if backfill := column.info.get(connection.dialect.name):
-                    connection.execute(table.update().values({column.name: sa.text(backfill)}))

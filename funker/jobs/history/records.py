@@ -18,7 +18,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db import preview_names
 from funker.jobs.db.database import Database, distinct_values
-from funker.jobs.db.schema import json_sum_backfill, metadata
+from funker.jobs.db.schema import metadata
 from funker.protocol.call_record import CallRecord
 from funker.telemetry.path_stats import endpoint_of
 from funker.telemetry.payload_samples import PayloadSample
@@ -51,13 +51,7 @@ _records = sa.Table(
     # The call whose handler made this call, or empty.
     sa.Column("parent", sa.String(32), nullable=False, server_default=""),
     # Duration from the call's arrival at the router until it finished.
-    sa.Column(
-        "took_ms",
-        sa.BigInteger,
-        nullable=False,
-        server_default="0",
-        info=json_sum_backfill("record", "queue_ms", "start_ms", "run_ms"),
-    ),
+    sa.Column("took_ms", sa.BigInteger, nullable=False, server_default="0"),
     # The method and path pattern of an HTTP request (see `path_stats`), or empty.
     sa.Column("endpoint", sa.Text, nullable=False, server_default=""),
 )

@@ -143,9 +143,9 @@ def _after_error(
     cancel_requested: bool,
 ) -> Transition:
     error = {name: value for name, value in outcome.__dict__.items() if value}
-    for newer_field in ("permanent", "invalid_arguments", "http"):
-        # Up to release 0.2.0-4, an error with unknown fields is unreadable.
-        error.pop(newer_field, None)
+    # These describe one call, and aren't part of a job's `failure`. See `serialize.result`.
+    for field in ("permanent", "invalid_arguments", "http"):
+        error.pop(field, None)
     failures = job.failures
     if outcome.code == "cancelled":
         return Transition(State.CANCELLED, failures=failures, error=error)

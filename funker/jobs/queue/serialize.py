@@ -129,8 +129,7 @@ def has_response(ended: Job | Transition) -> bool:
 def result(ended: Job | Transition) -> dict[str, Any]:
     """Return a response as `value` (JSON), or `body` (base64) and `content_type`, and a `failure`.
 
-    A `CallerError` also has `failure_http`, its status and headers. They aren't in `failure`,
-    because clients up to release 0.2.0-4 can't read one with unknown fields.
+    A `CallerError` also has `failure_http`, its status and headers.
     """
     fields = content(ended.answer or b"", ended.answer_type) if has_response(ended) else {}
     if ended.error:

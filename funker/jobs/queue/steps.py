@@ -5,8 +5,7 @@
     wait     completed by a signal from any authorized caller
     child    completed with the outcome of a child job
 
-`journal` adds the replay order that the SDKs use. Without it, a handler can report its position in
-its main sequence: the steps that it runs one after another, outside of parallel branches.
+`journal` adds the replay order that the SDKs use. The step protocol uses `begin`, and has no order.
 
 Invariants:
 - A step's function runs only after `begin` has recorded that it is running. Only the job's current
@@ -16,7 +15,6 @@ Invariants:
 - A step whose function has returned is never marked as failed. If its result can't be stored, it
   stays `running`, and only a person's retry runs it again.
 - A child that has succeeded never fails its step. If its result doesn't fit, it is omitted.
-- In the main sequence, a new step is never inserted before a finished one.
 - A handler can return any content type, so a result suspends the job only if the stored steps
   confirm it.
 
@@ -45,8 +43,7 @@ from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_dela
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
-#: Limit on the total size of a job's step results and signals. The step protocol and runtimes
-#: up to release 0.2.0-4 load them in one message.
+#: Limit on the total size of a job's step results and signals.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 #: Maximum number of a job's steps, sleeps, waits and children.
 MAX_STEPS = 200_000
@@ -78,19 +75,16 @@ def begin(
     run: str,
     kind: str = "step",
     until: float | str = 0,
-    passed: int | None = None,
 ) -> Step:
     """Begin or replay a step, and return it.
 
     The step is `running` if this `run` (execution) of the handler must run it now. Otherwise it is
-    `waiting` or finished. `passed` is the highest position that the main sequence has replayed, or
-    None in a parallel branch. Raises `StepRefused` or `SpecError`.
+    `waiting` or finished. Raises `StepRefused` or `SpecError`.
     """
     stored = step_rows.find(store, job.id, name)
     step = stored if stored and stored.applies_to(kind) else Step(job.id, name, begun_at=now)
     if not step.kind:
-        step = step._replace(kind=kind, position=_position(store, step, passed))
-        step = scheduled(step, until, now)
+        step = scheduled(step._replace(kind=kind), until, now)
     return step_rows.put(store, stored, advanced(store, job, step, run, now))
 
 
@@ -161,22 +155,6 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
 
 def _failed(step: Step, failure: Mapping[str, Any]) -> Step:
     return step._replace(state=State.DEAD, error=json.dumps(failure), ended_at=step.until)
-
-
-def _position(store: Store, step: Step, passed: int | None) -> int:
-    """Return a new step's position in the main sequence, or 0 in a branch. Raises `StepRefused`."""
-    if passed is None:
-        return 0
-    later = step_rows.after_position(store, step.job, passed)
-    overtaken = [row.name for row in later if row.state != State.WAITING]
-    if overtaken and step.state != State.DONE:
-        raise StepRefused(
-            f"the step {step.name!r} is new, but the job has already done {overtaken[0]!r}, which "
-            "now comes later or has another name. Deploy code that begins with the same steps, or "
-            f"skip the new one with `funker jobs signal {step.job} {step.name!r}`. Then run "
-            f"`funker jobs retry {step.job}`"
-        )
-    return (later[-1].position if later else passed) + 1
 
 
 def _resolve_time(until: float | str, now: float) -> float:
@@ -432,7 +410,7 @@ def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step
     """
 
     def is_of_call(step: Step) -> bool:
-        # Up to release 0.2.0-3, the attempt of a waiting step wasn't recorded.
+        # A replay of the journal doesn't begin a wait again, so the wait keeps its old attempt.
         has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
         return step.attempt == job.attempt or has_ended_since
 

@@ -527,7 +527,7 @@ class Store(Database):
                 too_large = connection.scalars(sa.select(_c.id).where(*ended, is_too_large))
                 reasons = dict.fromkeys(too_large, "too_large")
             for row in connection.execute(debounced).all():
-                # Finished jobs weren't marked up to release 0.3.0.
+                # The mark alone isn't enough, because `restart` clears it.
                 job = NewJob(row.function, id=row.id, caller=row.caller, debounce=row.debounce)
                 later = (IS_UNSUPERSEDED, *_same_debounce_key(job), _c.created_at > row.created_at)
                 if row.is_superseded or connection.scalar(sa.select(_c.id).where(*later).limit(1)):

@@ -128,11 +128,11 @@ def frozen_journal(store: Store, id: str, now: float) -> list[dict[str, Any]]:
     So a replay gets no further than the job has got. An open entry `is_awaited`, and `if_omitted`
     is the verdict on a handler that doesn't reach it.
     """
-    ordered = [journal.with_order(step) for step in step_rows.of_job(store, id)]
+    stored = step_rows.of_job(store, id)
     # The start of a child is only a part of the operation that ends with its result.
-    outcomes = (step for step in ordered if not (step.is_cancelled or step.option("starts", None)))
+    outcomes = (step for step in stored if not (step.is_cancelled or step.option("starts", None)))
     last_outcome = max((step.sequence for step in outcomes), default=0)
-    return [_frozen_entry(step, now, last_outcome) for step in ordered]
+    return [_frozen_entry(step, now, last_outcome) for step in stored]
 
 
 def _is_open(step: Step) -> bool:

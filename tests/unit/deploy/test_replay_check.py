@@ -32,11 +32,10 @@ class FakeBackend:
 
     def run(self, call):
         assert call.deadline_ms == 5000
-        places = [{"id": f"job{n}", "jobs": 1, "waits_for": "ok"} for n in range(self.places)]
-        return Result(
-            id=call.id,
-            body=json.dumps({"places": places, "is_complete": self.is_complete}).encode(),
-        )
+        place = {"jobs": 1, "waits_for": "ok", "is_running": False}
+        places = [{"id": f"job{n}", **place} for n in range(self.places)]
+        waiting = {"places": places, "is_complete": self.is_complete, "jobs": len(places)}
+        return Result(id=call.id, body=json.dumps(waiting).encode())
 
     def run_with_settings(self, _spec, arguments, *, timeout_s):
         assert (*arguments[:3], timeout_s) == ("-m", "funker_runtime.replay_check", "90", 150)
@@ -135,7 +134,7 @@ def test_each_distinct_problem_is_named_with_its_jobs():
 
 
 def test_jobs_that_wait_for_nothing_are_described_without_a_name():
-    place = {"id": "job0", "jobs": 1, "waits_for": ""}
+    place = {"id": "job0", "jobs": 1, "waits_for": "", "is_running": False}
     (message,) = replay_check.describe("order", [(place, replay_check.Verdict("unknown"))])
     assert message == "this version is unverified for 1 job of order that waits (job0): "
 
@@ -169,7 +168,7 @@ def test_the_progress_message_says_how_much_is_sampled(is_complete, of):
 
 
 def test_the_jobs_at_the_place_of_one_that_has_ended_meanwhile_are_outside_the_sample():
-    places = [{"jobs": 3}, {"jobs": 5, "is_running": True}]
+    places = [{"jobs": 3, "is_running": False}, {"jobs": 5, "is_running": True}]
     judged = [*zip(places, map(replay_check.Verdict, ["compatible", "resumed"]), strict=True)]
     outside, running = replay_check.coverage("order", {"places": places, "jobs": 9000}, judged)
     assert "8999 of 9000 unfinished jobs of order, 2 of them" in outside
@@ -177,8 +176,8 @@ def test_the_jobs_at_the_place_of_one_that_has_ended_meanwhile_are_outside_the_s
 
 
 def test_a_caveat_of_a_compatible_replay_is_a_note_and_no_problem():
-    place = {"id": "a", "jobs": 1, "waits_for": "go"}
+    place = {"id": "a", "jobs": 1, "waits_for": "go", "is_running": False}
     judged = [(place, replay_check.Verdict("compatible", "it omits 'go'"))]
-    (note,) = replay_check.coverage("order", {"places": [place]}, judged)
+    (note,) = replay_check.coverage("order", {"places": [place], "jobs": 1}, judged)
     assert "the job a of order passes the replay check with a caveat: it omits 'go'" in note
     assert replay_check.describe("order", judged) == []

@@ -9,7 +9,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
-from funker.jobs.db.schema import HAS_CHILD, jobs, steps
+from funker.jobs.db.schema import jobs, steps
 
 #: Limit on the total size of a job's child results, which each call of its handler keeps in memory.
 MAX_CHILD_RESULT_BYTES = 256 * 1024 * 1024
@@ -18,11 +18,6 @@ _of_job = steps.c.job == sa.bindparam("of_job")
 _select_total = {
     is_child: Prepared(sa.select(sa.func.max(total)).where(_of_job, total.is_not(None)))
     for is_child, total in ((False, steps.c.step_bytes), (True, steps.c.child_bytes))
-}
-_sum = sa.select(sa.func.sum(sa.func.length(steps.c.answer)))
-_select_sum = {
-    is_child: Prepared(_sum.where(_of_job, condition))
-    for is_child, condition in ((False, ~HAS_CHILD), (True, HAS_CHILD))
 }
 _select_result = Prepared(
     sa.select(jobs.c.answer, jobs.c.answer_type, jobs.c.ended_at).where(
@@ -33,10 +28,7 @@ _select_result = Prepared(
 
 def total(database: Database, id: str, *, of_children: bool = False) -> int:
     """Return the size of the results of the job's steps and signals, or of its children."""
-    size = database.execute(_select_total[of_children], of_job=id)[0][0]
-    if size is None:  # no result yet, or stored up to release 0.2.0-4
-        size = database.execute(_select_sum[of_children], of_job=id)[0][0]
-    return int(size or 0)
+    return int(database.execute(_select_total[of_children], of_job=id)[0][0] or 0)
 
 
 def child_success(database: Database, id: str, name: str, child: str) -> dict[str, Any]:

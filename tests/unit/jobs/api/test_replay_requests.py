@@ -15,11 +15,13 @@ from tests.unit.jobs.api.test_step_requests import order  # noqa: F401 - a fixtu
 def test_only_its_function_and_operators_read_an_unfinished_job(order):  # noqa: F811
     async def scenario():
         for caller in ("order", "operator"):
-            assert (await order.send(FrozenJob, caller, function="order"))["caller"] == "shop"
-        assert await order.send(FrozenJob, "other", function="other") is None
+            assert (await order.send(FrozenJob, caller, function="order", image=""))[
+                "caller"
+            ] == "shop"
+        assert await order.send(FrozenJob, "other", function="other", image="") is None
         with pytest.raises(Unauthorized):
-            await order.send(FrozenJob, "other", function="order")
+            await order.send(FrozenJob, "other", function="order", image="")
         order.end_call(State.DONE)
-        assert await order.send(FrozenJob, function="order") is None
+        assert await order.send(FrozenJob, function="order", image="") is None
 
     asyncio.run(scenario())

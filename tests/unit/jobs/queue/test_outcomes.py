@@ -54,7 +54,7 @@ def test_a_call_that_meets_a_load_failure_uses_no_retry(store, retry_safe):
     assert steps.after_call(store, job, error, NOW).state == State.CANCELLED
 
 
-@pytest.mark.parametrize("history", ["successor removed", "stored by release 0.3.0"])
+@pytest.mark.parametrize("history", ["successor removed", "mark cleared"])
 def test_a_retry_skips_a_superseded_job(store, history):
     ids = []
     for now in (NOW, NOW + 1):

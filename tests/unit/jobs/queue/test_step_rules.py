@@ -186,7 +186,7 @@ def test_a_lost_job_names_the_open_step_that_is_not_idempotent(store: Store, job
 
 
 def test_a_job_that_is_cancelled_during_its_call_is_not_retried(store: Store, job: Job) -> None:
-    run_step(store, job, "pay", 0)
+    run_step(store, job, "pay")
     store.cancel(job.id, NOW)
     assert steps.after_call(store, job, LOST, NOW).state == State.CANCELLED
 

@@ -143,7 +143,7 @@ def test_a_pause_with_a_wrong_name_waits_for_the_steps_of_its_call(store: Store,
 
 
 @pytest.mark.parametrize(("is_signalled", "due_at"), [(False, NOW + 60), (True, NOW)])
-def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
+def test_a_pause_counts_if_an_earlier_call_has_begun_its_wait(
     store: Store, job: Job, is_signalled: bool, due_at: float
 ) -> None:
     wait = step_rows.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
@@ -155,32 +155,9 @@ def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
     assert (paused.is_paused, paused.due_at) == (True, due_at)
 
 
-def run_step(store: Store, job: Job, name: str, passed: int | None) -> int:
-    """Run a step to its end, and return its position."""
-    step = steps.begin(store, job, NOW, name=name, run="a", passed=passed)
+def run_step(store: Store, job: Job, name: str) -> None:
+    steps.begin(store, job, NOW, name=name, run="a")
     complete_step(store, job, name)
-    return step.position
-
-
-def test_a_new_step_before_a_finished_one_is_refused_until_it_gets_a_signal(
-    store: Store, job: Job
-) -> None:
-    assert [run_step(store, job, name, n) for n, name in enumerate(("pay", "pack", "ship"))] == [
-        1,
-        2,
-        3,
-    ]
-    with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs signal {job.id} 'check'"):
-        steps.begin(store, job, NOW, name="check", run="b", passed=1)
-    assert run_step(store, job, "in a branch", None) == 0
-    complete_step(store, job, "check")
-    skipped = steps.begin(store, job, NOW, name="check", run="b", passed=1)
-    assert (skipped.state, skipped.position, skipped.until) == (State.DONE, 4, None)
-
-
-def test_a_new_step_may_come_before_one_that_still_waits(store: Store, job: Job) -> None:
-    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d", passed=0)
-    assert run_step(store, job, "check", 0) == 2
 
 
 def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
@@ -318,8 +295,8 @@ def test_a_job_that_is_cancelled_during_its_call_does_not_pause(store: Store, jo
 
 
 def test_crashes_at_different_steps_do_not_end_the_job(store: Store, job: Job) -> None:
-    for passed in range(4):
-        run_step(store, job, f"step {passed}", passed)
+    for number in range(4):
+        run_step(store, job, f"step {number}")
         ended = end_call(store, job, LOST)
         assert (ended.state, ended.failures) == (State.WAITING, 1)
         (job,) = begin_due(store, NOW + 60)

@@ -64,7 +64,7 @@ def test_jobs_with_the_same_names_differ_in_patches_kinds_and_the_functions_of_c
         (job,) = store.begin(store.add([NewJob("order")], NOW), NOW, {})
         reached = journal.Reached("x", kind, 0, 60, options={"starts": {"function": function}})
         journal.update(store, job, NOW, "a", [], [reached])
-        patches.record(store, job, {"vat": is_patched}, NOW)
+        patches.record(store, job, {"vat": is_patched}, NOW, "")
 
     for fields in ({}, {}, {"function": "b"}, {"is_patched": False}, {"kind": "wait"}):
         start(**fields)
@@ -97,8 +97,8 @@ def test_a_frozen_journal_hides_a_signal_that_the_handler_has_not_seen(store, or
 
 
 def test_the_first_recorded_value_of_a_patch_wins(store, order):
-    patches.record(store, order, {"a": False}, NOW)
-    patches.record(store, order, {"a": True, "b": True}, NOW)
+    patches.record(store, order, {"a": False}, NOW, "")
+    patches.record(store, order, {"a": True, "b": True}, NOW, "")
     assert patches.answers(store, order.id) == {"a": False, "b": True}
 
 
