@@ -9,7 +9,6 @@ from typing import Any
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
-from funker.client.caller_warnings import warn_caller
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
@@ -89,15 +88,18 @@ def decode_result(outcome: Result | Error) -> Any:
     return decode_value(result.content_type, result.body or b"")
 
 
-def encode_arguments(value: Any) -> tuple[str, bytes]:
-    """Like `encode_value`, but dates, enums, models and similar values become JSON, too."""
+def encode_arguments(value: Any, *, allows_excluded: bool = False) -> tuple[str, bytes]:
+    """Like `encode_value`, but dates, enums, models and similar values become JSON, too.
+
+    With `allows_excluded`, a model's field with `exclude=True` is left out instead of refused.
+    """
     try:
         return encode_value(value)
     except TypeError:
-        return _encode_converted(value)
+        return _encode_converted(value, allows_excluded=allows_excluded)
 
 
-def _encode_converted(value: Any) -> tuple[str, bytes]:
+def _encode_converted(value: Any, *, allows_excluded: bool) -> tuple[str, bytes]:
     from funker.util.json_values import has_secret, lost_field, to_json_value
 
     try:
@@ -110,11 +112,10 @@ def _encode_converted(value: Any) -> tuple[str, bytes]:
             "the arguments can't be sent (a model would replace its secret with asterisks): "
             "pass its fields, with the secret's get_secret_value()"
         )
-    # No error, because such models are accepted up to release 0.2.0-4.
-    if field := lost_field(value):
-        warn_caller(
-            f"{field} has `exclude=True` and isn't sent, so the function may get its default. "
-            "Pass the model's fields to send it, or its model_dump() to leave it out"
+    if not allows_excluded and (field := lost_field(value)):
+        raise TypeError(
+            f"the arguments can't be sent ({field} has `exclude=True`, so the function would get "
+            "its default): pass the model's fields to send it, or its model_dump() to leave it out"
         )
     return content_type, body
 

@@ -139,7 +139,7 @@ def _simulate_parent(store: Store, rng: random.Random) -> None:
         assert due_at <= now + len(ids) * child_waits.DELAY_PER_OPEN_CHILD_S, "a wake-up is lost"
         now = max(now, due_at)
         (parent,) = store.begin([parent.id], now, {})
-        journal.load(store, parent, now, "a")
+        journal.load_page(store, parent, now, "a", "")
         news = step_rows.news(store, parent.id)
         assert {step.name: step.state == State.DONE for step in news} == unseen
         for step in news:

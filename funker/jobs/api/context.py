@@ -103,12 +103,15 @@ class JobsContext:
         context.admission = None
         return context
 
-    async def submit(self, job: NewJob, service: str = "") -> str:
+    async def submit(
+        self, job: NewJob, service: str = "", *, refusal: SpecError | None = None
+    ) -> str:
         """Store a job and return its ID, or the ID of the existing job that it duplicates.
 
         Returns "" if the existing job belongs to another anonymous client (see `anonymous_keys`).
         Short function names are resolved to full names, relative to the caller's `service`. Raises
-        `SpecError`, `KeyReused`, `PayloadTooLarge`, or a store error.
+        `SpecError`, `KeyReused`, `PayloadTooLarge`, or a store error. `refusal` is raised only if
+        the job is new, because a repeated submission must find the stored job.
         """
         check_function(job.function)
         if len(job.body) > (limit := max_body()):
@@ -132,6 +135,8 @@ class JobsContext:
             replaced = store.replaced_by(job)
             (id,) = store.add([anonymous_keys.with_scoped_key(store, job)], time.time())
             if id == job.id:
+                if refusal:
+                    raise refusal  # rolls the transaction back
                 return id, replaced, store.dispatched_before(job)
             if (existing := store.get(id)) and existing.body != job.body:
                 raise KeyReused(
@@ -155,7 +160,7 @@ class JobsContext:
             await self.triggers.refresh_status()  # the function may have just been deployed
             function = await self.triggers.full_name(job.function, service)
             timeout_s = self.runner.timeouts.get(function)
-        found = [*option_warnings.of_times(job, now, function_timeout_s=timeout_s)]
+        found = [*option_warnings.of_timeout(job, timeout_s)]
         if id not in ("", job.id) and (
             stored := await self.store_thread.run(lambda store: store.options(id))
         ):

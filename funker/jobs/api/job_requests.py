@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -19,7 +20,6 @@ from pydantic import (
     model_validator,
 )
 
-from funker.jobs.api import option_warnings
 from funker.jobs.api.context import (
     JobsContext,
     JobsRequest,
@@ -113,11 +113,29 @@ class Submit(JobsRequest):
             raise SpecError("concurrency_limit", "requires a concurrency key", hint=hint)
         return request
 
+    def _due_at(self, now: float) -> float:
+        return now + self.delay if self.at is None else self.at.timestamp()
+
+    def refusal(self, now: float) -> SpecError | None:
+        """Return why the request can't become a new job, if its fields contradict each other."""
+        if self.body is not None and "value" in self.model_fields_set:
+            return SpecError("value", "there is also a body", hint="Set only one of them.")
+        due_at = max(self._due_at(now), now)
+        if self.deadline is not None and now + self.deadline <= due_at:
+            due_in_s = math.ceil(round(due_at - now, 3))
+            return SpecError(
+                "deadline",
+                f"the job would never run: it is due in {due_in_s} s, and its deadline is in "
+                f"{self.deadline:g} s",
+                hint=f"The deadline counts from the submission. Set one of more than {due_in_s} s, "
+                "or leave it out.",
+            )
+        return None
+
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         if self.delay and self.at:
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()
-        due_at = now + self.delay if self.at is None else self.at.timestamp()
         content_type = self.content_type
         body = self.body
         if body is None:
@@ -126,7 +144,7 @@ class Submit(JobsRequest):
             self.function,
             body,
             content_type,
-            due_at,
+            self._due_at(now),
             self.priority,
             idempotency_key=self.idempotency_key,
             caller=call.caller,
@@ -144,11 +162,10 @@ class Submit(JobsRequest):
             is_manual_run=self.manual_run,
         )
         await jobs.require_admission((self.function, self.callback))
-        id = await jobs.submit(job, call.service)
-        warnings = [
-            *option_warnings.of_input(self.model_fields_set, has_body=self.body is not None),
-            *await jobs.warnings(job, id, now, call.service),
-        ]
+        id = await jobs.submit(job, call.service, refusal=self.refusal(now))
+        warnings = await jobs.warnings(job, id, now, call.service)
+        if self.body is None and "content_type" in self.model_fields_set:
+            warnings.append("content_type is ignored, because the job has no body")
         if self.manual_run and self.function in jobs.runner.without_overlap:
             oldest = await jobs.store_thread.run(
                 lambda store: schedule_runs.unfinished(store, self.function)

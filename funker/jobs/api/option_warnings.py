@@ -1,12 +1,9 @@
-"""Finds the options of a new job that are accepted, but won't have the effect that they ask for.
-
-Such a job is still stored, because it is accepted up to release 0.2.0-4. Pure.
-"""
+"""Finds the options of a new job that are capped or ignored. The job runs nevertheless. Pure."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 
 from funker.jobs.queue.store import NewJob
 
@@ -25,21 +22,8 @@ _STORED_OPTIONS = {
 }
 
 
-def of_input(given: Set[str], *, has_body: bool) -> Iterator[str]:
-    """`given` are the fields that the request has."""
-    if has_body and "value" in given:
-        yield "value is ignored, because the job also has a body"
-    if not has_body and "content_type" in given:
-        yield "content_type is ignored, because the job has no body"
-
-
-def of_times(job: NewJob, now: float, *, function_timeout_s: float | None) -> Iterator[str]:
+def of_timeout(job: NewJob, function_timeout_s: float | None) -> Iterator[str]:
     """`function_timeout_s` is the function's own timeout, if it is known."""
-    if job.expires_at is not None and job.expires_at <= max(job.due_at, now):
-        yield (
-            f"the job will never run: its deadline is in {job.expires_at - now:g} s, and it is due "
-            f"in {max(0.0, job.due_at - now):g} s. The deadline counts from the submission"
-        )
     if job.timeout == 0:
         yield "a timeout of 0 doesn't turn the timeout off. Leave it out, or set a longer one"
     elif job.timeout and function_timeout_s and job.timeout > function_timeout_s:

@@ -1,4 +1,4 @@
-"""Each option of a job is honoured, or gets a warning when it is given.
+"""Each option of a job is honoured, or gets a warning or an error when it is given.
 
 The options come from the request's model, so a new one fails here until it is in the tables.
 """
@@ -114,10 +114,6 @@ def test_a_job_runs_with_each_extreme_value_and_each_pair_of_options(machine):
     [
         ({"timeout": 61}, "capped at the 60 s of add"),
         ({"timeout": 0}, "doesn't turn the timeout off"),
-        ({"deadline": 0}, "will never run"),
-        ({"deadline": 1, "delay": 49 * YEAR_S}, "will never run"),
-        ({"deadline": 1, "at": "9999-01-01T00:00:00Z"}, "will never run"),
-        ({"value": {}, "body": b64encode(b"{}").decode()}, "value is ignored"),
         ({"content_type": "text/plain"}, "content_type is ignored"),
     ],
     ids=str,
@@ -126,10 +122,45 @@ def test_an_option_without_its_effect_gets_a_warning(machine, fields, warning):
     reply = submit(**fields)
     (text,) = reply["warnings"]
     assert warning in text
-    if "deadline" in fields:
-        with pytest.raises(funker.DeadlineExceeded, match="deadline passed"):
-            funker.Job(reply["id"]).result(timeout=WAIT_TIMEOUT_S)
-        assert funker.Job(reply["id"]).status()["started_at"] is None
+
+
+refused = pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"deadline": 0}, "would never run: it is due in 0 s, and its deadline is in 0 s"),
+        ({"deadline": 60, "delay": 60}, "would never run: it is due in 60 s"),
+        ({"deadline": 1, "delay": 49 * YEAR_S}, "would never run"),
+        ({"deadline": 1, "at": "9999-01-01T00:00:00Z"}, "would never run"),
+        ({"deadline": 0, "at": "2001-01-01T00:00:00Z"}, "would never run"),
+        ({"value": {}, "body": b64encode(b"{}").decode()}, "value: there is also a body"),
+    ],
+    ids=str,
+)
+
+
+@refused
+def test_contradictory_fields_are_refused_and_change_nothing(machine, fields, message):
+    keys = unique({"debounce": "order"})
+    earlier = submit(delay="1d", **keys)["id"]
+    with pytest.raises(funker.FunctionError, match=message):
+        submit(**fields, **keys)
+    with pytest.raises(funker.FunctionError, match=message):
+        funker.call("funker.jobs", do="submit_many", jobs=[{"function": "add", **fields}])
+    (newest,) = funker.call("funker.jobs", do="ls", limit=1)
+    assert (newest["id"], newest["state"]) == (earlier, "waiting")
+
+
+@refused
+def test_a_stored_job_is_found_by_its_key_whatever_the_other_fields(machine, fields, message):
+    key = unique({"idempotency_key": message})
+    assert submit(**key)["id"] == submit(**key, **fields)["id"]
+
+
+def test_a_signal_with_a_value_and_a_body_is_refused(machine):
+    id = submit(delay="1d")["id"]
+    with pytest.raises(funker.FunctionError, match="value: there is also a body"):
+        funker.call("funker.jobs", do="answer", id=id, name="go", value=1, body="Mg==")
+    assert funker.Job(id).steps() == []
 
 
 @pytest.mark.parametrize("name", sorted({*OPTIONS} - {"idempotency_key"}))
@@ -153,8 +184,8 @@ def test_each_client_shows_the_warnings(machine):
         ("address is ", __file__),
         ("the timeout", __file__),
     ]
-    done = machine.funker.ok("submit", "add", "--delay", "1h", "--deadline", "1m")
-    assert "warning: the job will never run" in done.stderr
+    done = machine.funker.ok("submit", "add", "--delay", "1h", "--timeout", "1h")
+    assert "warning: the timeout of 3600 s is capped" in done.stderr
     assert funker.Job(done.stdout.strip()).status()["state"] == "waiting"
 
 

@@ -113,8 +113,8 @@ def callbacks():
 
 
 def test_a_job_ends_at_its_deadline_and_has_its_callback():
-    with pytest.warns(UserWarning, match="will never run"):  # the delayed one
-        jobs = {wait: submit(wait, deadline=DEADLINE_S, callback="note") for wait in WAITS}
+    undelayed = [wait for wait in WAITS if wait != "delay"]  # a deadline within a delay is refused
+    jobs = {wait: submit(wait, deadline=DEADLINE_S, callback="note") for wait in undelayed}
     for wait, job in jobs.items():
         # A job whose retry would come too late ends with its own error.
         with pytest.raises(funker.CallError if wait == "retry" else funker.DeadlineExceeded):

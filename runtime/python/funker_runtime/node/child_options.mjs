@@ -8,7 +8,7 @@ const FIELDS = {
   retries: 'retries', timeout: 'timeout', deadline: 'deadline', idempotent: 'idempotent',
   concurrencyKey: 'share', concurrencyLimit: 'at_once', debounce: 'debounce',
 }
-const ALIASES = {concurrency_key: 'share', concurrency_limit: 'at_once', atOnce: 'at_once'}
+const ALIASES = {concurrency_key: 'share', concurrency_limit: 'at_once'}
 
 /** Omits options that are null or undefined. The job service refuses unknown ones. */
 export function submitFields(options) {

@@ -181,7 +181,8 @@ def _digest(batch: list[Any], total: int) -> str:
     """Identify the values of one step, and the number of values in all steps."""
     digest = hashlib.sha256(str(total).encode())
     for value in batch:
-        body = encode_arguments(value)[1]
+        # Only the step refuses an excluded field, so a journal that has such children replays.
+        body = encode_arguments(value, allows_excluded=True)[1]
         digest.update(b" %d %b" % (len(body), body))
     return digest.hexdigest()[:DIGEST_LENGTH]
 

@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from pydantic import BaseModel, Field
 
 import funker
 import funker.testing
@@ -18,6 +19,7 @@ from funker.client import jobs_api
 from funker.jobs.api.job_requests import OPTION_NAMES, Submit
 from funker.jobs.api.step_requests import _StepOptions
 from funker.jobs.queue.children import result_sizes
+from funker.util import json_values
 
 #: The fields of a submission that aren't its function or input, or only for `funker jobs run`.
 OPTIONS = Submit.model_fields.keys() - {"function", "value", "body", "content_type", "manual_run"}
@@ -40,8 +42,8 @@ def test_javascript_accepts_each_option_of_python() -> None:
     expected = {
         spelling: [field]
         for field in OPTIONS
-        for name in (field, OPTION_NAMES.get(field, field))
-        for spelling in (name, camel_case(name))
+        for name in [OPTION_NAMES.get(field, field)]
+        for spelling in (field, name, camel_case(name))
     }
     module = Path(funker_runtime.__file__).parent / "node/child_options.mjs"
     program = f"""
@@ -77,3 +79,51 @@ def test_only_reading_an_omitted_result_stops_the_job(monkeypatch) -> None:
         assert funker.testing.job(handle, reads=False).value is True
         with pytest.raises(funker.FunkerError, match="is done, but the results"):
             funker.testing.job(handle, reads=True)
+
+
+class Part(BaseModel):
+    x: int
+    note: str = Field("", exclude=True)
+
+
+STARTS = {
+    "one": lambda function, part: [funker.start_child("part", function, part)],
+    "batch": lambda function, part: funker.start_children("part", function, [part]),
+}
+
+
+@pytest.mark.parametrize("start", STARTS)
+@pytest.mark.parametrize(
+    ("function", "part", "message"),
+    [
+        ("part", Part(x=1, note="a"), "Part.note has `exclude=True`"),
+        (funker.function("part", deadline=60).later(delay=60), Part(x=1), "would never run"),
+    ],
+)
+def test_a_refused_child_fails_its_step(start, function, part, message) -> None:
+    def handle():
+        STARTS[start](function, part)
+
+    with funker.testing.functions(part=lambda x: x) as calls:
+        with pytest.raises(funker.FunkerError, match=message):
+            funker.testing.job(handle)
+        assert calls.sent.jobs == []
+
+
+@pytest.mark.parametrize("start", STARTS)
+def test_a_recorded_child_is_replayed_although_it_would_be_refused_now(start, monkeypatch) -> None:
+    function = funker.function("part", deadline=60).later(delay=60)
+    runs = []
+
+    def handle():
+        runs.append(None)
+        children = STARTS[start](function, Part(x=1, note="a"))
+        funker.step("upgrade", monkeypatch.undo)
+        funker.sleep("1d")
+        return funker.wait_all(children)
+
+    monkeypatch.setattr(json_values, "lost_field", lambda _: "")
+    monkeypatch.setattr(Submit, "refusal", lambda *_: None)
+    with funker.testing.functions(part=lambda x: 2 * x) as calls:
+        assert funker.testing.job(handle).value == [2]
+    assert len(calls.sent.jobs) == 1 < len(runs)

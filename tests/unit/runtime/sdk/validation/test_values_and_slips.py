@@ -206,8 +206,8 @@ def test_an_argument_that_would_change_is_refused(annotation, value):
         receive(annotation, value, "call")
 
 
-def test_an_excluded_field_with_a_value_gets_a_warning():
-    with pytest.warns(UserWarning, match="Hidden.note has `exclude=True` and isn't sent"):
+def test_an_excluded_field_with_a_value_is_refused():
+    with pytest.raises(TypeError, match=r"Hidden.note has `exclude=True`.*model_dump\(\)"):
         receive(list[Hidden], [Hidden(note="a")], "call")
 
 
