@@ -193,9 +193,9 @@ def data(text: str, *, needs_reader: bool = False) -> None:
     Surrogates, as in file names, are backslash-escaped. In JSON, this preserves their meaning.
     """
     with _writing(sys.stdout, needs_reader=needs_reader):
-        if isinstance(sys.stdout, io.TextIOWrapper):  # a progress display replaces it
-            sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")
-        sys.stdout.write(text)
+        if sys.stdout.encoding != "utf-8" and isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(encoding="utf-8")
+        sys.stdout.write(text.encode(errors="backslashreplace").decode())
 
 
 @contextlib.contextmanager
