@@ -159,6 +159,9 @@ services:
     stop_grace_period: 3s
     deploy:
       <<: *deploy
+      labels:
+        # A command that changes something needs its own release here.
+        funker.release: "0.5.0"
       replicas: 1
       placement:
         constraints:

@@ -46,8 +46,8 @@ class FunctionSummary(TypedDict):
     p95_ms: float | None
     #: The function's conditions, in their JSON form.
     troubles: list[dict[str, Any]]
-    #: `WaitingJobs` as JSON, or None if they are unknown. Missing up to release 0.2.0-5.
-    waiting_jobs: NotRequired[dict[str, Any] | None]
+    #: `WaitingJobs` as JSON, or None if they are unknown.
+    waiting_jobs: dict[str, Any] | None
 
 
 class FunctionSummaries(TypedDict):

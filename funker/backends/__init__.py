@@ -19,6 +19,7 @@ hold_store           storage for the holds of `funker wake`
 controller_settings  the table of controller settings and `funker up` options
 controller_config    parses the options of one `funker up`
 controller_plan      the part of its plan that both backends share
+release_check        refuses changes under a controller of another release
 job_stores           warns of jobs that a change of the store leaves behind, or moves them
 route_conflicts      decides which function owns a contested host name and path
 traefik_labels       finds Traefik labels that conflict with the gateway

@@ -61,6 +61,12 @@ class NoPolicy(BackendError):
         super().__init__(f"{name} has a fixed number of replicas, and no scaling policy", hint=hint)
 
 
+class RuntimeTooOld(BackendError):
+    """Raised for an image whose replicas the router would refuse."""
+
+    exit_code = 2
+
+
 class NoController(BackendError):
     """Raised when the controller isn't up."""
 

@@ -432,7 +432,7 @@ class Deployment:
     url_error: UrlCheckFailed | None = None
 
     def to_json(self) -> dict[str, object]:
-        """Return the public fields. Up to release 0.2.0-5, `deploy --key` fails on any other."""
+        """Return the public fields."""
         names = ("name", "outcome", "image", "replicas", "network", "restarted")
         return {name: getattr(self, name) for name in names} | {"warnings": self.problems}
 

@@ -202,7 +202,7 @@ class UrlCheck:
     ) -> None:
         """Wait for the result of a ready preflight replica. `read` returns it as in PONG."""
         deadline = time.monotonic() + TOTAL_TIMEOUT_S
-        if (statuses := read()) is None:  # up to release 0.2.0-5, runtimes make no check
+        if (statuses := read()) is None:  # another runtime than Funker's may make no check
             return
         report_progress(f"{self._spec.name}: requesting {self.url}")
         while not statuses and time.monotonic() < deadline:

@@ -78,8 +78,26 @@ COMMAND_GROUPS = {
 COMMANDS = {name: target for group in COMMAND_GROUPS.values() for name, target in group.items()}
 _HEADINGS = {name: heading for heading, group in COMMAND_GROUPS.items() for name in group}
 
+#: The commands that work with a controller of another release. Any other command needs its own
+#: release there. Those that only read or call come first, then those that an upgrade needs.
+FOR_ANY_RELEASE = frozenset(
+    {"new", "init", "config", "build", "push", "adopt", "import"}
+    | {"ls", "inspect", "logs", "calls", "top", "nodes", "versions", "diff"}
+    | {"jobs ls", "jobs inspect", "jobs result", "jobs steps"}
+    | {"secret ls", "keys ls", "keys shared", "volume ls"}
+    | {"call", "submit", "publish"}
+    | {"up", "down", "backup", "restore", "rebuild", "keys init"}
+)
+
 #: Options that are accepted before or after the command name, and whether each takes a value.
 GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
+
+
+class _Command(Command):
+    def invoke(self, ctx: Any) -> Any:
+        session: Session = ctx.obj
+        session.needs_same_release = ctx.command_path.partition(" ")[2] not in FOR_ANY_RELEASE
+        return super().invoke(ctx)
 
 
 def _print_version(is_requested: bool) -> None:
@@ -148,14 +166,14 @@ def parser(name: str = "", *, only_summaries: bool = False) -> typer.Typer:
     for command_name in [name] if name in COMMANDS else COMMANDS:
         command = _import_command(command_name)
         register = functools.partial(
-            app.command, command_name, cls=Command, rich_help_panel=_HEADINGS[command_name]
+            app.command, command_name, cls=_Command, rich_help_panel=_HEADINGS[command_name]
         )
         if only_summaries:
             summary = command.info.help if isinstance(command, typer.Typer) else command.__doc__
             register(help=summary)(lambda: None)
         elif isinstance(command, typer.Typer):
             for subcommand in command.registered_commands:
-                subcommand.cls = Command
+                subcommand.cls = _Command
             app.add_typer(
                 command, name=command_name, cls=Group, rich_help_panel=_HEADINGS[command_name]
             )

@@ -86,6 +86,8 @@ class Session:
         self._backend_name = backend
         self.environ = environ
         self._engine: Engine | None = None
+        #: Whether the controller's release has yet to be checked, as the command changes something.
+        self.needs_same_release = False
 
     @classmethod
     def of(cls, ctx: typer.Context) -> Session:
@@ -188,7 +190,17 @@ class Session:
                     "functions and volumes are deleted when it ends",
                     hint="Unset the variable, and run `funker up` for a controller that stays.",
                 )
-        return open_backend(self, subnet=subnet)
+        backend = open_backend(self, subnet=subnet)
+        self.check_release(backend.controller_release)
+        return backend
+
+    def check_release(self, read_release: Callable[[], str | None]) -> None:
+        """Raise `OtherRelease` if the command needs its own release in the controller."""
+        if self.needs_same_release:
+            from funker.backends.release_check import require_same_release
+
+            require_same_release(read_release())
+            self.needs_same_release = False
 
     def quick_transport(self, name: str) -> Routed | None:
         """Connect to a function without loading the backend. None if that takes the backend."""

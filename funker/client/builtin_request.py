@@ -18,8 +18,7 @@ T_co = TypeVar("T_co", covariant=True)
 class BuiltinRequest(dict[str, Any], Generic[T_co]):
     """The JSON body of a request to `function`. `T_co` is the type of the result.
 
-    Fields that are None are omitted, so a controller that predates an optional field accepts every
-    request that doesn't use it.
+    Fields that are None are omitted.
     """
 
     def __init__(self, function: str, operation: str, /, **fields: object) -> None:

@@ -93,7 +93,7 @@ def build_spec(
     signature = signature_of(source, config)
     image, has_push_failed = _prepare_image(config, source, backend)
     config = config.changed(labels=_with_push_result(config.labels, has_failed=has_push_failed))
-    # Runtimes up to release 0.2.0-5 ignore these, and an image or a Dockerfile may have one.
+    # An image may have another runtime than Funker's, and a Dockerfile its own ENTRYPOINT.
     if config.secret_variables and (source is None or source.has_custom_dockerfile):
         backend.require_secret_variables(image)
     if config.port is None and image.port is not None:

@@ -52,7 +52,8 @@ def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> De
         # narrow. A promotion that has begun ends by itself, since the function has changed.
         with contextlib.suppress(Overtaken):
             abort_canary(backend, deployment.name, about)
-    warnings = check_replays(backend, target.spec, before)
+    # The deployed spec has another image if the version's runtime was renewed.
+    warnings = check_replays(backend, backend.deployed().get(spec.name, spec), before)
     return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
 

@@ -230,7 +230,7 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
 
 def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float) -> None:
     history = backend.versions(record.function)
-    target = automatic_target(record.function, history, now)
+    target = automatic_target(record.function, history, now, is_too_old=backend.has_old_runtime)
     assert target.spec is not None
     limit = record.access
     if (state := backend.access(record.function)) and state.is_pending:

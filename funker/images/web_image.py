@@ -80,10 +80,7 @@ _SCRIPTS = {
 
 
 def worker_lines(config: Mapping[str, Any], name: str) -> list[str]:
-    """Like `server_lines`, for a background worker. Raises `BuildError` for an unfit runtime image.
-
-    The runtimes up to release 0.2.0-4 would ignore `--worker` in such an image.
-    """
+    """Like `server_lines`, for a worker. Raises `BuildError` for an unfit runtime image."""
     if not has_runtime(config):
         return ["ENV FUNKER_WORKER=True FUNKER_ISOLATION=none"]
     has_port = any(entry.startswith("FUNKER_SERVER_PORT=") for entry in config.get("Env") or [])

@@ -11,7 +11,18 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Any
 
-from funker.protocol.messages import Accept, Busy, Bye, Call, Error, Failed, Message, Pong, Ready
+from funker.protocol.messages import (
+    PROTOCOL,
+    Accept,
+    Busy,
+    Bye,
+    Call,
+    Error,
+    Failed,
+    Message,
+    Pong,
+    Ready,
+)
 from funker.util.frozen_record import Record
 
 #: How long a replica retains an unacknowledged outcome. Covers a 30 s outage, plus the time for the
@@ -46,6 +57,7 @@ class Identity(Record):
             session=self.session,
             credential=self.credential,
             many_acks=True,
+            protocol=PROTOCOL,
             **state,
         )
 
@@ -66,6 +78,7 @@ class Identity(Record):
             replica=self.replica,
             session=self.session,
             state=state,
+            protocol=PROTOCOL,
             **fields,
         )
 

@@ -317,11 +317,7 @@ CODES[BadRequest.code] = BadRequest
 
 
 def caller_status(code: str, http: Mapping[str, Any] | None) -> int:
-    """Return the status if these fields of an ERROR message are a `CallerError`'s, or else 0.
-
-    It has no code of its own, so that it is the caller's fault for peers up to release 0.2.0-4,
-    too.
-    """
+    """Return the status if these fields of an ERROR message are a `CallerError`'s, or else 0."""
     status = http["status"] if http and code == CallerError.code else 0
     return status if status in CALLER_STATUSES else 0
 

@@ -28,7 +28,8 @@ from funker.protocol.errors import (
 )
 from funker.util.fast_json import dumps
 
-#: The protocol version.
+#: The protocol version. Senders pass it to READY and PONG. The default of those fields stays 1,
+#: because a default isn't sent, and the receiver would fill in its own version.
 PROTOCOL = 1
 #: Maximum header size. Kept small because routers and replicas parse every header.
 MAX_HEADER_BYTES = 64 * 1024
@@ -39,7 +40,7 @@ REPLICA_PORT = 5570
 
 JSON = "application/json"
 #: A JSON object whose values were typed as text, as in `funker call add x=1`. Runtimes convert them
-#: by the handler's annotations. Up to release 0.3.0, they read it as any other JSON.
+#: by the handler's annotations.
 TEXT_ARGUMENTS = f"{JSON}; values=text"
 TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
@@ -73,6 +74,8 @@ HttpRequest = Mapping[str, Any]  # method, path, query: str; headers: pairs of n
 HttpResponse = Mapping[str, Any]  # status: Count; headers: pairs of name and value
 
 _is_hex128 = re.compile(r"[0-9a-f]{32}").fullmatch
+#: Funker's own runtime has a hash of its files as its version.
+_is_own_runtime = re.compile(r"[0-9a-f]{12}").fullmatch
 
 
 #: The types that are accepted for a pair: a list from JSON, or a tuple from Python code.
@@ -408,11 +411,7 @@ class Cancel(Message, kind="CANCEL"):
 
 
 class Withdraw(Message, kind="WITHDRAW"):
-    """Cancel a call only if it is queued at the router and has never started.
-
-    This isn't a field of CANCEL, because a router up to release 0.2.0-3 would ignore it and stop a
-    running call.
-    """
+    """Cancel a call only if it is queued at the router and has never started."""
 
     id: Id
 
@@ -533,7 +532,15 @@ class Ready(Message, kind="READY"):
     secret_env: bool = False
     #: The hex SHA-256 of the HTTP token that is derived from the replica's key.
     credential: str = ""
-    protocol: Count = PROTOCOL
+    protocol: Count = 1
+
+
+def is_runtime_too_old(version: str, *, sets_secret_variables: bool) -> bool:
+    """Whether the runtime of a replica or an image is Funker's own, from before release 0.3.0.
+
+    Such a runtime claims protocol 1, too, but the job service doesn't understand its workflows.
+    """
+    return not sets_secret_variables and _is_own_runtime(version) is not None
 
 
 class Failed(Message, kind="FAILED"):
@@ -612,9 +619,8 @@ class Pong(Message, kind="PONG"):
     known: bool = True
     #: Maximum body size in bytes. 0 if unknown.
     max_body: Count = 0
-    # Clients check the next two fields because routers up to release 0.1.0-2 support neither
-    # feature.
-    #: From a router to a new client: batched ACKs are supported.
+    #: From a router to a new client: batched ACKs are supported. A client of protocol 1 may rely on
+    #: this field and the next, so a router always sets them.
     many_acks: bool = False
     #: From a router: streaming (PART) is supported.
     parts: bool = False
@@ -635,7 +641,7 @@ class Pong(Message, kind="PONG"):
     crash: str = ""
     #: From a preflight replica with a URL check: its statuses, or none while it runs.
     url_statuses: Counts | None = None
-    protocol: Count = PROTOCOL
+    protocol: Count = 1
 
 
 class Output(Message, kind="OUTPUT"):

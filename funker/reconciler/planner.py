@@ -293,8 +293,8 @@ class Planner:
         return json.dumps(body).encode()
 
     def on_snapshot_confirmed(self, status: Mapping[str, Any]) -> None:
-        """Record that the router has the last snapshot. No version up to release 0.2.0-3."""
-        self._catalogue_version = status.get("catalogue_version")
+        """Record that the router has the last snapshot."""
+        self._catalogue_version = status["catalogue_version"]
 
     def _full_snapshot(
         self,

@@ -44,7 +44,7 @@ class Recovery:
         records = self._operations.store.observe(now)
         self._threads = {name: each for name, each in self._threads.items() if each.is_alive()}
         due = {name for name, record in records.items() if not record.expires}
-        # The rollback of a stack leaves no record, nor does any command up to release 0.3.0.
+        # The rollback of a stack leaves no record.
         stopped = {
             function.name: function
             for function in functions

@@ -11,6 +11,8 @@ from tests.backend_cases import local, on_a_swarm, on_backends, on_both_backends
 from tests.waiting import until
 
 MARKER = "zq7marker"
+#: Makes an image look like one with the runtime of somebody else.
+OTHER_RUNTIME = "ENV FUNKER_SETS_SECRETS= FUNKER_VERSION=1.0"
 FLAG = ("--secret", "source=db-url,type=env,target=DATABASE_URL")
 HANDLER = """
 import hashlib, os
@@ -182,12 +184,12 @@ def test_a_rebuild_keeps_the_variable(platform):
 
 
 @on_a_swarm
-def test_a_stack_gets_the_variable_and_an_image_without_support_is_reported(platform):
+def test_a_stack_gets_the_variable_and_an_image_without_support_is_refused(platform):
     funker = platform.funker
     funker.ok("secret", "create", "db-url", "--replace", stdin=b"stack")
     image = funker.ok("build", platform.write(HANDLER, "none")).stdout.strip()
-    old = "funker/old-runtime:1"
-    docker("build", "-t", old, "-", input=f"FROM {image}\nENV FUNKER_SETS_SECRETS=\n".encode())
+    old = "funker/other-runtime:1"
+    docker("build", "-t", old, "-", input=f"FROM {image}\n{OTHER_RUNTIME}".encode())
     refused = funker("deploy", "--image", old, "old", *FLAG)
     assert (refused.code, "can't set a secret as a variable" in refused.stderr) == (2, True)
 
@@ -203,7 +205,7 @@ def test_a_stack_gets_the_variable_and_an_image_without_support_is_reported(plat
     external = {"external": True}
     stack = {
         "version": "3.9",
-        "services": {"new": service(image), "old": service(old)},
+        "services": {"new": service(image)},
         "networks": {"funker": external},
         "secrets": {"funker-client-key": external, "db-url": external},
     }
@@ -211,7 +213,5 @@ def test_a_stack_gets_the_variable_and_an_image_without_support_is_reported(plat
     docker(*words, input=json.dumps(stack).encode())
     try:
         until(lambda: digest("stack") in funker("call", "vars_new").stdout, "the stack's function")
-        listed = funker("ls")
-        assert (listed.stdout + listed.stderr).count("replicas don't get DATABASE_URL") == 1
     finally:
         docker("stack", "rm", "vars")

@@ -194,6 +194,9 @@ class Backend(StoreBackend, RolloutStore):
             lambda: deployment.deploy(spec, rollout, self._versions, self.operations, network=""),
         )
 
+    def has_old_runtime(self, _):
+        return False
+
     def roll_back(self, version, *, about):
         return self.deploy(version.spec, about=about, back_to=version.number)
 

@@ -14,6 +14,15 @@ from funker.backends.models import (
 class ControllerManager(BackendInfo, Protocol):
     """Starts and stops the controller, and reports where it runs."""
 
+    def controller_release(self) -> str | None:
+        """Return the controller's release: empty if it reports none, None without a controller."""
+
+    def check_runtimes(self, *, pull: bool) -> dict[str, str]:
+        """Raise `RuntimeTooOld` if the controller of this release would refuse a function.
+
+        Return why the runtime is unknown, for each function whose image can't be inspected.
+        """
+
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Start or update the controller, and wait until it responds. Return a line per change.
 

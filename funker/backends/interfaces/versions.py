@@ -22,7 +22,11 @@ class VersionManager(Protocol):
         """Redeploy an earlier version.
 
         The current version stops receiving calls immediately. New calls wait for the first replica.
+        If the version's runtime is too old, it is renewed first.
         """
+
+    def has_old_runtime(self, spec: FunctionSpec) -> bool:
+        """Whether a version's runtime is too old for this release. May pull its image."""
 
     def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
         """Record a version as rolled back, so that no later rollback selects it.

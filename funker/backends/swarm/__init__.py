@@ -13,6 +13,8 @@ volumes             the homes of local volumes
 volume_commands     `funker volume`
 leftovers           cleans up after an unfinished change
 runtime_upgrade     `funker rebuild` for a function without its source
+image_renewal       gives an image the current runtime, also for rollbacks and restores
+old_runtimes        the check of functions' runtimes before `funker up`
 node_status         the reports of `funker nodes`
 node_loss           predicts what the loss of a node takes down
 stranded_tasks      replaces tasks that stay pending although their node has returned

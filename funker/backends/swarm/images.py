@@ -13,7 +13,7 @@ import docker.errors
 from docker.types import LogConfig
 from requests.exceptions import RequestException
 
-from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
+from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing, RuntimeTooOld
 from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageDetails, Service
@@ -27,7 +27,7 @@ from funker.images.dockerfiles.stages import BaseImage
 from funker.images.origin import pullable_reference
 from funker.images.references import familiar_name, is_local_name, repository_of
 from funker.images.registry import find_pushed, push
-from funker.images.runtime import sets_secret_variables, version_in_image
+from funker.images.runtime import has_old_runtime, sets_secret_variables, version_in_image
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import SpecError
@@ -124,10 +124,9 @@ def prepare_existing(
     has_digest = "@sha256:" in reference
     cached = _find(engine, reference)
     if has_digest and cached is None:
-        if port is not None or is_background_worker:
-            with contextlib.suppress(ImageMissing):
-                cached = _pull(engine, reference)
-        if cached is None:  # a function's image, which the nodes can pull
+        try:
+            cached = _pull(engine, reference)
+        except ImageMissing:  # other nodes may be able to pull it
             return PreparedImage(image=reference, image_name=reference)
     local = cached or _pull(engine, reference)
     details, by_digest = _inspect(engine, reference, local)
@@ -150,6 +149,12 @@ def prepare_existing(
     )
     if server is not None:
         return replace(_push_if_needed(engine, server, registry), user=_own_user(details))
+    if has_old_runtime(details["Config"]):
+        raise RuntimeTooOld(
+            f"the runtime in {reference} is too old for this release",
+            hint="Deploy its source, or build it again with `funker build PATH`. "
+            "`funker rebuild NAME` renews the image of a deployed function.",
+        )
     options = web_image.startup_options(details["Config"], port)
     image = replace(local, name=function or local.name, startup_hints=options)
     if has_digest or (by_digest and not registry):
@@ -224,6 +229,17 @@ def config_of(engine: Engine, image: str) -> Mapping[str, Any]:
     return config
 
 
+def is_too_old(engine: Engine, image: str, *, pull: bool = True) -> bool:
+    """Whether a service's image has too old a runtime. Raises `ImageMissing` if that is unknown.
+
+    Only an image with a digest is pulled, because a name may stand for another image by now.
+    """
+    with engine.errors():
+        if not (pull and "@" in image) and builder.inspect_image(engine.client, image) is None:
+            raise ImageMissing(f"no image {image} in the engine")
+        return has_old_runtime(config_of(engine, image))
+
+
 def push_existing(engine: Engine, reference: str, registry: str) -> str:
     local = _find(engine, reference)
     if local is None:
@@ -279,8 +295,7 @@ def require_secret_variables(engine: Engine, image: PreparedImage) -> None:
         raise SpecError(
             "secret",
             f"the runtime in {image.image_name} can't set a secret as a variable",
-            hint="Build the image again with this release. Or leave out `type=env`, and read the "
-            "secret's file.",
+            hint="Leave out `type=env`, and read the secret's file.",
         )
     if not _starts_runtime(config):
         report_warning(

@@ -12,7 +12,7 @@ from funker.backends.models import Deployment
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.images import buildx_for
+from funker.backends.swarm.image_renewal import renew_image, set_image
 from funker.backends.swarm.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
@@ -22,20 +22,11 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
     container_of,
-    grace_period_of,
     spec_of,
     stack_of,
-    stop_settings,
-    variables_of,
 )
-from funker.backends.swarm.services.service_spec import NANOSECONDS
 from funker.backends.swarm.services.store import SwarmStore
-from funker.images.references import repository_of
-from funker.images.registry import push
-from funker.images.runtime_upgrade import renew
 from funker.spec import FunctionSpec
-from funker.spec.labels import IMAGE_LABEL
-from funker.spec.replica_env import IMAGE_VARIABLE
 from funker.spec.versions import DeployInfo, version_from_labels
 
 
@@ -50,17 +41,11 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
     service = Services(engine).function(name)
     name = service["Spec"]["Name"]
     old_image = str(container_of(service)["Image"])
-    image = renew(old_image, name=name, docker=engine.client, buildx=buildx_for(engine))
-    if image is None:
+    renewed = renew_image(engine, name, old_image, registry=registry)
+    if renewed is None:
         return None
-    reference = image.id
-    display_name = image.tag
-    old_registry, _, repository = repository_of(old_image.partition("@")[0]).rpartition("/")
-    if registry or ("@" in old_image and old_registry):
-        image = image if registry else replace(image, name=repository)
-        reference = push(image, registry or old_registry, docker=engine.client)
-        display_name = reference
     if stack := stack_of(service):
+        display_name = renewed.image if "@" in renewed.image else renewed.image_name
         raise NameTaken(
             f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
@@ -69,7 +54,7 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
     with operations.hold("rebuild", name), engine.errors():
         service = Services(engine).existing(name)
         if container_of(service)["Image"] == old_image:
-            spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
+            spec = FunctionSpec(name=name, image=renewed.image, image_name=renewed.image_name)
             return _deploy(engine, operations, service, spec)
     return upgrade_runtime(engine, name, registry=registry)  # a deploy has replaced the image
 
@@ -87,14 +72,8 @@ def _deploy(
     spec = deployment.assign_version(spec, running_version(engine, service), versions, about=about)
     change = ServiceEdit(engine, service)
     desired_spec = change.desired_spec
-    desired_spec["Labels"] |= {**spec.labels, IMAGE_LABEL: spec.image_name}
-    container = desired_spec["TaskTemplate"]["ContainerSpec"]
-    container["Image"] = spec.image
-    variables = variables_of(desired_spec) | {IMAGE_VARIABLE: spec.image}
-    container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
-    # The current runtime may drain for longer than the one that the service was made for.
-    grace = max(grace_period_of(desired_spec), stop_settings(desired_spec).stop_grace)
-    container["StopGracePeriod"] = round(grace * NANOSECONDS)
+    desired_spec["Labels"] |= spec.labels
+    set_image(desired_spec, spec.image, spec.image_name)
     log_rotation.apply(engine, desired_spec)
     spec = spec_of({"Spec": desired_spec}, network_names(engine))
     rollout = _EditRollout(engine, spec, change)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
+from funker.backends.release_check import router_release
 from funker.cli import options, output, router_address
 from funker.cli.call_body import (
     EMPTY_PAYLOAD,
@@ -169,6 +170,7 @@ def transport(
     """
     if address is None and (endpoint := router_address.address(router)):
         with router_address.connect(endpoint) as routed:
+            session.check_release(lambda: router_release(routed))
             yield routed, name
         return
     if address is None and (quick := session.quick_transport(name)):

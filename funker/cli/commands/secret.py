@@ -75,7 +75,7 @@ def create(
         value = read_stdin()
     if not value:
         raise UsageError("the secret is empty", hint="Give a file, or type the secret on stdin.")
-    # Replicas mask their secrets themselves, but not up to release 0.2.0-5.
+    # A failed restart quotes the output of replicas, and only Funker's own runtime masks it.
     output.hide(distinct_parts([value.decode(errors="replace")], name=name))
     backend = backend_of(ctx)
     created = backend.secrets()

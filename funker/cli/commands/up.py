@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from funker import __version__
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, ControllerSetting
 from funker.cli import exit_codes, options, output
 from funker.cli.exit_codes import UsageError
@@ -20,6 +21,7 @@ from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
     from funker.backends.interfaces.combined import FunctionLocator
+    from funker.backends.interfaces.controller import ControllerManager
     from funker.backends.interfaces.function_reader import FunctionReader
 
 #: A validation regex and an example, by variable. The first two values end up in a Caddyfile, where
@@ -116,6 +118,7 @@ def up(
     if host := variables.get("FUNKER_PAGE_HOST"):
         _require_free(host, backend)
         variables["FUNKER_PAGE_HOST"] = host.lower()
+    _check_runtimes(backend, yes=yes or dry_run)
     from funker.cli.traefik_option import TraefikOption
 
     traefiks = TraefikOption(backend, variables)
@@ -173,6 +176,23 @@ def up(
         from funker.backends import proxy_setup
 
         output.note("\n".join(proxy_setup.instructions(backend.describe_services(), networks)))
+
+
+def _check_runtimes(backend: ControllerManager, *, yes: bool) -> None:
+    """Raise `RuntimeTooOld`. Before an upgrade, ask about the images that can't be inspected."""
+    release = backend.controller_release()
+    is_current = release == __version__  # then its router has already checked each replica
+    with output.progress():
+        unknown = backend.check_runtimes(pull=not is_current)
+    if is_current or not unknown:
+        return
+    for name, reason in unknown.items():
+        output.warn(
+            f"the runtime of {name} can't be checked: {reason}. If it is too old, calls fail "
+            f"until you run `funker rebuild {name}` where the image is"
+        )
+    if release is not None:  # without a controller, there are no calls to break
+        output.confirm(f"Upgrade without checking {', '.join(unknown)}", yes=yes)
 
 
 def _warn_of_outdated_urls(backend: FunctionLocator) -> None:

@@ -97,8 +97,7 @@ class ProxyPort:
         upstreams = {
             name: Upstream.from_json(reply[name]) for name in reply if name != TRAEFIKS_ENTRY
         }
-        listed = reply[TRAEFIKS_ENTRY]["all"] if TRAEFIKS_ENTRY in reply else ()
-        traefiks = tuple(map(ReportedTraefik.from_json, listed))
+        traefiks = tuple(map(ReportedTraefik.from_json, reply[TRAEFIKS_ENTRY]["all"]))
         if (upstreams, traefiks) != (self.directory.upstreams, self.directory.traefiks):
             self.directory = self.directory.followed_by(upstreams, time.monotonic(), traefiks)
         self._is_loaded.set()

@@ -43,7 +43,7 @@ class Me(DashboardRequest):
         return {
             "name": viewer.name,
             "backend": info["backend"] if info else "",
-            "https_port": info.get("https_port", 0) if info else 0,
+            "https_port": info["https_port"] if info else 0,
             "may": {
                 "all": "*" in viewer.grants,
                 "jobs": viewer.can_see(JOBS),

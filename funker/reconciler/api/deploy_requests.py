@@ -70,7 +70,7 @@ class Deploy(DeployOptions, FleetRequest):
         if not self.wait:
             return {"name": name, "created": created}
         deployment = deploy.replicas.result()
-        # Commands up to release 0.3.0 fail on an unknown field. They send no `deploy_id`.
+        # The `funker` command sends a `deploy_id`. Other callers get the error among the warnings.
         if (error := deployment.url_error) and self.deploy_id:
             fields = {
                 "message": error.message,

@@ -149,7 +149,6 @@ def _compare(record: RolloutRecord, now: float) -> RolloutRecord:
     for ours, theirs, result in others:
         if _is_worse(ours, theirs, is_overdue=is_overdue):
             return record.decide("aborting", _describe(ours, theirs, result), now)
-    # Up to release 0.2.0-5, records lack the other counts, so they may have begun later.
     if all(
         ours.calls >= PROMOTION_CALLS and not _may_be_worse(ours, theirs)
         for ours, theirs, _ in [(new, old, "failed"), *others]

@@ -379,7 +379,7 @@ class CallStates:
         self._deadlines.set(call.id, min(call.deadline, now + RECHECK_INTERVAL_S))
 
     def _on_queued(self, pool: FunctionPool, now: float) -> None:
-        if pool.load_failures.last is not None:
+        if pool.load_failures.last is not None or (not pool.free and pool.refused_replica()):
             self.fail_unloadable(pool, now)
         self.dispatch(pool, now)
         if not pool.free and pool.queue:

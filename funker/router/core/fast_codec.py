@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from funker.protocol.messages import Call
+from funker.protocol.messages import PROTOCOL, Call
 from funker.util.fast_json import dumps, loads
 
 #: CALL fields that the router overwrites, or that only the router needs.
@@ -68,6 +68,10 @@ def encode_call_header(
     return b'{"id":"%s",%s,"deadline_ms":%d%s}' % (call.id.encode(), address, deadline_ms, rest)
 
 
+#: The fields that end every PONG. Like `encode`, this omits the protocol if it is the default.
+_PONG_END = b',"parts":true}' if PROTOCOL == 1 else b',"parts":true,"protocol":%d}' % PROTOCOL
+
+
 def encode_pong(
     number: int, epoch: bytes, *, stamp: int, known: bool, max_body: int
 ) -> list[bytes]:
@@ -76,8 +80,8 @@ def encode_pong(
     For a new peer, the PONG also announces the body size limit.
     """
     rest = b"" if known else b',"known":false,"max_body":%d,"many_acks":true' % max_body
-    head = b'{"number":%d,"epoch":%s,"stamp":%d%s,"parts":true}' % (number, epoch, stamp, rest)
-    return [b"PONG", head]
+    head = b'{"number":%d,"epoch":%s,"stamp":%d%s' % (number, epoch, stamp, rest)
+    return [b"PONG", head + _PONG_END]
 
 
 def json_text(text: str) -> bytes:

@@ -40,6 +40,7 @@ from funker.protocol.messages import (
     Withdraw,
     decode,
     encode,
+    is_runtime_too_old,
 )
 from funker.protocol.status import FunctionStatus
 from funker.protocol.upstreams import (
@@ -464,8 +465,10 @@ class Router:
             replica.pool.load_failures.loaded()
         else:
             self._send(peer, Error(code="protocol_error", message=problem))
-            self._replicas.refuse(replica)
+            self._replicas.refuse(replica, problem)
         self._calls.on_joined(replica, old, now)
+        if problem is not None:
+            self._calls.fail_unloadable(replica.pool, now)
         if self._replicas.make_available(replica):
             self._calls.dispatch(replica.pool, now)
 
@@ -706,8 +709,15 @@ class Router:
 
 def _incompatibility(ready: Ready) -> str | None:
     """Return why the replica can't be given calls, or None if it can."""
-    if ready.protocol != PROTOCOL:
-        return f"this router speaks protocol {PROTOCOL}, not {ready.protocol}"
     if len(ready.function) > MAX_FUNCTION_NAME_CHARS:
         return f"a function's name has at most {MAX_FUNCTION_NAME_CHARS} characters"
+    if ready.protocol > PROTOCOL:
+        return (
+            f"its runtime speaks protocol {ready.protocol}, and the router {PROTOCOL}. Upgrade the "
+            f"controller with `funker up`, or run its release's `funker rebuild {ready.function}`"
+        )
+    if ready.protocol < PROTOCOL or is_runtime_too_old(
+        ready.version, sets_secret_variables=ready.secret_env
+    ):
+        return f"its runtime is too old. Run `funker rebuild {ready.function}`"
     return None

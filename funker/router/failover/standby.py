@@ -220,7 +220,7 @@ class Forwarder:
     router is active, which makes the clients select again. If they were closed immediately, a
     client would reconnect repeatedly and conclude that the router's key is wrong.
 
-    Only clients up to release 0.2.0-1 connect to an arbitrary router.
+    A caller outside the swarm may do so, because `--publish` opens the port on each router's node.
     """
 
     def __init__(self, host: str | None = None, port: int = ROUTER_PORT) -> None:

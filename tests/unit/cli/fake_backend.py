@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
+from funker import __version__
 from funker.backends import deployment
 from funker.backends.deployment import RolloutPlan, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
@@ -228,6 +229,15 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
 
     def access(self, name: str) -> AccessState | None:
         return AccessState.from_stored(self.specs[name]) if name in self.specs else None
+
+    def controller_release(self) -> str | None:
+        return __version__ if self._is_up else None
+
+    def check_runtimes(self, *, pull: bool) -> dict[str, str]:
+        return {}
+
+    def has_old_runtime(self, spec: FunctionSpec) -> bool:
+        return False
 
     def has_controller(self) -> bool:
         return self._is_up

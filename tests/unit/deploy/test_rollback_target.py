@@ -23,6 +23,21 @@ def test_an_abandoned_version_is_no_target() -> None:
     assert automatic_target("add", history.versions, at).number == 1
 
 
+def test_a_version_whose_runtime_is_too_old_is_no_target() -> None:
+    def target(at: float) -> int:
+        return automatic_target(
+            "add", history.versions, at, is_too_old=lambda spec: spec.image.endswith("old")
+        ).number
+
+    history = History()
+    history.deploy("old")
+    assert target(history.deploy("bad")) == 1
+    history.deploy("old")
+    at = history.deploy("good", back_to=1)
+    with pytest.raises(NoVersion, match="version 4 of add is too old"):
+        target(at)
+
+
 def test_a_rollback_that_crash_loops_returns_to_the_version_that_it_replaced() -> None:
     history = History()
     history.deploy("newer")

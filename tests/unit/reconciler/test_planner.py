@@ -244,6 +244,8 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
                     "backoff": 0.5,
                     "max_inflight": 7,
                     "max_body": 2**26,
+                    "workflow": False,
+                    "job_rate": "",
                 },
                 "scaling": None,
             }
@@ -252,7 +254,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
         "environments": [],
         "nat_networks": [],
         "jobs_problem": None,
-        "facts": [{"kind": "node", "function": "", "why": "node3", "age_s": 40.0}],
+        "facts": [{"kind": "node", "function": "", "why": "node3", "age_s": 40.0, "hint": ""}],
     }
 
 

@@ -24,6 +24,7 @@ from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Network, ServiceSpec
+from funker.backends.swarm.image_renewal import renew_archived
 from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import (
@@ -214,7 +215,10 @@ def _create_services(engine: Engine, state: SwarmState, relocation: Relocation) 
         "Network": _network_ids(engine),
     }
     report_progress("restoring the functions")
-    _create_missing(engine, "services", [relocation.service(spec, ids) for spec in state.services])
+    specs = [relocation.service(spec, ids) for spec in state.services]
+    for spec in specs:
+        renew_archived(engine, spec)
+    _create_missing(engine, "services", specs)
 
 
 def _create_missing(engine: Engine, kind: str, specs: Iterable[Mapping[str, Any]]) -> None:

@@ -131,7 +131,7 @@ def one_off_spec(
     if is_masked or (with_secret_variables and secret_variable_names(desired_spec)):
         # The runtime sets the secret variables, and then executes the command.
         variables["FUNKER_EXEC"] = json.dumps(arguments).replace("{{", ESCAPED_BRACES)
-    else:  # runtimes up to release 0.2.0-5 ignore FUNKER_EXEC
+    else:  # this also works in an image with another runtime or ENTRYPOINT
         container["Command"] = arguments
         container["Init"] = True
     container["Env"] = [f"{name}={value}" for name, value in sorted(variables.items())]

@@ -291,7 +291,7 @@ def _require_stable(
         if pong.crash:
             raise DeployFailed(f"{watch.name} crashes after it is ready: its process {pong.crash}")
         _require_no_failure(watch, "after it is ready")
-        # A replacement replica reports no crash, and up to release 0.2.0-3, no runtime does.
+        # A replacement replica reports no crash.
         is_restarted = pong.state != "absent" and (
             pong.state not in _LOADED_STATES or pong.session != first.session
         )

@@ -20,6 +20,8 @@ from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
+#: The reconciler's service label with the controller's release.
+RELEASE_LABEL = "funker.release"
 #: Marks the services that keep volumes in use. The value is the node's ID.
 HOLDER_LABEL = "funker.volume-holder"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
@@ -64,6 +66,12 @@ def registry(engine: Engine) -> str:
     if "reconciler" not in by_component:
         return BUILTIN_REGISTRY if "registry" in by_component else ""
     return variables_of(by_component["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
+
+
+def release(engine: Engine) -> str | None:
+    """See `ControllerManager.controller_release`."""
+    reconciler = services_by_component(engine).get("reconciler")
+    return None if reconciler is None else labels_of(reconciler).get(RELEASE_LABEL, "")
 
 
 def ports(service: Service) -> list[int]:

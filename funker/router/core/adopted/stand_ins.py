@@ -21,7 +21,7 @@ from hashlib import blake2b
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import framed
-from funker.protocol.messages import Bye, Call, Cancel, Message, More, Part, Ready, Result
+from funker.protocol.messages import PROTOCOL, Bye, Call, Cancel, Message, More, Part, Ready, Result
 from funker.protocol.upstreams import (
     ProbeResult,
     ProbeTarget,
@@ -208,6 +208,7 @@ class StandIns:
             held=held,
             parts=True,
             visits=True,
+            protocol=PROTOCOL,
         )
         self.outbox.append((stand_in.peer, ready))
 

@@ -67,7 +67,8 @@ class JobCapacities:
         rate = pool.policy.job_rate
         self._record_backlog(pool, backlog if rate in ("", backlog.rate) else Backlog(), free, now)
         if (error := self._scheduler.loading_error(pool, now)) is not None:
-            outage_s = int(now - pool.load_failures.since)
+            refused = pool.refused_replica()
+            outage_s = int(now - (refused.joined_at if refused else pool.load_failures.since))
             return JobCapacity(
                 dequeued + free, rate=rate, load_error=error.message, load_error_age_s=outage_s
             )

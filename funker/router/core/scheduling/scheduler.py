@@ -224,6 +224,8 @@ class Scheduler:
 
     def loading_error(self, pool: FunctionPool, now: float) -> Error | None:
         """Return an error if no replica can load the function's handler, or else None."""
+        if refused := pool.refused_replica():
+            return Error(code="init_failed", message=refused.refusal, replica=refused.ready.replica)
         failure = pool.load_failures.current(now)
         if failure is None or pool.replicas:
             return None

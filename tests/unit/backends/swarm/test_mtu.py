@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from funker import packaged
+from funker import __version__, packaged
 from funker.backends.errors import BackendError, NetworkUnusable
 from funker.backends.swarm import pull_watch, temporary_service
 from funker.backends.swarm.backend import Swarm
@@ -17,6 +17,7 @@ from funker.backends.swarm.control_plane import compose, mtu_change, saved_setti
 from funker.backends.swarm.mtu import echo, probe
 from funker.backends.swarm.rollout import preflight
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.components import RELEASE_LABEL
 from funker.backends.swarm.services.network import MTU_OPTION
 from funker.backends.swarm.services.references import ensure_function_network
 from funker.cli import main, session
@@ -193,7 +194,8 @@ def in_use(swarm, monkeypatch):
     swarm.networks += [overlay("funker", encrypted=""), overlay("edge")]
     swarm.add(service("db", "edge", "funker", Mounts=[{"Source": "data"}]))
     swarm.add(service("anchor", "funker", mode={"Global": {}}))
-    swarm.add(service("reconciler", "funker", component="reconciler"))
+    release = {"Labels": {RELEASE_LABEL: __version__}}
+    swarm.add(service("reconciler", "funker", component="reconciler") | release)
     swarm.add(service("wiki", "edge"))
     return swarm
 

@@ -20,11 +20,12 @@ ROUTES = {
     "middlewares": {},
     "services": {},
 }
+ROUTED = Upstream(80, ["10.0.1.0/24"], routes=ROUTES, original={"has_routes_in_labels": True})
 UPSTREAMS = {
-    "wiki": Upstream(80, ["10.0.1.0/24"], routes=ROUTES, selectors={"Traefik.Enable": "True"}),
-    "notes": Upstream(80, ["10.0.1.0/24"], routes=ROUTES, selectors={"zone": "internal"}),
+    "wiki": ROUTED._replace(selectors={"Traefik.Enable": "True"}),
+    "notes": ROUTED._replace(selectors={"zone": "internal"}),
     "blog": Upstream(80, ["10.0.1.0/24"], hosts=["blog.example.com"]),
-    "elsewhere": Upstream(80, ["10.0.2.0/24"], routes=ROUTES),
+    "elsewhere": ROUTED._replace(subnets=["10.0.2.0/24"]),
 }
 DIRECTORY = Directory(UPSTREAMS, SIGNER)
 

@@ -55,7 +55,8 @@ class Controller:
 def upstream(rule):
     routers = {"web": {"rule": rule, "middlewares": []}}
     routes = {"routers": routers, "middlewares": {}, "services": {}}
-    return Upstream(port=80, subnets=["10.0.1.0/24"], routes=routes)
+    original = {"has_routes_in_labels": True}
+    return Upstream(port=80, subnets=["10.0.1.0/24"], routes=routes, original=original)
 
 
 def test_an_earlier_document_confirms_the_services_that_have_not_changed():

@@ -15,7 +15,6 @@ import pytest
 from funker.backends.errors import (
     AddressTaken,
     BackendError,
-    DeployFailed,
     NameTaken,
     NoController,
     NoPolicy,
@@ -333,20 +332,18 @@ def test_a_function_stays_in_its_environment_after_any_deploy(fleet: FleetHarnes
     ]
 
 
-@pytest.mark.parametrize("subject", ["Add the shop", ""], ids=["current", "0.2.0"])
-def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(fleet, subject):
+def test_a_deploy_with_a_key_sends_the_commit_and_its_subject(fleet):
     class Client(KeyDeployer):
         def __init__(self):
             self._about = DeployInfo()
 
         def _send(self, request):
-            fields = json.loads(request.call().body)
-            if not subject and "subject" in fields:
-                raise DeployFailed(SpecError("subject", "no such setting").message)
-            return fleet.send(**fields)
+            return fleet.send(**json.loads(request.call().body))
 
-    fields = {"config": {"name": "sub", "image": f"reg/sub@{DIGEST}"}, "commit": "abc"}
-    deployment = Client().apply(KeyPlan(fleet_function.FLEET, fields, (), "Add the shop"))
+    subject = "Add the shop"
+    config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
+    fields = {"config": config, "commit": "abc", "subject": subject}
+    deployment = Client().apply(KeyPlan(fleet_function.FLEET, fields, ()))
     assert deployment.outcome == "created"
     assert (fleet.backend.about.commit, fleet.backend.about.subject) == ("abc", subject)
 

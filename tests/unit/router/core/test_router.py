@@ -1387,7 +1387,6 @@ def test_a_ready_replica_is_free() -> None:
             residue="off: no Landlock",
             protocol=PROTOCOL,
             state="free",
-            secret_env=False,
             calls=[],
         )
     ]
@@ -1582,10 +1581,44 @@ def test_a_requeued_idempotent_call_takes_a_lost_replicas_late_outcome() -> None
 def test_other_protocols_are_refused_and_shown(protocol: int) -> None:
     router = with_queued_call()
     sent = router.join_replica(protocol=protocol)
-    assert errors(sent) == [(REPLICA_1, "protocol_error", False)]
+    assert errors(sent) == [(REPLICA_1, "protocol_error", False), (CALLER, "init_failed", True)]
     assert dispatched(sent) == []
     assert router.status().replicas[0].protocol == protocol
     assert dispatched(router.advance_with_pings(1, CALLER, replicas=[REPLICA_1])) == []
+
+
+#: The version of a runtime that Funker has built.
+OWN_RUNTIME = "3f9c0a1b2c3d"
+
+
+@pytest.mark.parametrize(
+    ("fields", "remedy"),
+    [
+        ({"version": OWN_RUNTIME}, "too old. Run `funker rebuild add`"),
+        ({"protocol": PROTOCOL - 1}, "too old. Run `funker rebuild add`"),
+        ({"protocol": PROTOCOL + 1}, "Upgrade the controller with `funker up`"),
+    ],
+)
+def test_calls_fail_with_the_remedy_while_all_replicas_are_refused(fields, remedy) -> None:
+    router = with_queued_call()
+    queued = router.join_replica(**fields)
+    router.advance_with_pings(100, CALLER, replicas=[REPLICA_1])
+    for sent in (queued, router.submit_call(id=OTHER_ID)):
+        (error,) = (message for peer, message in sent if peer == CALLER)
+        assert (error.code, error.retry_safe) == ("init_failed", True)
+        assert remedy in error.message
+    assert remedy in router.status().failing
+    router.join_replica(REPLICA_2, free=0)
+    assert router.status().failing is None
+    assert errors(router.submit_call(id="3d" * 16)) == []
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"version": OWN_RUNTIME, "secret_env": True}, {"version": "1.4.0"}, {"version": ""}],
+)
+def test_current_runtimes_and_those_of_other_people_get_calls(fields) -> None:
+    assert dispatched(with_queued_call().join_replica(**fields)) == [(REPLICA_1, ID)]
 
 
 def test_a_replica_with_another_protocol_never_gets_a_call() -> None:
@@ -1595,8 +1628,9 @@ def test_a_replica_with_another_protocol_never_gets_a_call() -> None:
     router.receive(REPLICA_1, Result(id=ID))
     router.receive(CALLER, Ack(id=ID))
     assert router.status().replicas[0].state == "refused"
-    assert dispatched(router.submit_call(id=OTHER_ID)) == []
-    assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, OTHER_ID)]
+    router.join_replica(REPLICA_2)
+    assert dispatched(router.submit_call(id=OTHER_ID)) == [(REPLICA_2, OTHER_ID)]
+    assert dispatched(router.submit_call(id="3d" * 16)) == []
 
 
 def test_a_router_that_was_suspended_loses_no_peer() -> None:
