@@ -7,7 +7,7 @@ output of a build step. The last line is a hint on what to do.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from funker.protocol.call_record import SERVER_ERROR
@@ -91,15 +91,19 @@ def outcome_code(code: str) -> int:
     return OK if code == "ok" else CODES.get(code, CallError).exit_code
 
 
-def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
-    """Yield an error's lines as (kind, text): one "error", any "detail", at most one "hint"."""
+def describe(error: FunkerError, sources: Sequence[Path] = ()) -> Iterator[tuple[str, str]]:
+    """Yield an error's lines as (kind, text): one "error", any "detail", at most one "hint".
+
+    `sources` are the directories that the command builds.
+    """
     first, *details = error.message.splitlines() or [""]
     # Not only call errors have these attributes: a failed deploy does too.
     traceback = getattr(error, "traceback", "")
     output = getattr(error, "output_tail", "")
     first = first if traceback else elide_middle(first)  # a handler's message is shown in full
     yield "error", f"{error.code}: {first}" if isinstance(error, CallError) else first
-    is_own_module = bool(_own_module_hint(error))
+    left_out = _left_out_hint(error, sources).split()
+    is_own_module = bool(left_out or _own_module_hint(error))
     for line in details:
         if not (is_own_module and line.startswith((_OWN_CODE_HINT, _PACKAGE_HINT))):
             yield "detail", line
@@ -108,7 +112,7 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     yield from _detail_lines("", traceback)
     # A handler that failed to load has also printed the traceback. Don't show it twice.
     yield from _detail_lines("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
-    hints = [*fix_hints(error), *error.hint.split()]
+    hints = [*(left_out or fix_hints(error)), *error.hint.split()]
     if traceback or output:
         from funker.project.error_hints import variable_hint
 
@@ -133,6 +137,15 @@ def fix_hints(error: FunkerError) -> Iterator[str]:
                 for fragment, file in _DEPENDENCY_FILES.items()
                 if re.search(f"{fragment}(?![./])", error_text)  # a path is no package
             )
+
+
+def _left_out_hint(error: FunkerError, sources: Sequence[Path]) -> str:
+    if error.exit_code != FUNCTION_FAILED:
+        return ""
+    from funker.project.error_hints import left_out_hint, sources_of
+
+    texts = (getattr(error, name, "") for name in ("message", "traceback", "output_tail"))
+    return left_out_hint("\n".join(texts), sources or sources_of(getattr(error, "function", "")))
 
 
 def _own_module_hint(error: FunkerError) -> str:

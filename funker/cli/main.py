@@ -52,6 +52,7 @@ def run(argv: Sequence[str]) -> int:
     name = _command_name(argv)
     given: list[Given] = []
     output.hide(())
+    output.set_sources(())
     try:
         is_about_funker = len(argv) == 1 and argv[0] in ("-h", "--help", "--version")
         command = root_command(name, only_summaries=is_about_funker)

@@ -17,6 +17,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
+from pathlib import Path
 from typing import TextIO
 
 from funker.cli.exit_codes import UsageError, describe
@@ -163,11 +164,18 @@ _COLOURS = {"error": "31;1", "warning": "33", "hint": "36", "detail": "2"}
 _hidden_values: list[str] = []
 #: The messages that were printed within `without_repeats`. Deploys print from several threads.
 _printed: list[set[str]] = []
+#: The directories that the command builds.
+_sources: list[Path] = []
 
 
 def hide(values: Iterable[str]) -> None:
     """From now on, mask these values and no others in warnings, errors and progress messages."""
     _hidden_values[:] = values
+
+
+def set_sources(directories: Iterable[Path]) -> None:
+    """From now on, let errors say which missing file was left out of these directories."""
+    _sources[:] = directories
 
 
 def hide_also(values: Iterable[str]) -> None:
@@ -268,7 +276,7 @@ def is_terminal() -> bool:
 
 def fail(error: FunkerError) -> None:
     """Print an error with its details and hint."""
-    for kind, line in describe(error):
+    for kind, line in describe(error, _sources):
         text = without_hidden(line)
         if kind == "detail":
             note(f"  {_styled('detail', text)}" if text else "")

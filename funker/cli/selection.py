@@ -114,6 +114,8 @@ def select_functions(
         settings = {**function.settings, "contents": secrets}
         values += origins.values_to_hide(settings, function.name, os.environ)
     output.hide(values)
+    sources = (function.config.source for function in selection.functions)
+    output.set_sources(map(Path, dict.fromkeys(filter(None, sources))))
     if selection.findings:
         note(selection.findings)
     return selection

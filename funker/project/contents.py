@@ -16,11 +16,11 @@ from funker.spec import Config, FunctionConfig, Secret
 from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has_stray_line_break
 from funker.spec.parse.dotenv import Truncated
 from funker.spec.parse.masking import hidden_values
+from funker.spec.parse.text_files import read_text
 from funker.spec.parse.values import SpecError
 from funker.util.redaction import MIN_DISTINCT_CHARS
 
 if TYPE_CHECKING:
-    from funker.images.files.selection import SourceFile
     from funker.images.source.reader import Source
     from funker.protocol.errors import FunkerError
 
@@ -102,32 +102,32 @@ class Content(NamedTuple):
         problem = f"{self.file or self.origin['environment']} is empty, and so is the secret"
         return self.document.with_position(self.path, f"{problem}. A swarm refuses an empty secret")
 
-    def require_outside(self, source: Iterable[SourceFile]) -> None:
-        """Raise `FileError` if a secret's file is in the source, and would leak into the image.
+    def require_outside(self, source: Source) -> None:
+        """Raise `FileError` if a secret's file, or the `.env` with its variable, is copied."""
+        from funker.images.dockerfiles.copied_paths import may_copy
 
-        The same holds for a `.env` that has the secret's variable.
-        """
-        if self.kind != "secret":
+        key = "file" if "file" in self.origin else "environment"
+        file = self.file or self._dotenv()
+        if self.kind != "secret" or file is None:
             return
-        if "file" in self.origin:
-            key, file, subject = "file", self._file().resolve(), "the file"
-        elif dotenv := self._dotenv():
-            key, file, subject = "environment", dotenv.resolve(), dotenv.name
-        else:
-            return
-        for copied in source:
-            if copied.location.name == file.name and copied.location.resolve() == file:
+        real_file = file.resolve()
+        for each in source.files:
+            is_same = each.location.name == real_file.name and each.location.resolve() == real_file
+            if is_same and (not source.dockerfile_path or may_copy(source.dockerfile(), each.path)):
+                subject = "the file" if self.file else file.name
                 problem = f"{subject} is part of the function's source, and would be in the image"
                 hint = "Move the file."
-                if copied.origin:
-                    hint = f"Add the line `{copied.origin.path}` to {copied.origin.ignore_file}."
+                if each.origin:
+                    hint = f"Add the line `{each.origin.path}` to {each.origin.ignore_file}."
                 raise self.document.error_at((*self.path, key), problem, hint=hint)
 
     def _dotenv(self) -> Path | None:
         """Return the project's `.env`, if it sets the variable with the content."""
         dotenv = self.document.path.with_name(".env")
-        assignment = rb"\b%b\s*[=:]" % re.escape(os.fsencode(self._name("environment")))
-        return dotenv if dotenv.is_file() and re.search(assignment, dotenv.read_bytes()) else None
+        name = self.origin.get("environment")
+        if not (isinstance(name, str) and dotenv.is_file()):
+            return None
+        return dotenv if re.search(rf"\b{re.escape(name)}\s*[=:]", read_text(dotenv)) else None
 
     def _file(self) -> Path:
         return self.document.path.parent / self._name("file")
@@ -183,6 +183,13 @@ class ContentCache:
             return file.model_copy(update={"source": self._stored[key]})
 
 
+def require_no_secret_files(source: Source | None, contents: Iterable[Content]) -> None:
+    """Raise `FileError` if a build would copy a file that supplies any secret of the project."""
+    if source is not None:
+        for content in contents:
+            content.require_outside(source)
+
+
 def with_contents(
     config: FunctionConfig,
     contents: Mapping[tuple[str, str], Content],
@@ -196,13 +203,12 @@ def with_contents(
     Without `create`, new contents aren't stored. Raises `FileError`, `BackendError`.
     """
     new_names: set[str] = set()
+    require_no_secret_files(source, contents.values())
 
     def with_stored_name(kind: Kind, file: F) -> F:
         content = contents.get((kind, file.source))
         if content is None:
             return file
-        if source is not None:
-            content.require_outside(source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
         name, is_new = cache.store(content, base_name, create=create)
         if is_new and not create:

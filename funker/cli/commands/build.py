@@ -144,6 +144,9 @@ def fetch_source(function: DesiredFunction, *, update: bool = False) -> Source:
     """Open a function's source, printing progress while it is fetched."""
     from funker.deploy.pipeline import open_source
     from funker.progress_log import progress_handler
+    from funker.project.contents import require_no_secret_files
 
     with progress_handler(output.note, warn=output.warn):
-        return open_source(function.config, update=update, other_secrets=function.project_secrets)
+        source = open_source(function.config, update=update, other_secrets=function.project_secrets)
+    require_no_secret_files(source, function.contents.values())
+    return source

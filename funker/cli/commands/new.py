@@ -136,18 +136,13 @@ def add_dockerignore(directory: Path) -> Path | None:
 
     Returns the file, or None if the directory has one already. Raises `UsageError`.
     """
-    from funker.images.files.default_ignore import ignore_file_without_dotenv, write_default_ignore
+    from funker.images.files.default_ignore import write_default_ignore
 
     try:
         written = write_default_ignore(directory)
     except OSError as error:
         raise _write_error(directory, error) from error
     if written is None:
-        if existing := ignore_file_without_dotenv(directory):
-            output.warn(
-                f"{existing} doesn't exclude .env, so deploys would copy its secrets into the "
-                "function. Add the line `.env`"
-            )
         return None
     if excluded := written.newly_excluded:
         output.warn(

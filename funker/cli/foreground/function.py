@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from funker.cli import call_history, output
 from funker.cli.foreground.debugging import own_paths_in_errors, with_own_paths
 from funker.cli.session import ForegroundBackend
-from funker.project.error_hints import variable_hint
+from funker.project.error_hints import left_out_hint, variable_hint
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
 from funker.protocol.status import FunctionStatus, RouterStatus
@@ -91,8 +91,10 @@ class Foreground:
 
     def _show(self, line: LogLine, show: Callable[[LogLine], None]) -> None:
         show(replace(line, text=with_own_paths(line.text, self._source)))
-        if self._source and (hint := variable_hint(line.text, self._source.location)):
-            self._warn_once(hint)
+        if self._source:
+            location = self._source.location
+            if hint := variable_hint(line.text, location) or left_out_hint(line.text, [location]):
+                self._warn_once(hint)
 
     def _roll_out(self, desired: DesiredFunction, source: Source | None) -> Deployment:
         from funker.backends.deployment import retry_hint

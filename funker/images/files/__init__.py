@@ -2,9 +2,10 @@
 
 selection            selects and hashes the files of a source
 dockerignore         finds a directory's ignore file, and applies its patterns
-git_ignored          finds the files that git ignores
+left_out             decides what a build that Funker writes leaves out, beyond that file
+git_ignored          finds out which files git ignores and tracks
 secret_files         recognizes files that may hold secrets (pure)
-copy_warnings        warns about selected secrets and virtual environments
+copy_warnings        warns about selected files that may hold secrets
 default_ignore       writes the ignore file of a new function
 temporary_directory  holds a copy of the files during a build
 """

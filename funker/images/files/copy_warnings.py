@@ -1,7 +1,4 @@
-"""Warns about selected files that rarely belong in a function: secrets and virtual environments.
-
-The files are still copied, because deployed functions may use them.
-"""
+"""Warns about selected files that may hold secrets, and about the context of a Dockerfile."""
 
 from __future__ import annotations
 
@@ -9,7 +6,6 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
-from funker.images.files.git_ignored import git_ignored, is_below
 from funker.images.files.secret_files import REGISTRY_CONFIGS, may_hold_secrets
 from funker.images.files.selection import SourceFile
 from funker.spec.parse.text_files import decoded_leniently
@@ -20,70 +16,22 @@ _SEARCHED_BYTES = 32 * 1024
 _MAX_NAMED = 10
 #: Directories of third-party packages, whose keys are test data.
 _PACKAGE_DIRECTORIES = {"node_modules", "site-packages", "vendor"}
-#: The paths that identify a virtual environment, of Python and of conda.
-_ENVIRONMENT_MARKERS = ("/pyvenv.cfg", "/conda-meta/history")
 
 
 def copy_warnings(files: Sequence[SourceFile]) -> Iterator[str]:
     """Yield warnings that name the files, and say how to exclude them. Raises `OSError`."""
-    environment_paths = {
-        file.path.removesuffix(marker)
-        for file in files
-        for marker in _ENVIRONMENT_MARKERS
-        if file.path.endswith(marker)
-    }
-    unconfirmed = [file for file in files if not (file.origin and file.origin.is_confirmed)]
-    inside_environments = tuple(f"{path}/" for path in environment_paths)
     secrets = [
         file
-        for file in unconfirmed
-        if not file.path.startswith(inside_environments) and looks_secret(file)
+        for file in files
+        if not (file.origin and file.origin.is_confirmed) and looks_secret(file)
     ]
     configs = [file for file in secrets if PurePosixPath(file.path).name in REGISTRY_CONFIGS]
-    environments = [file for file in unconfirmed if file.path in environment_paths]
-    yield from _warnings(
-        "files that may hold secrets", (file for file in secrets if file not in configs)
-    )
+    yield from _warnings(file for file in secrets if file not in configs)
     for file in configs:  # excluding these would break the installation of private packages
         yield (
             f"{file.location} has a registry's credentials, and is copied into the function. "
             "Replace them with a variable like ${NPM_TOKEN}, and set that when you deploy"
         )
-    yield from _warnings("virtual environments", environments)
-
-
-def ignored_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:
-    """Yield a warning for the files that `git push` wouldn't deploy, unless another names them."""
-    own = {
-        file.origin.path: file
-        for file in files
-        if file.origin and file.location == root / file.origin.path
-    }
-    exempt = {path for path, file in own.items() if file.origin and file.origin.is_confirmed}
-    exempt |= {path for path in own if PurePosixPath(path).name == "node_modules"}
-    exempt |= {
-        path.removesuffix(marker)
-        for path in own
-        for marker in _ENVIRONMENT_MARKERS
-        if path.endswith(marker)
-    }
-    ignored = git_ignored(root, own)
-    shipped = [
-        path for path in ignored if own[path].kind != "directory" and not is_below(path, exempt)
-    ]
-    outermost = {
-        next(
-            (
-                str(parent)
-                for parent in reversed(PurePosixPath(path).parents)
-                if str(parent) in ignored
-            ),
-            path,
-        )
-        for path in shipped
-        if not looks_secret(own[path])
-    }
-    yield from _warnings("files that git ignores", (own[path] for path in sorted(outermost)))
 
 
 def context_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:
@@ -122,7 +70,7 @@ def looks_secret(file: SourceFile) -> bool:
         return may_hold_secrets(file.path, decoded_leniently(content.read(_SEARCHED_BYTES)))
 
 
-def _warnings(kind: str, files: Iterable[SourceFile]) -> Iterator[str]:
+def _warnings(files: Iterable[SourceFile]) -> Iterator[str]:
     """Yield one warning for each ignore file. Its paths are valid patterns in that file."""
     paths_by_ignore_file: dict[Path | None, list[str]] = {}
     for file in files:
@@ -140,4 +88,4 @@ def _warnings(kind: str, files: Iterable[SourceFile]) -> Iterator[str]:
                 f"To exclude them, list them in {ignore_file}. "
                 f"To keep one without this warning, list it as `!{paths[0]}`"
             )
-        yield f"{kind} are copied into the function: {named}. {remedy}"
+        yield f"files that may hold secrets are copied into the function: {named}. {remedy}"

@@ -6,7 +6,8 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from funker.images.files import dockerignore
-from funker.images.files.selection import ALWAYS_IGNORED, ignore_patterns
+from funker.images.files.left_out import Context, LeftOut
+from funker.images.files.selection import ALWAYS_IGNORED
 
 #: Without `*.pem`, which also matches certificates that functions need.
 _PATTERNS = ("**/.env*", "**/*.env", "**/*.key", "**/venv")
@@ -19,19 +20,14 @@ class WrittenIgnoreFile(NamedTuple):
     newly_excluded: list[str]
 
 
-def ignore_file_without_dotenv(directory: Path) -> Path | None:
-    """Return the ignore file if it neither excludes `.env` nor confirms it with `!.env`."""
-    path = dockerignore.ignore_file_of(directory)
-    patterns = ignore_patterns(path)
-    return None if "!.env" in patterns or dockerignore.is_excluded(".env", patterns) else path
-
-
 def write_default_ignore(directory: Path) -> WrittenIgnoreFile | None:
     """Write the ignore file, or return None if the directory has one. Raises `OSError`."""
     path = dockerignore.ignore_file_of(directory)
     if path.exists() or path.is_symlink():
         return None
-    before = {*dockerignore.included_paths(directory, ALWAYS_IGNORED, ())}
+    context = Context.DOCKER if (directory / "Dockerfile").exists() else Context.WORKING_TREE
+    left_out = LeftOut(directory, context, ())
+    before = {*dockerignore.included_paths(directory, ALWAYS_IGNORED, (), left_out)}
     excluded = before - {*dockerignore.included_paths(directory, ALWAYS_IGNORED, _PATTERNS)}
     with path.open("x", encoding="utf-8") as file:
         file.write(_HEADER + "".join(f"{pattern}\n" for pattern in _PATTERNS))

@@ -6,7 +6,7 @@ directory for an exception such as `!**/*.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 
 DOCKERIGNORE = ".dockerignore"
@@ -32,11 +32,12 @@ def is_excluded(name: str, user_patterns: Sequence[str]) -> bool:
 
 
 def included_paths(
-    root: Path, builtin: Sequence[str], user_patterns: Sequence[str]
+    root: Path, builtin: Sequence[str], user_patterns: Sequence[str], left_out: Container[str] = ()
 ) -> Iterator[str]:
     """Yield the paths under `root` that aren't excluded. The last matching pattern wins.
 
     A directory that matches a `builtin` pattern is only entered if an exception names it literally.
+    The paths in `left_out` are skipped, whatever the patterns say.
     """
     from docker.utils.build import Pattern  # slow to import
     from docker.utils.fnmatch import fnmatch
@@ -62,10 +63,13 @@ def included_paths(
                 index for index, pattern in enumerate(patterns) if pattern.match(path)
             }
             is_included = not matching or patterns[max(matching)].exclusion
+            is_directory = entry.is_dir() and not entry.is_symlink()
+            is_entered = is_directory and (is_included or may_contain_exception(path, matching))
+            if not (is_included or is_entered) or path in left_out:
+                continue
             if is_included:
                 yield path
-            is_directory = entry.is_dir() and not entry.is_symlink()
-            if is_directory and (is_included or may_contain_exception(path, matching)):
+            if is_entered:
                 yield from walk(entry, f"{path}/", matching)
 
     return walk(root, "", set())

@@ -1,4 +1,7 @@
-"""Finds the files of a directory that git ignores."""
+"""Finds out which files git ignores and tracks.
+
+Where git can't answer, as outside of a repository, the .gitignore files apply.
+"""
 
 from __future__ import annotations
 
@@ -6,37 +9,67 @@ import contextlib
 import os
 import re
 import subprocess
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
-from funker.images.files.selection import text_of
+from funker.spec.parse.text_files import read_text
 
 _GIT_TIMEOUT_S = 30.0
 
-
-def git_ignored(root: Path, paths: Collection[str]) -> set[str]:
-    """Return the ignored ones among the `paths` below `root`. Raises `SourceError`.
-
-    Where git doesn't track the directory, or isn't installed, the directory's .gitignore applies.
-    """
-    options = ("--others", "--ignored", "--exclude-standard", "--directory")
-    ignored = _list(root, *options) if _list(root, "--cached") else None
-    if ignored is None:
-        ignored = _matching(root, paths)
-    return {path for path in paths if is_below(path, ignored)}
+#: Says whether a .gitignore excludes a path, or None if no line matches. A directory's path ends
+#: with a slash.
+Matcher = Callable[[str], bool | None]
 
 
-def _matching(root: Path, paths: Collection[str]) -> set[str]:
-    file = root / ".gitignore"
-    matches = matcher(text_of(file) if file.is_file() else "")
-    return {path for path in paths if matches(f"{path}/" if (root / path).is_dir() else path)}
+class GitRules(NamedTuple):
+    """What git does with the entries of one directory. All paths are absolute."""
+
+    tracked: frozenset[str]
+    #: The outermost ignored paths. None if `gitignores` decide instead.
+    ignored: frozenset[str] | None
+    #: Each .gitignore that applies, with its directory, innermost first.
+    gitignores: tuple[tuple[Path, Matcher], ...] = ()
+    #: Whether the directory of `of` is itself ignored. The rules that ignore it are then dropped.
+    is_in_ignored: bool = False
+
+    @classmethod
+    def of(cls, directory: Path) -> GitRules:
+        """Return the rules in a directory without symlinks in its path. Raises `TextError`."""
+        tracked = _list(directory, "--cached") or frozenset()
+        ignored = _list(directory, "--others", "--ignored", "--exclude-standard", "--directory")
+        if ignored is not None and str(directory) not in ignored:
+            return cls(tracked, ignored)
+        gitignores: list[tuple[Path, Matcher]] = []
+        for ancestor in (directory, *directory.parents):
+            gitignores += _gitignore_in(ancestor)
+            if _is_repository(ancestor):
+                break
+        kept = tuple(
+            (top, matches)
+            for top, matches in gitignores
+            if top == directory or not matches(f"{directory.relative_to(top)}/")
+        )
+        return cls(tracked, None, kept, ignored is not None or len(kept) < len(gitignores))
+
+    def inside(self, directory: Path) -> GitRules:
+        """Return the rules in a subdirectory, which may be a submodule. Raises `TextError`."""
+        if _is_repository(directory):
+            return GitRules.of(directory)
+        if self.ignored is not None:
+            return self
+        return self._replace(gitignores=(*_gitignore_in(directory), *self.gitignores))
+
+    def ignores(self, entry: Path) -> bool:
+        if self.ignored is not None:
+            return str(entry) in self.ignored
+        slash = "/" if entry.is_dir() and not entry.is_symlink() else ""
+        verdicts = (matches(f"{entry.relative_to(top)}{slash}") for top, matches in self.gitignores)
+        is_matched = next((verdict for verdict in verdicts if verdict is not None), False)
+        return is_matched and str(entry) not in self.tracked
 
 
-def matcher(gitignore: str) -> Callable[[str], bool | None]:
-    """Return a function that says whether a .gitignore excludes a path, or None if no line matches.
-
-    The path of a directory ends with a slash.
-    """
+def matcher(gitignore: str) -> Matcher:
     from pathspec import GitIgnoreSpec  # slow to import
 
     spec = GitIgnoreSpec([])
@@ -44,11 +77,6 @@ def matcher(gitignore: str) -> Callable[[str], bool | None]:
         with contextlib.suppress(ValueError, re.error):  # git skips an invalid pattern, too
             spec += GitIgnoreSpec.from_lines([line])
     return lambda path: spec.check_file(path).include
-
-
-def is_below(path: str, others: Collection[str]) -> bool:
-    """Whether the path or one of its parents is among `others`."""
-    return bool(path) and (path in others or is_below(path.rpartition("/")[0], others))
 
 
 def run_git(directory: Path, *arguments: str) -> subprocess.CompletedProcess[bytes] | None:
@@ -61,8 +89,18 @@ def run_git(directory: Path, *arguments: str) -> subprocess.CompletedProcess[byt
     return result if result.returncode in (0, 1) else None
 
 
-def _list(root: Path, *options: str) -> set[str] | None:
-    result = run_git(root, "ls-files", "-z", *options)
+def _list(directory: Path, *options: str) -> frozenset[str] | None:
+    result = run_git(directory, "ls-files", "-z", *options)
     if result is None or result.returncode:
         return None
-    return {path.rstrip("/") for path in os.fsdecode(result.stdout).split("\0") if path}
+    paths = filter(None, os.fsdecode(result.stdout).split("\0"))
+    return frozenset(os.path.normpath(f"{directory}/{path}") for path in paths)
+
+
+def _is_repository(directory: Path) -> bool:
+    return os.path.lexists(directory / ".git")
+
+
+def _gitignore_in(directory: Path) -> list[tuple[Path, Matcher]]:
+    file = directory / ".gitignore"
+    return [(directory, matcher(read_text(file)))] if os.path.isfile(file) else []  # noqa: PTH113

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 #: Configuration files that the installation of packages needs, and that may use variables.
 REGISTRY_CONFIGS = (".npmrc", ".yarnrc.yml")
 
+_DOTENV_NAME = re.compile(r"\.env(?:rc|[._~-].*)?|.*\.env")
 #: Matches the names of files that usually hold secrets.
 _SECRET_NAME = re.compile(
     r"\.env.*|.*\.(?:env|flaskenv|key|p12|pfx|jks|keystore)|\.git-credentials|\.pgpass|\.htpasswd"
@@ -49,6 +50,14 @@ _CREDENTIALS = {
     "_netrc": r"\bpassword\s+\S",
     "credentials": rf"aws_secret_access_key{_LITERAL}",
 }
+
+
+def is_dotenv(name: str) -> bool:
+    """Whether a file's name is that of a `.env` file, and not of a template for one."""
+    name = name.lower()
+    return bool(_DOTENV_NAME.fullmatch(name)) and not (
+        _SHARED_NAME.search(name) or name.endswith(_CODE_SUFFIXES)
+    )
 
 
 def may_hold_secrets(path: str, text: str) -> bool:

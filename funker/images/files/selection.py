@@ -12,13 +12,15 @@ import io
 import os
 import re
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Literal, NamedTuple, TypeVar
 
 from funker.images.errors import SourceError
 from funker.images.files import dockerignore
+from funker.images.files.left_out import Context, LeftOut, is_private
 from funker.spec.parse.text_files import TextError, read_bytes, read_text
 
 T = TypeVar("T")
@@ -97,25 +99,44 @@ class SourceFile:
 
 
 def select_files(
-    root: Path, *, ignored: Iterable[str] = (), ignore_file: Path | None = None
+    root: Path,
+    *,
+    context: Context = Context.DOCKER,
+    named: Collection[str] = (),
+    ignored: Iterable[str] = (),
+    ignore_file: Path | None = None,
 ) -> tuple[SourceFile, ...]:
-    """Return the files that the ignore file doesn't exclude, sorted, without sockets and devices.
+    """Return the files of a build, sorted, without sockets and devices.
 
-    `ignore_file` defaults to the directory's `.dockerignore`. A symlink that points outside the
-    directory is replaced with its target.
+    `context` and `named` are for `LeftOut`. `ignore_file` defaults to the directory's
+    `.dockerignore`. A symlink that points outside the directory is replaced with its target.
     """
     ignore_file = ignore_file or root / dockerignore.DOCKERIGNORE
+    patterns = ignore_patterns(ignore_file)
+    left_out = LeftOut(root, context, patterns, named)
     # With its ignore file, a copy of the selection gives the same selection again.
-    user_patterns = [*ignore_patterns(ignore_file), f"!{ignore_file.name}"]
+    user_patterns = [*patterns, f"!{ignore_file.name}"]
     confirmed = {
         pattern[1:].removeprefix("./").strip("/") for pattern in user_patterns if pattern[0] == "!"
     }
     files: list[SourceFile] = []
-    for path in dockerignore.included_paths(root, [*ALWAYS_IGNORED, *ignored], user_patterns):
+    builtin = [*ALWAYS_IGNORED, *ignored]
+    for path in dockerignore.included_paths(root, builtin, user_patterns, left_out):
         if file := describe(root / path, path):
             origin = Origin(ignore_file, path, is_confirmed=path in confirmed)
-            files += _resolve_external_link(replace(file, origin=origin), root)
+            is_named = origin.is_confirmed or path in named
+            files += _resolve_external_link(
+                replace(file, origin=origin), root, context, is_named=is_named
+            )
     return tuple(sorted(files, key=lambda file: file.path))
+
+
+def left_out_paths(root: Path) -> dict[str, str]:
+    """Return the outermost paths that only `LeftOut` keeps from a build, each with the reason."""
+    patterns = ignore_patterns(root / dockerignore.DOCKERIGNORE)
+    left_out = LeftOut(root, Context.WORKING_TREE, patterns)
+    deque(dockerignore.included_paths(root, ALWAYS_IGNORED, patterns, left_out), maxlen=0)
+    return left_out.reasons
 
 
 def without_ignored(files: Iterable[SourceFile], ignore_file: Path) -> list[SourceFile]:
@@ -167,7 +188,9 @@ def _readable(read: Callable[[Path], T], path: Path) -> T:
         raise SourceError(error.message, hint=error.hint) from error
 
 
-def _resolve_external_link(file: SourceFile, root: Path) -> Iterator[SourceFile]:
+def _resolve_external_link(
+    file: SourceFile, root: Path, context: Context, *, is_named: bool
+) -> Iterator[SourceFile]:
     if file.kind == "link":
         # `Path.resolve` would raise an error for a symlink loop.
         target, real_root = (Path(os.path.realpath(path)) for path in (file.location, root))
@@ -176,10 +199,12 @@ def _resolve_external_link(file: SourceFile, root: Path) -> Iterator[SourceFile]
         )
         is_outside = not target.is_relative_to(real_root) and not real_root.is_relative_to(target)
         if is_outside and not is_system and target.exists():
+            if context is Context.WORKING_TREE and not is_named and is_private(target):
+                return
             if (resolved := describe(target, file.path)) is not None:
                 yield replace(resolved, origin=file.origin)
             if target.is_dir():
-                for child in select_files(target):
+                for child in select_files(target, context=context):
                     yield replace(child, path=f"{file.path}/{child.path}")
             return
     yield file

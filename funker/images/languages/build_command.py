@@ -75,7 +75,7 @@ def missing_inputs(location: Path, files: Sequence[SourceFile]) -> tuple[str, ..
     if not path.is_file() or any(file.path == _PRODUCTION_ENV for file in files):
         return ()
     warning = (
-        f"the build command doesn't get {path}, because .dockerignore excludes it. Set its "
-        f"variables with `env_file`, or if it has no secrets, add the line `!{_PRODUCTION_ENV}`"
+        f"the build command doesn't get {path}, which is left out. Set its variables with "
+        f"`env_file`, or if it has no secrets, add the line `!{_PRODUCTION_ENV}` to .dockerignore"
     )
     return (warning,)

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from funker.images.errors import SourceError
-from funker.images.files.git_ignored import git_ignored, is_below
 from funker.images.files.selection import SourceFile
 from funker.images.languages.build_step import Tree, is_within
 from funker.spec.parse.build_options import BuildOptions
@@ -57,6 +56,12 @@ def is_server(words: Sequence[str]) -> bool:
     return tuple(words[: len(_SERVER)]) == _SERVER
 
 
+def directories(location: Path, served: str) -> set[str]:
+    """Return the served directory, if any, and its target if it is a link, as Nuxt's `dist` is."""
+    target = os.path.relpath(os.path.realpath(location / served), os.path.realpath(location))
+    return {served, target} if served else set()
+
+
 def select(
     location: Path, files: Sequence[SourceFile], options: BuildOptions
 ) -> tuple[tuple[SourceFile, ...], tuple[str, ...]]:
@@ -69,12 +74,12 @@ def select(
         for path in sorted(linked)
         if path.rpartition("/")[0] not in linked
     )
-    private = _private_files(location, files, options)
+    private = _private_files(files, options)
     notices = [*warnings]
     if outermost := sorted(path for path in private if path.rpartition("/")[0] not in private):
         more = f" and {len(outermost) - _MAX_NAMED} more" if outermost[_MAX_NAMED:] else ""
         notices.append(
-            "the site leaves out databases, deployment files and what git ignores: "
+            "the site leaves out databases and deployment files: "
             f"{', '.join(outermost[:_MAX_NAMED])}{more}. To serve one, list it in "
             f"{location / '.dockerignore'} as `!{outermost[0]}`. To leave it out without this "
             "warning, omit the `!`"
@@ -83,22 +88,17 @@ def select(
     return tuple(file for file in files if file.path not in left_out), (*notices,)
 
 
-def _private_files(location: Path, files: Sequence[SourceFile], options: BuildOptions) -> set[str]:
-    """Return the paths in the served directory that a site from `git push` wouldn't have."""
+def _private_files(files: Sequence[SourceFile], options: BuildOptions) -> set[str]:
+    """Return the databases and deployment files in the served directory."""
     prefix = "" if options.static == "." else f"{options.static}/"
-    confirmed = {file.path for file in files if file.origin and file.origin.is_confirmed}
-    served = {
+    confirmed = [file.path for file in files if file.origin and file.origin.is_confirmed]
+    return {
         file.path
         for file in files
         if file.path.startswith(prefix)
-        and not (_is_never_served(file.path) or is_below(file.path, confirmed))
+        and _is_private_name(file.path)
+        and not (_is_never_served(file.path) or is_within(file.path, confirmed))
     }
-    essential = {options.static, f"{prefix}index.html"} if prefix else set()
-    ignored = git_ignored(location, served | essential)
-    if ignored & essential:  # the directory is the output of a build
-        ignored = set()
-    private = {path for path in served if path in ignored or _is_private_name(path)}
-    return {path for path in private if not any(is_below(each, [path]) for each in confirmed)}
 
 
 def _require_directory(location: Path, files: Sequence[SourceFile], directory: str) -> None:

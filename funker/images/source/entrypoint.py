@@ -197,8 +197,8 @@ def _no_handler(
     if any((location / candidate).exists() for candidate in candidates):
         excluded = next(path for path in candidates if (location / path).exists())
         return SourceError(
-            f"{location}: .dockerignore excludes {excluded}",
-            hint=f"Remove the pattern, or add the line `!{excluded}`.",
+            f"{location}: {excluded} was left out, because git or .dockerignore excludes it",
+            hint=f"Add the line `!{excluded}` to .dockerignore.",
         )
     endings = tuple({Path(path).suffix for path in candidates})
     scripts = sorted(path for path in files if path.endswith(endings) and "/" not in path)

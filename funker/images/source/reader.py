@@ -14,8 +14,10 @@ from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
-from funker.images.files.copy_warnings import context_warnings, copy_warnings, ignored_warnings
+from funker.images.files.copy_warnings import context_warnings, copy_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
+from funker.images.files.left_out import Context, is_private
+from funker.images.files.secret_files import REGISTRY_CONFIGS
 from funker.images.files.selection import (
     SourceFile,
     describe,
@@ -27,6 +29,7 @@ from funker.images.files.selection import (
 from funker.images.languages import programs, python_packages, recipe, static_site
 from funker.images.languages.build_command import BuildCommand, missing_inputs
 from funker.images.languages.build_step import Step, Tree, is_within, join
+from funker.images.languages.javascript_packages import MODULES
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.languages.requested_versions import (
     NODE_JS,
@@ -55,7 +58,7 @@ from funker.images.source.entrypoint import (
 from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
 from funker.spec.parse.build_options import IN_SOURCE, NO_OPTIONS, BuildOptions
-from funker.spec.parse.text_files import decoded_leniently
+from funker.spec.parse.text_files import TextError, decoded_leniently
 from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
@@ -154,7 +157,9 @@ def read_source(
 
     The entry point is detected from the files (see `entrypoint`), unless `handler`, `runtime` or
     `command` sets it. Workspace files and local packages are included (see `workspaces`), but
-    nothing outside of `within`. Raises `SourceError`, or `SpecError` for an invalid name.
+    nothing outside of `within`, which is a copy of a commit or a snapshot. Without a Dockerfile,
+    some files are left out (see `left_out`). Raises `SourceError`, or `SpecError` for an invalid
+    name.
     """
     location = Path(path)
     secrets = tuple(located(secret, location) for secret in options.secrets)
@@ -179,12 +184,19 @@ def read_source(
 
     def read_directory(dockerfile: Path | None, ignore_file: Path, *, may_detect: bool) -> Source:
         with _read_errors():
-            files = without_secrets(select_files(location, ignore_file=ignore_file), hidden)
+            own = location / "Dockerfile"
+            is_detected = may_detect and os.path.lexists(own) and not own.is_dir()
+            context = Context.COMMITTED if within else Context.WORKING_TREE
+            if dockerfile or is_detected:
+                context = Context.DOCKER
+            named = static_site.directories(location, options.static)
+            files = select_files(location, context=context, named=named, ignore_file=ignore_file)
+            files = without_secrets(files, hidden)
             paths = {file.path: file.executable for file in files if file.kind != "directory"}
             if dockerfile is not None:
                 paths["Dockerfile"] = False  # the image may provide the entry point
-            elif "Dockerfile" in paths and may_detect:
-                dockerfile = location / "Dockerfile"
+            elif is_detected:
+                dockerfile = own
             elif options.command and runtime in ("python", "node"):
                 paths["Dockerfile"] = False  # and so may the build command
             entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
@@ -200,9 +212,8 @@ def read_source(
             if options.command:
                 notices += missing_inputs(location, files)
             external = find_external_files(location, within=within, for_build=bool(options.command))
-            source = _source(
-                location, name, entry, external.tree(files), options, external.packages
-            )
+            tree = external.tree(files, context)
+            source = _source(location, name, entry, tree, options, external.packages, context)
             return replace(
                 source,
                 files=without_secrets(source.files, hidden),
@@ -213,10 +224,6 @@ def read_source(
         dockerfile = _named_dockerfile(options.dockerfile, location, within)
         ignore_file = ignore_file_of(location, dockerfile)
     source = read_directory(dockerfile, ignore_file, may_detect=not options.static)
-    if not options.static:  # a site leaves such files out
-        with _read_errors():
-            notices = (*source.warnings, *ignored_warnings(location, source.files))
-        source = replace(source, warnings=notices)
     if source.has_custom_dockerfile and source.command:
         read_again = partial(read_directory, None, ignore_file, may_detect=False)
         source = replace(source, without_dockerfile=read_again)
@@ -229,6 +236,8 @@ def _read_errors() -> Iterator[None]:
         yield
     except OSError as exc:
         raise SourceError(f"can't read {exc.filename}: {exc.strerror}") from exc
+    except TextError as exc:
+        raise SourceError(exc.message, hint=exc.hint) from exc
 
 
 def _named_dockerfile(text: str, context: Path, within: Path | None) -> Path | None:
@@ -293,6 +302,7 @@ def _source(
     tree: Tree,
     options: BuildOptions,
     local: Sequence[str] = (),
+    context: Context = Context.DOCKER,
     *,
     steps: recipe.Recipe | None = None,
 ) -> Source:
@@ -301,6 +311,8 @@ def _source(
         tree, local, runtime=entry.runtime, command=entry.command, options=options
     )
     files = tuple(file for file in tree.files.values() if not is_within(file.path, steps.replaced))
+    if context is Context.WORKING_TREE and not _installs_modules(steps):
+        files = tuple(file for file in files if not _is_private_registry_config(file))
     python = steps.python
     if entry.runtime == "python" and _uses_typed(tree):
         python = python_packages.with_requirements(python, python_packages.PYDANTIC)
@@ -324,6 +336,16 @@ def _source(
         runtime=entry.runtime,
         command=steps.command,
     )
+
+
+def _installs_modules(steps: recipe.Recipe) -> bool:
+    modules = steps.build_command.modules if steps.build_command else steps.build
+    return modules is not None and modules.output_dir == MODULES
+
+
+def _is_private_registry_config(file: SourceFile) -> bool:
+    is_confirmed = file.origin and file.origin.is_confirmed
+    return file.location.name in REGISTRY_CONFIGS and not is_confirmed and is_private(file.location)
 
 
 def _requested_versions(

@@ -18,7 +18,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from funker.images.files.selection import SourceFile, describe, select_files, text_of
+from funker.images.files.dockerignore import DOCKERIGNORE
+from funker.images.files.left_out import Context, LeftOut
+from funker.images.files.selection import (
+    SourceFile,
+    describe,
+    ignore_patterns,
+    select_files,
+    text_of,
+)
 from funker.images.languages import javascript_packages
 from funker.images.languages.build_step import Tree, join
 
@@ -60,14 +68,17 @@ class ExternalFiles(NamedTuple):
     #: Manifests, lock files and patches of the workspace and its members.
     workspace_files: tuple[str, ...] = ()
 
-    def tree(self, function_files: Iterable[SourceFile]) -> Tree:
+    def tree(self, function_files: Iterable[SourceFile], context: Context) -> Tree:
         """Return a tree of these files and those in the function's directory."""
         files = {join(self.function_dir, file.path): file for file in function_files}
         for package in self.packages:
             if package not in files:
-                files = {**dict(_files_at(self.root, package)), **files}
+                files = {**dict(_files_at(self.root, package, context)), **files}
+        left_out = LeftOut(self.root, context, ignore_patterns(self.root / DOCKERIGNORE))
         for path in self.workspace_files:
-            if path not in files and (file := describe(self.root / path, path)):
+            if path in files or path in left_out:
+                continue
+            if file := describe(self.root / path, path):
                 files[path] = file
         return Tree(
             {path: replace(files[path], path=path) for path in sorted(files)}, self.function_dir
@@ -134,7 +145,7 @@ def _relative(paths: set[Path], root: Path) -> tuple[str, ...]:
     return tuple(sorted("/".join(path.relative_to(root).parts) for path in paths))
 
 
-def _files_at(root: Path, path: str) -> Iterator[tuple[str, SourceFile]]:
+def _files_at(root: Path, path: str, context: Context) -> Iterator[tuple[str, SourceFile]]:
     location = root / path
     if location.is_file():
         if (file := describe(location, path)) is not None:
@@ -142,7 +153,7 @@ def _files_at(root: Path, path: str) -> Iterator[tuple[str, SourceFile]]:
         return
     # Skip cache directories, such as Cargo's `target`, which can hold gigabytes.
     caches = [tag.parent.name for tag in location.glob("*/CACHEDIR.TAG")]
-    for file in select_files(location, ignored=caches):
+    for file in select_files(location, context=context, ignored=caches):
         yield join(path, file.path), file
 
 

@@ -8,8 +8,9 @@ import subprocess
 import pytest
 
 from tests.command_line import FUNKER
+from tests.ports import free_port
 
-WARNING = "files that may hold secrets are copied into the function: .env. "
+WARNING = "files that may hold secrets are copied into the function: tls.key. "
 LISTING = "import os\ndef handle(): return os.listdir()\n"
 PROJECT = """
 name: site
@@ -35,29 +36,49 @@ def output_on_a_terminal(words, *, env, cwd):
     return " ".join(shown.decode().split())
 
 
-def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_machine):
+def test_a_project_deploy_leaves_out_its_dotenv_and_names_other_secrets(shared_machine):
     source = shared_machine.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
+    (source / "tls.key").write_text("00ff")
     # The spinner would shorten a progress message to one line, and then erase it.
     assert WARNING in output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=source)
-    assert ".env" in shared_machine.call("site")
+    assert {".env", "tls.key"} & {*shared_machine.call("site")} == {"tls.key"}
 
-    (source / ".dockerignore").write_text(".env\n")
-    assert ".env" not in shared_machine.funker.ok("deploy", cwd=source).stderr
-    assert ".env" not in shared_machine.call("site")
+    (source / ".gitignore").write_text("*.key\n")
+    assert "tls.key" not in shared_machine.funker.ok("deploy", cwd=source).stderr
+    assert "tls.key" not in shared_machine.call("site")
 
 
-def test_run_warns_about_a_copied_dotenv_file(command):
-    source = command.write(LISTING)
+@pytest.mark.parametrize(
+    ("code", "options"),
+    [
+        ("open('rates.csv')\ndef handle(): ...", []),
+        ("def handle(): open('rates.csv')", []),
+        ("def handle(): ...", ["--build-command", "cat rates.csv"]),
+        ("", ["--port", "PORT", "--command", "cat rates.csv"]),
+    ],
+    ids=["start", "call", "build", "web app"],
+)
+def test_an_error_says_that_a_missing_file_was_left_out(shared_machine, code, options):
+    source = shared_machine.write(code, "rates", rates_csv="1", _gitignore="*.csv")
+    options = [str(free_port()) if word == "PORT" else word for word in options]
+    done = shared_machine.funker("deploy", ".", *options, cwd=source)
+    if done.code == 0:
+        done = shared_machine.funker("call", "rates", cwd=source)
+    assert "rates.csv was left out, because git ignores it" in done.stderr
+
+
+def test_run_leaves_out_the_same_files(command):
+    source = command.write("import os\ndef handle(): os.stat('.env')")
     (source / ".env").write_text("A=b\n")
-    done = command.run("run", source, "--call", "{}")
-    assert ".env" in done.json
-    assert done.stderr.count(WARNING) == 1
+    assert ".env was left out" in command.run("run", source, "--call", "{}").stderr
+    (source / ".dockerignore").write_text("!.env\n")
+    assert command.run("run", source, "--call", "{}", "--yes").code == 0
 
 
 def test_dev_warns_when_a_secret_appears_and_not_after_each_edit(command):
     source = command.write(LISTING)
     process = command.start("dev", source)
-    (source / ".env").write_text("A=b\n")
+    (source / "tls.key").write_text("00ff")
     command.wait_for_stderr(WARNING, "is up again")
     command.write(f"{LISTING}# edited\n")
     command.wait_for_stderr("is up again", times=2)

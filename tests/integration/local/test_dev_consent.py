@@ -61,6 +61,7 @@ def test_without_a_terminal_run_needs_the_option(machine, shop, options, count):
 @pytest.mark.parametrize(("answer", "count"), [(b"y\n", 2), (b"\n", 0)])
 def test_an_answer_on_a_terminal_lasts_until_a_value_changes(machine, shop, answer, count):
     (shop / "Procfile").write_text(PROCFILE.partition("mail")[0])
+    (shop / ".dockerignore").write_text("!.env\n")
     keyboard, terminal = pty.openpty()
     os.set_blocking(keyboard, False)
     screen = bytearray()

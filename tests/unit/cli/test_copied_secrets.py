@@ -12,8 +12,9 @@ import pytest
 from funker.backends.errors import DeployFailed
 from funker.cli import output
 from tests.ports import free_port
+from tests.unit.images.files.test_copy_warnings import write
 
-WARNING = "files that may hold secrets are copied into the function: .env. "
+WARNING = "files that may hold secrets are copied into the function: tls.key. "
 PROJECT = "name: shop\nfunctions:\n  site: {source: site}\n"
 
 
@@ -24,7 +25,7 @@ def source_backend(request, fake_backend, tmp_path, monkeypatch):
     Path("site").mkdir()
     content = "def handle(): ...\n" if request.param == "handler.py" else "FROM funker-python\n"
     Path("site", request.param).write_text(content)
-    Path("site/.env").write_text("TOKEN=made-up\n")
+    Path("site/tls.key").write_text("TOKEN=made-up\n")
     return fake_backend
 
 
@@ -103,6 +104,61 @@ def test_init_excludes_secret_files_with_a_warning(run_cli, source_backend):
     Path("site/venv/lib").mkdir(parents=True)
     code, out, err = run_cli("init")
     assert (code, out) == (0, "funker.yaml\n")
-    assert "warning: from now on, deploys of site leave out .env, venv. " in err
+    assert "warning: from now on, deploys of site leave out tls.key, venv. " in err
     assert "created site/.dockerignore" in err
     assert "warning" not in run_cli("deploy", "site")[2]
+
+
+SECRETS = """
+secrets:
+  key: {file: site/private/token}
+  pass: {environment: PASS}
+functions:
+  site: {source: .}
+"""
+
+
+@pytest.mark.parametrize("command", ["deploy", "deploy --dry-run", "build"])
+@pytest.mark.parametrize(
+    ("instruction", "refused"),
+    [
+        ("COPY . .", "site/private/token"),
+        ("COPY --chown=1 site /app", "site/private/token"),
+        ('ADD ["./site/*/t*", "/app/"]', "site/private/token"),
+        ("COPY .e* handler.py ./", ".env"),
+        ("ARG A\nCOPY $A .", "site/private/token"),
+        ("RUN --mount=target=/src make", "site/private/token"),
+        ("RUN --mount=type=bind,source=.env,target=/a make", ".env"),
+        ("COPY handler.py site/public ./", ""),
+        ("COPY --from=other . .", ""),
+        ("RUN --mount=type=cache,target=/a make", ""),
+    ],
+)
+def test_a_dockerfile_that_would_copy_a_secret_of_the_project_is_refused(
+    run_cli, fake_backend, tmp_path, monkeypatch, command, instruction, refused
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("FUNKER_BASE", raising=False)
+    files = {"site/private/token": "made-up", ".env": "PASS=made-up".encode("utf-16")}
+    write(tmp_path, files | {"funker.yaml": SECRETS, ".gitignore": ".env\ntoken", "handler.py": ""})
+    Path("Dockerfile").write_text(f"FROM funker-python\n{instruction}\n")
+    code, _, err = run_cli(*command.split())
+    assert (code == 2) == bool(refused), err
+    if refused:
+        assert f"Add the line `{refused}` to " in err
+        Path(".dockerignore").write_text("site/private/token\n.env\n")
+        assert run_cli(*command.split())[0] != 2
+
+
+@pytest.mark.parametrize("secret", ["PASS,type=env", "PASS"])
+def test_a_dotenv_with_a_secret_is_left_out_and_can_t_be_included(
+    run_cli, fake_backend, tmp_path, monkeypatch, secret
+):
+    monkeypatch.chdir(tmp_path)
+    functions = f"functions: {{site: {{source: ., secrets: ['{secret}']}}}}"
+    project = f"secrets: {{PASS: {{environment: PASS}}}}\n{functions}"
+    write(tmp_path, {"funker.yaml": project, ".env": "PASS=made-up", "handler.py": ""})
+    assert run_cli("deploy")[0] == 0
+    Path(".dockerignore").write_text("!.env")
+    code, _, err = run_cli("deploy")
+    assert (code, ".env is part of the function's source" in err) == (2, True)

@@ -386,13 +386,6 @@ def test_a_deploy_without_another_platform_s_worker_warns(run_cli, files, warns)
     assert ("the worker in " in run_cli("deploy")[2]) == warns
 
 
-def test_a_deploy_names_the_ignored_files_that_it_ships(run_cli):
-    ignored = dict.fromkeys(("local.py", "media/a", "media/b", "kept", "excluded"), "")
-    write(ignored | {"handler.py": "", ".dockerignore": "!kept\nexcluded"})
-    write({".gitignore": "local.py\nmedia/\nkept\nexcluded"})
-    assert "ignores are copied into the function: local.py, media." in run_cli("deploy", ".")[2]
-
-
 @pytest.mark.parametrize("middleware", ["", "whitenoise.middleware.WhiteNoiseMiddleware"])
 def test_django_without_a_server_for_static_files_gets_a_hint(run_cli, middleware):
     write({"Procfile": PROCFILE, "manage.py": "('DJANGO_SETTINGS_MODULE', 'shop.settings')"})
@@ -434,5 +427,5 @@ def test_a_terminal_gets_only_the_function_that_has_changed(run_cli, monkeypatch
 
 
 def test_a_warning_about_a_source_appears_once_for_all_its_functions(run_cli):
-    write({"Procfile": PROCFILE, ".gitignore": "local.py", "local.py": ""})
-    assert run_cli("deploy")[2].count("that git ignores") == 1
+    write({"Procfile": PROCFILE, "tls.key": "00ff"})
+    assert run_cli("deploy")[2].count("may hold secrets") == 1

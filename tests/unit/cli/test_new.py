@@ -119,23 +119,20 @@ def test_git_ignores_dotenv_afterwards(run_cli, fake_backend, tmp_path, command)
         ("**/.env", False),
     ],
 )
-@pytest.mark.parametrize(
-    ("name", "is_repository"),
-    [(".dockerignore", False), (".gitignore", False), (".gitignore", True)],
-)
+@pytest.mark.parametrize("is_repository", [False, True])
 @pytest.mark.parametrize("command", ["new", "init"])
-def test_an_ignore_file_that_lets_dotenv_through_gets_a_warning(
-    run_cli, fake_backend, tmp_path, command, name, is_repository, patterns, warns
+def test_a_gitignore_that_lets_dotenv_through_gets_a_warning(
+    run_cli, fake_backend, tmp_path, command, is_repository, patterns, warns
 ):
     directory = tmp_path / "hello"
     directory.mkdir()
     if is_repository:
         subprocess.run(["git", "init", "-q", directory], check=True)
     (directory / "handler.js").touch()
-    (directory / name).write_bytes(patterns.encode())
+    (directory / ".gitignore").write_bytes(patterns.encode())
     code, _, err = run_cli(command, str(directory))
-    assert (code, f"{name} doesn't exclude .env" in err) == (0, warns)
-    assert (directory / name).read_bytes() == patterns.encode()
+    assert (code, ".gitignore doesn't exclude .env" in err) == (0, warns)
+    assert (directory / ".gitignore").read_bytes() == patterns.encode()
 
 
 def test_a_dotenv_that_git_tracks_gets_a_warning(run_cli, tmp_path):
@@ -149,8 +146,9 @@ def test_a_dotenv_that_git_tracks_gets_a_warning(run_cli, tmp_path):
 def test_new_names_existing_files_that_its_ignore_file_excludes(run_cli, tmp_path):
     directory = tmp_path / "hello"
     directory.mkdir()
-    (directory / ".env").write_text("A=b")
-    assert f"deploys of {directory} leave out .env. " in run_cli("new", str(directory))[2]
+    (directory / ".env").write_text("A=b")  # which deploys have left out already
+    (directory / "tls.key").write_text("00ff")
+    assert f"deploys of {directory} leave out tls.key. " in run_cli("new", str(directory))[2]
 
 
 def test_a_new_function_can_become_a_project(run_cli, fake_backend, tmp_path):

@@ -160,14 +160,3 @@ def test_a_dollar_sign_that_cuts_a_build_secret_stops_the_build(project):
     Path(".env").write_text("PASS=pre$Zq7hidden")
     with pytest.raises(SourceError, match=r"the build secret npm: \.env:1: PASS loses a part"):
         read_secret(BuildSecret("npm", env="PASS", dotenv=".env"))
-
-
-@pytest.mark.parametrize("secret", ["PASS,type=env", "PASS"])
-def test_a_dotenv_in_the_source_is_refused_if_it_supplies_a_secret(run_cli, project, secret):
-    Path("handler.py").write_text("def handle(): ...")
-    function = f"functions: {{hook: {{source: ., secrets: ['{secret}']}}}}"
-    project.write_text(f"secrets: {{PASS: {{environment: PASS}}}}\n{function}")
-    code, _, err = run_cli("deploy")
-    assert (code, ".env is part of the function's source" in err) == (2, True)
-    Path(".dockerignore").write_text(".env")
-    assert run_cli("deploy")[0] == 0

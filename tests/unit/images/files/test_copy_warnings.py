@@ -34,7 +34,6 @@ def app(tmp_path):
 @pytest.mark.parametrize(
     ("path", "text"),
     [
-        *((name, "A=b\n") for name in (".env", ".ENV", ".env.local", ".envrc", "a/prod.env")),
         ("config/master.key", "00ff"),
         ("client.p12", "binary"),
         ("example.com.key", PEM),
@@ -82,13 +81,6 @@ def test_harmless_files_get_no_warning(app, path, text):
     assert read_source(write(app, {path: text})).warnings == ()
 
 
-@pytest.mark.parametrize("marker", ["pyvenv.cfg", "conda-meta/history"])
-def test_a_virtual_environment_is_named_once_whatever_its_name(app, marker):
-    write(app, {f"tools/py/{marker}": "", "tools/py/lib/test.key": PEM})
-    (warning,) = read_source(app).warnings
-    assert warning.startswith("virtual environments are copied into the function: tools/py. ")
-
-
 def test_a_registry_token_should_become_a_variable(app):
     (warning,) = read_source(write(app, {".npmrc": "//a.test/:_authToken=made-up\n"})).warnings
     assert warning.startswith(str(app / ".npmrc"))
@@ -97,37 +89,37 @@ def test_a_registry_token_should_become_a_variable(app):
 
 
 def test_a_long_list_is_shortened(app):
-    write(app, {f"{number:02}.env": "A=b" for number in range(12)})
-    assert "09.env and 2 more. " in read_source(app).warnings[0]
+    write(app, {f"{number:02}.key": "A=b" for number in range(12)})
+    assert "09.key and 2 more. " in read_source(app).warnings[0]
 
 
 def test_an_exception_for_exactly_one_file_silences_its_warning(app):
-    write(app, {".env": "A=b", "src/.env": "A=b", ".dockerignore": "**/.env\n!/.env\n!src\n"})
+    write(app, {".key": "A=b", "src/.key": "A=b", ".dockerignore": "**/.key\n!/.key\n!src\n"})
     source = read_source(app)
-    assert {".env", "src/.env"} <= paths_of(source)
-    assert [ADVICE.search(warning)[1] for warning in source.warnings] == ["src/.env"]
+    assert {".key", "src/.key"} <= paths_of(source)
+    assert [ADVICE.search(warning)[1] for warning in source.warnings] == ["src/.key"]
 
 
 LAYOUTS = {
-    "handler": {"app/.env": "A=b", "app/venv/pyvenv.cfg": ""},
+    "handler": {"app/.key": "A=b"},
     "own ignore file": {
-        "app/.env": "A=b",
+        "app/.key": "A=b",
         "app/Dockerfile": "FROM a",
         "app/Dockerfile.dockerignore": "",
     },
-    "local package": {"app/requirements.txt": "../lib", "lib/setup.py": "", "lib/a/.env": "A=b"},
+    "local package": {"app/requirements.txt": "../lib", "lib/setup.py": "", "lib/a/.key": "A=b"},
     "workspace": {
         "pyproject.toml": '[tool.uv.workspace]\nmembers = ["app", "money"]',
         "app/pyproject.toml": '[project]\nname = "app"\ndependencies = ["money"]',
-        "app/.env": "A=b",
+        "app/.key": "A=b",
         "money/pyproject.toml": '[project]\nname = "money"',
-        "money/.env": "A=b",
+        "money/.key": "A=b",
     },
     "link to a file": {"outside/values": "A=b"},
-    "link to a directory": {"outside/.env": "A=b"},
+    "link to a directory": {"outside/.key": "A=b"},
 }
 LINKS = {
-    "link to a file": (".env", "../outside/values"),
+    "link to a file": (".key", "../outside/values"),
     "link to a directory": ("shared", "../outside"),
 }
 
@@ -145,7 +137,7 @@ def test_following_the_advice_excludes_the_files(app, layout):
             print(*paths.split(", "), sep="\n", file=file)
     source = read_source(app)
     assert source.warnings == ()
-    assert not [path for path in paths_of(source) if path.endswith((".env", "pyvenv.cfg"))]
+    assert not [path for path in paths_of(source) if path.endswith(".key")]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -29,13 +29,13 @@ def checkout(request, tmp_path):
 
 
 @pytest.mark.parametrize("static", [".", "public"])
-def test_ignored_files_and_databases_are_left_out_with_a_warning(checkout, static):
+def test_ignored_files_and_databases_are_left_out(checkout, static):
     prefix = "" if static == "." else "public/"
     public = {prefix + path for path in ("index.html", "a/b.css", "a/kept.log")}
     private = {prefix + path for path in ("a/notes.txt", "a/x.log", "tmp/c/d", "db.sqlite3")}
     paths, warning = site(checkout(public | private, "notes.txt\n*.log\n!kept.log\ntmp/"), static)
     assert paths == public
-    assert f"{prefix}a/notes.txt, {prefix}a/x.log, {prefix}db.sqlite3, {prefix}tmp." in warning
+    assert f"deployment files: {prefix}db.sqlite3. " in warning
 
 
 def test_the_ignore_file_can_confirm_files_and_directories(checkout):
@@ -50,3 +50,9 @@ def test_the_ignore_file_can_confirm_files_and_directories(checkout):
 def test_the_ignored_output_of_a_build_is_served(checkout, ignored):
     paths = {"dist/index.html", "dist/assets/a.js"}
     assert site(checkout(paths, ignored), "dist") == (paths, "")
+
+
+def test_a_link_to_the_ignored_output_of_a_build_is_followed(checkout):
+    directory = checkout({"out/public/index.html", "out/server.js"}, "dist\nout")
+    (directory / "dist").symlink_to("out/public")
+    assert site(directory, "dist")[0] == {"out/public/index.html"}

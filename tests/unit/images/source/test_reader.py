@@ -259,7 +259,7 @@ def test_a_file_in_an_unknown_language_is_refused(tmp_path: Path) -> None:
         (["zip.py"], "For a function, add `--handler MODULE:CALLABLE`."),
         *(([name], "add `--command ") for name in ("manage.py", "a")),
         (["README.md"], "Write a `def handle(...)` or a Dockerfile"),
-        (["handler.py", ".dockerignore"], "Remove the pattern, or add the line `!handler.py`."),
+        (["handler.py", ".dockerignore"], "Add the line `!handler.py` to .dockerignore."),
     ],
 )
 def test_a_missing_handler_gets_a_suggestion(tmp_path: Path, files: list[str], hint: str) -> None:
