@@ -16,6 +16,7 @@ dev_discovery        lets commands find the temporary controller of `funker dev`
 labelled_store       storage for versions, keys, and projects' secrets and configs
 rollout_store        storage for the records of rollouts
 hold_store           storage for the holds of `funker wake`
+installation_format  the format number of the stored data
 controller_settings  the table of controller settings and `funker up` options
 controller_config    parses the options of one `funker up`
 controller_plan      the part of its plan that both backends share
@@ -53,6 +54,7 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, ReconcilerBackend]:
         case "swarm":
             from funker.backends.controller_settings import split_names
             from funker.backends.swarm.backend import Swarm
+            from funker.backends.swarm.control_plane import saved_settings
             from funker.backends.swarm.engine.client import Engine
             from funker.backends.swarm.engine.docker_context import endpoint
             from funker.backends.swarm.fleet import SwarmFleet
@@ -63,7 +65,9 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, ReconcilerBackend]:
             traefiks = split_names(environ.get("FUNKER_TRAEFIK", ""))
             key_file = environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE
             fleet = SwarmFleet(Engine(engine_endpoint), traefiks, lambda: router_keys(key_file))
-            return fleet, Swarm(Engine(engine_endpoint))
+            engine = Engine(engine_endpoint)
+            saved_settings.require_prepared(engine)  # `docker stack deploy` migrates nothing
+            return fleet, Swarm(engine)
         case "local":
             from funker.backends.local.backend import Local
             from funker.backends.local.fleet import LocalFleet

@@ -9,6 +9,7 @@ help              `-h`, `--help`, and suggestions for unknown commands and optio
 commands          one module per command or command group
 views             terminal formatting of results, call trees and function status
 session           selects and connects the backend
+migrated          runs the migration of the stored data for `up`, `down` and `rebuild`
 router_address    direct connections to a router (`--router`)
 options           options shared by several commands
 function_options  options generated from the table of function settings

@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from funker.backends.models import Deployment
     from funker.backends.swarm.engine.client import Engine
     from funker.client.transport.threaded import Routed
+    from funker.migrations.migration import Migration
 
 
 class BackendName(StrEnum):
@@ -191,7 +192,11 @@ class Session:
                     hint="Unset the variable, and run `funker up` for a controller that stays.",
                 )
         backend = open_backend(self, subnet=subnet)
-        self.check_release(backend.controller_release)
+        if self.needs_same_release:
+            from funker.backends.installation_format import require_current
+
+            self.check_release(backend.controller_release)
+            require_current(backend.stored_format())
         return backend
 
     def check_release(self, read_release: Callable[[], str | None]) -> None:
@@ -298,6 +303,18 @@ def open_backend(session: Session, *, subnet: str | None) -> Backend:
             from funker.backends.swarm.backend import Swarm
 
             return Swarm(session.engine(), subnet=subnet)
+
+
+def open_migration(session: Session) -> Migration[Any]:
+    """Return the steps that the selected backend's data lacks. Raises `BackendError`."""
+    if session.backend_name() is BackendName.LOCAL:
+        from funker.backends.local.state import StateDirectory
+        from funker.migrations.local import LocalMigration
+
+        return LocalMigration(StateDirectory.of(session.environ))
+    from funker.migrations.swarm.steps import SwarmMigration
+
+    return SwarmMigration(session.engine())
 
 
 def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deployment | None:

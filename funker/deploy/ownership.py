@@ -22,7 +22,7 @@ class Owner(NamedTuple):
     project: str
     #: Empty if the function was deployed without `--environment`.
     environment: str
-    #: Empty if the environment has no suffix, and up to release 0.2.0-1, which didn't record it.
+    #: Empty if the environment has no suffix, or if its labels don't record one.
     suffix: str
 
     def __str__(self) -> str:

@@ -17,7 +17,7 @@ from itertools import groupby
 from typing import Any, NamedTuple, Self, TypeVar
 
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import read_http, write_policies
+from funker.spec.labels import read_http, write_all_policies
 from funker.spec.policies import allowed_ips
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
 from funker.spec.settings_table import POLICY_SETTINGS, SETTINGS
@@ -245,7 +245,7 @@ class AccessState:
         """Return a function's labels with this state. Labels that already have it are unchanged."""
         if self == AccessState.from_labels(labels):
             return dict(labels)
-        policies = write_policies(self.current.applied_to(FunctionSettings()))
+        policies = write_all_policies(self.current.applied_to(FunctionSettings()))
         others = {name: text for name, text in labels.items() if name not in {*_LABELS, LABEL}}
         return others | {name: policies[name] for name in _LABELS & {*policies}} | self._label()
 

@@ -25,9 +25,9 @@ PROMOTION_CALLS = 50
 #: A canary that hasn't received enough calls within this time is aborted.
 CANARY_TIMEOUT_S = 600.0
 
-#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.1.0-2.
+#: Holds a `Canary` as JSON.
 LABEL = "io.funker.canary"
-#: The metadata that is stored beside `about`, where unknown fields are refused up to release 0.3.0.
+#: The fields of `DeployInfo` that the label has beside `about`.
 _OUTER_FIELDS = ("subject", "deploy_id", "app")
 
 
@@ -39,7 +39,7 @@ class Canary(NamedTuple):
     #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
     about: DeployInfo
-    #: The check before its promotion. There is none up to release 0.3.0.
+    #: The check before its promotion.
     replay_check: ReplayCheck = "off"
 
 
@@ -90,10 +90,8 @@ def as_canary(
     fields = asdict(about)
     outer = {name: fields.pop(name) for name in _OUTER_FIELDS}
     content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
-    content |= {name: value for name, value in outer.items() if value}
-    if replay_check != "off":
-        content["replay_check"] = replay_check
-    text = json.dumps(content | {"at": at}, separators=(",", ":"))
+    content |= {**outer, "replay_check": replay_check, "at": at}
+    text = json.dumps(content, separators=(",", ":"))
     return spec.changed(
         name=name,
         triggers=Triggers(),

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers, signal_grant
 
-#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
+#: Holds an `EnvironmentLabel` as JSON.
 LABEL = "io.funker.environment"
-#: The function's project and environment, such as `shop/staging`. Also preserved as a user label.
+#: The function's project and environment, such as `shop/staging`.
 PROJECT_LABEL = "io.funker.project"
 
 
@@ -49,12 +49,7 @@ class EnvironmentLabel(NamedTuple):
         return self.expires or math.inf
 
     def label(self) -> dict[str, str]:
-        # Omit newer fields when empty, so a label written up to release 0.2.0-2 is unchanged.
-        newer = ("branch", "expires", "cleanup")
-        fields = {
-            name: value for name, value in self._asdict().items() if value or name not in newer
-        }
-        return {LABEL: json.dumps(fields, separators=(",", ":"))}
+        return {LABEL: json.dumps(self._asdict(), separators=(",", ":"))}
 
     def variable(self) -> dict[str, str]:
         """Return the variable with which replicas resolve names when they call without a router."""

@@ -32,15 +32,13 @@ from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.triggers import Triggers
 from funker.spec.settings_table import SETTINGS
 
-#: Holds the id of the command, such as `funker dev`, that runs a temporary function. Outside the
-#: reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-4.
+#: Holds the id of the command, such as `funker dev`, that runs a temporary function.
 TEMPORARY_LABEL = "io.funker.temporary"
 #: Marks a version whose image stayed on one node, because the push to the registry failed.
 UNPUSHED_LABEL = "io.funker.unpushed"
 #: The URL of a web app, which its replicas get as a variable. Not part of its version.
 URL_LABEL = "io.funker.url"
-#: The options of the last deploy, as JSON. Looks like a user's label, so it is preserved
-#: up to release 0.1.0-2.
+#: The options of the last deploy, as JSON.
 LAST_APPLIED_LABEL = "io.funker.said"
 #: The version of the label format that this release understands.
 FORMAT = "1"
@@ -67,6 +65,7 @@ _MAY_CALL = "funker.may-call"
 _WATCH = SETTINGS["watch"].label
 #: Placeholder for an empty list, because engines drop labels with empty values.
 _EMPTY_LIST = "-"
+_NO_VALUE = (None, "", ())
 _UPDATE_ORDER = SETTINGS["update_order"].label
 #: What applies in place of an invalid label. A typo must not open a function to everyone. No
 #: client has the gateway's key.
@@ -117,7 +116,19 @@ def is_internal_label(label: str) -> bool:
 
 def write_policies(spec: FunctionSettings) -> dict[str, str]:
     """Return the labels for a spec's policies. Defaults are omitted, except those of `scale`."""
-    values = spec.given_values()
+    return _labels(spec.given_values())
+
+
+def write_all_policies(spec: FunctionSettings) -> dict[str, str]:
+    """Like `write_policies`, with the defaults, so that a new default changes no stored function.
+
+    A setting that has no value has no label.
+    """
+    values = {field: value for field, value in spec.all_values().items() if value not in _NO_VALUE}
+    return _labels(values | spec.given_values())
+
+
+def _labels(values: Mapping[str, Any]) -> dict[str, str]:
     return {
         setting.label: _text(values[setting.field], seconds=setting.unit == "duration")
         for setting in SETTINGS.values()

@@ -37,7 +37,7 @@ FORMAT = 1
 AUTHOR = "reconciler"
 #: How long a step is retried after transient errors, in seconds.
 STEP_TIMEOUT_S = 600.0
-#: The fields of a record that hold a `CallCount`. Up to release 0.2.0-5, it has only the first two.
+#: The fields of a record that hold a `CallCount`.
 COUNT_FIELDS = ("new", "old", "new_4xx", "old_4xx", "new_unanswered", "old_unanswered")
 
 #: Who has brought the version: `funker deploy`, `docker stack deploy`, or `funker deploy --canary`.

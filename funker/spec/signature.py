@@ -11,7 +11,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
+#: Holds a `Signature` as JSON.
 LABEL = "io.funker.parameters"
 #: Longer docstrings are truncated.
 MAX_DOC_CHARS = 4000
@@ -44,7 +44,6 @@ class Signature(NamedTuple):
     parameters: tuple[Parameter, ...] | None = None
     #: Whether the handler's only parameter receives the entire body.
     takes_body: bool = False
-    # New fields are safe here. In `Parameter`, they are rejected up to release 0.2.0-4.
     #: JSON schemas of the classes and aliases from the handler's module that annotations refer to.
     types: Mapping[str, Any] = {}
     #: Whether the handler has `**kwargs`.
@@ -87,10 +86,9 @@ class Signature(NamedTuple):
         serialized = (
             None if parameters is None else [parameter._asdict() for parameter in parameters]
         )
-        # Omit newer fields at their defaults, so a label written up to release 0.2.0-4 is
-        # unchanged.
-        newer_fields = self._fields[self._fields.index("types") :]
-        defaults = {name: self._field_defaults[name] for name in newer_fields}
+        # Labels have a size limit, so the optional fields are omitted at their defaults.
+        optional_fields = self._fields[self._fields.index("types") :]
+        defaults = {name: self._field_defaults[name] for name in optional_fields}
         fields = {
             name: value
             for name, value in self._asdict().items()

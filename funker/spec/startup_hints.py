@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-#: Outside the reserved `funker.` prefix, so it is preserved as a user label up to release 0.2.0-1.
+#: Holds the options that may fix a failed start.
 LABEL = "io.funker.remedies"
 #: Matches the errors of a program that lacks root's permissions.
 _mentions_permissions = re.compile(

@@ -25,12 +25,11 @@ from funker.spec.parse.values import SpecError
 
 #: Number of versions to retain per function. The records of aborted canaries count separately.
 MAX_VERSIONS = 10
-#: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
+#: Format version of the stored JSON.
 FORMAT = 1
 #: Longer deploy messages are truncated when stored.
 MAX_MESSAGE_CHARS = 500
-#: Service label with the number of the running version. Outside the reserved `funker.` prefix, so
-#: it is preserved as a user label up to release 0.2.0-1.
+#: Service label with the number of the running version.
 NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
@@ -55,7 +54,7 @@ class DeployInfo:
     commit: str = ""
     #: The first line of that commit's message.
     subject: str = ""
-    #: The same for all versions from one `funker deploy`. Empty up to release 0.3.0.
+    #: The same for all versions from one `funker deploy`. Empty if it is unknown.
     deploy_id: str = ""
     #: The name of the detected app that the function is a process of. Empty in a project.
     app: str = ""
@@ -191,7 +190,7 @@ def version_from_labels(labels: Mapping[str, str]) -> Version | None:
     try:
         fields = json.loads(labels[DEPLOY_LABEL])
         return Version.from_json({**fields, "number": version_number_of(labels) or 1})
-    except (KeyError, ValueError, TypeError):  # missing up to release 0.2.0-2, or edited by hand
+    except (KeyError, ValueError, TypeError):  # missing, or edited by hand
         return None
 
 

@@ -8,8 +8,10 @@ import urllib.request
 from collections.abc import Mapping
 from pathlib import Path
 
+from funker.backends.installation_format import FORMAT
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.images import builder, controller_image
 from funker.images.runtime import code_files, program_version
 from tests.command_line import COMMAND_TIMEOUT_S, Finished, Funker
@@ -18,6 +20,7 @@ from tests.ports import free_port
 from tests.releases import NEWEST, RELEASES, since, unpacked
 from tests.waiting import WAIT_TIMEOUT_S
 
+FIRST_WITH_SUPPORTED_RUNTIME = "0.3.0"
 #: Replaces the code in a controller's image, and keeps the libraries.
 WITH_OTHER_CODE = """
 FROM {image}
@@ -69,10 +72,11 @@ class Installation:
         self.release, self.environ, self.directory = release, environ, directory
         (directory / "release").mkdir()
         self.source = unpacked(RELEASES[release], directory / "release")
-        self.new = Funker(environ).ok
-        port = free_port()
-        self._url = f"http://{host}:{port}"
-        self._up_variables = {"FUNKER_HTTP": str(port)}
+        self._host, self._port = host, str(free_port())
+        self._up_variables = {"FUNKER_HTTP": self._port}
+
+    def new(self, *words: str | Path, **options) -> Finished:
+        return Funker(self.environ).ok(*words, **options)
 
     def old(self, *words: str | Path) -> Finished:
         return run_release(self.source, self.environ, *words)
@@ -91,8 +95,9 @@ class Installation:
     def upgrade(self) -> None:
         """Replace the running controller. The gateway has to keep its port without being told."""
         has_gateway = self.release in since("0.1.0-2")
-        self.new("up", env={} if has_gateway else {"FUNKER_HTTP": self._url.rpartition(":")[2]})
+        self.new("up", env={} if has_gateway else {"FUNKER_HTTP": self._port})
         self.check_runs_this_clone()
+        assert self.backend.stored_format() == FORMAT
 
     def check_runs_this_clone(self) -> None:
         raise NotImplementedError
@@ -100,7 +105,7 @@ class Installation:
     def get(self, path: str, *, token: str = "") -> str:
         """Return the body of a successful response from the gateway."""
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        request = urllib.request.Request(self._url + path, headers=headers)
+        request = urllib.request.Request(f"http://{self._host}:{self._port}{path}", headers=headers)
         with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return response.read().decode()
 
@@ -115,15 +120,41 @@ class LocalInstallation(Installation):
     def check_runs_this_clone(self) -> None:
         assert self.machine.status()["program"] == program_version()
 
+    def move_to(self, machine: Machine) -> None:
+        """Let the commands use an empty state directory."""
+        self.environ = {**machine.environ, "FUNKER_BACKEND": "local"}
+        self.machine, self.backend = machine, machine.backend
+
 
 class SwarmInstallation(Installation):
-    def __init__(self, release: str, environ: Mapping[str, str], engine: Engine, directory: Path):
+    def __init__(
+        self,
+        release: str,
+        environ: Mapping[str, str],
+        engine: Engine,
+        directory: Path,
+        *options: str,
+    ):
         self.engine, self.backend = engine.client, Swarm(engine)
         super().__init__(release, environ, directory, self.engine.info()["Swarm"]["NodeAddr"])
         self._image = controller_image.build(docker=self.engine, base=environ["FUNKER_BASE"]).id
-        if release == NEWEST:  # any other release builds its own image, with its own libraries
+        # In the other cases, the release builds its own image, with its own libraries.
+        if release == NEWEST and "--registry" not in options:
             self._up_variables["FUNKER_IMAGE"] = self._build_image_with_our_libraries()
-        self.old_up()
+        self.old_up(*options)
+
+    def upgrade(self) -> None:
+        if self.release not in since(FIRST_WITH_SUPPORTED_RUNTIME):
+            self.new("down", "-y")
+            self.new("rebuild", "--outdated")
+        super().upgrade()
+
+    def move_to(self, environ: Mapping[str, str]) -> None:
+        """Let the commands use a new swarm."""
+        engine = Engine(Endpoint(environ["DOCKER_HOST"]))
+        self.environ, self.engine, self.backend = environ, engine.client, Swarm(engine)
+        self._host = self.engine.info()["Swarm"]["NodeAddr"]
+        self._image = controller_image.build(docker=self.engine, base=environ["FUNKER_BASE"]).id
 
     def _build_image_with_our_libraries(self) -> str:
         """Build the release's controller without pip, which would take most of a short test."""

@@ -34,6 +34,9 @@ class ControllerManager(BackendInfo, Protocol):
     def preview_up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Return the steps that `up` would take, without any secret. Change nothing."""
 
+    def stored_format(self) -> int | None:
+        """Return the format number of the stored data, or None if there is none."""
+
     def stopped_by_mtu(self, mtu: int) -> list[str]:
         """Return the names of the services that `up` would stop to give the networks this MTU."""
 

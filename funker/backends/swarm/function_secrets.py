@@ -43,24 +43,16 @@ from funker.backends.swarm.temporary_service import (
 from funker.backends.url_check import CheckedBackend
 
 #: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
-_LABEL = "funker.secret"
+SECRET_LABEL = "funker.secret"  # noqa: S105
 #: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
 _DEPLOYER_LABEL = "funker.secret.of-deployers"
-#: The value of `funker.secret` up to release 0.1.0-2, which couldn't replace secrets. It stands for
-#: the secret's own name.
-_LEGACY_LABEL_VALUE = "true"
-#: Marks the staged secret of a replacement. Its `funker.secret` label is a name, even if "true".
-_STAGED_LABEL = "funker.secret.staged"
 
 
 def managed_secrets(engine: Engine) -> dict[str, list[Item]]:
     """Return the secrets of `funker secret` by name. During a replacement, a name has two."""
     by_name: dict[str, list[Item]] = {}
-    for item in SwarmStore(engine).items("secret", _LABEL):
-        name = item.labels[_LABEL]
-        if name == _LEGACY_LABEL_VALUE and _STAGED_LABEL not in item.labels:
-            name = item.name
-        by_name.setdefault(name, []).append(item)
+    for item in SwarmStore(engine).items("secret", SECRET_LABEL):
+        by_name.setdefault(item.labels[SECRET_LABEL], []).append(item)
     return by_name
 
 
@@ -95,13 +87,13 @@ def put(
 ) -> SecretChange:
     """Create or replace a secret. See `SecretStore.set_secret`."""
     old = managed_secrets(engine).get(name, []) if replace else []
-    labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
+    labels = {SECRET_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
     new_ids: set[str] = set()
     with engine.errors(), contextlib.ExitStack() as stack:
         if old:
             prepare_users(engine, name, _ids(old))
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
-            staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
+            staged = _create(engine, staged_name, value, labels)
             new_ids.add(staged.id)
             try:
                 edits = _edits(engine, old, staged)

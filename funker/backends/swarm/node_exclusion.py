@@ -25,7 +25,6 @@ from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Tas
 from funker.backends.swarm.services import node_images, node_labels
 from funker.backends.swarm.services.exclusion_label import (
     constraint_of,
-    image_labels_on,
     label_of,
     labels_on,
 )
@@ -178,7 +177,7 @@ class Expiry:
         seen_at = {}
         for node in nodes:
             ended = set()
-            for label in image_labels_on(node):
+            for label in labels_on(node):
                 since = self._seen_at.get((node["ID"], label), now)
                 function = functions.get(label)
                 if now >= since + MAX_AGE_S or (function and is_obsolete(function, node, nodes)):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.cli import options, output
+from funker.cli import migrated, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.progress_bar import progress_bar
@@ -187,7 +187,7 @@ def restore(
         warnings = backend.import_archive(opened, overrides)
     for warning in warnings:
         output.warn(warning)
-    changes = _start(backend, overrides)
+    changes = _start(session, backend, overrides)
     created = _time(info)
     fields = {**_fields(location, info), "changes": changes, "warnings": warnings, "paused": True}
     lines = [
@@ -277,12 +277,11 @@ def _require_backend(archived: str, selected: str) -> None:
         )
 
 
-def _start(backend: ControllerManager, overrides: Mapping[str, str]) -> list[str]:
+def _start(session: Session, backend: ControllerManager, overrides: Mapping[str, str]) -> list[str]:
     from funker.backends.errors import NodesNotReady
 
     try:
-        with output.progress():
-            return backend.up(overrides)
+        return migrated.up(session, backend, overrides, reset=False)
     except NodesNotReady as error:  # the restored controller serves from the other nodes
         output.warn(f"{error.message}. {error.hint}")
         return error.changes

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from funker.cli import exit_codes, options, output
+from funker.cli import exit_codes, migrated, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import Session, renew_runtime
 from funker.cli.views import function_status
@@ -37,6 +37,7 @@ def rebuild(
             "it isn't clear which functions to rebuild", hint="Give names, or --all, or --outdated."
         )
     session: Session = ctx.obj
+    migrated.prepare_swarm(session, session.backend())
     code = exit_codes.OK
     for name in names or _functions_to_rebuild(session, only_outdated=outdated):
         try:

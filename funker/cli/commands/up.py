@@ -13,7 +13,7 @@ import typer
 
 from funker import __version__
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, ControllerSetting
-from funker.cli import exit_codes, options, output
+from funker.cli import exit_codes, migrated, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import option_parameter
 from funker.cli.output import Format, as_data
@@ -127,7 +127,11 @@ def up(
         from funker.backends.controller_plan import is_change
 
         with output.progress():
-            steps = [*backend.preview_up(variables, reset=reset), *traefiks.steps()]
+            steps = [
+                *migrated.describe(ctx.obj, backend),
+                *backend.preview_up(variables, reset=reset),
+                *traefiks.steps(),
+            ]
         print_changes(steps, output_format, if_unchanged="Nothing would change.")
         traefiks.print_manual_steps()
         has_changes = any(map(is_change, steps))
@@ -137,8 +141,7 @@ def up(
 
     def start(overrides: Mapping[str, str]) -> list[str]:
         try:
-            with output.progress():
-                return backend.up(overrides, reset=reset)
+            return migrated.up(ctx.obj, backend, overrides, reset=reset)
         except NodesNotReady as error:
             if error.changes:
                 print_changes(error.changes, output_format, if_unchanged="")
@@ -275,6 +278,7 @@ def down(
     backend = backend_of(ctx)
     if not yes:
         output.confirm(_down_question(backend), yes=False)
+    migrated.prepare_swarm(ctx.obj, backend)
     with output.progress():
         lines = backend.down()
     print_changes(

@@ -18,9 +18,6 @@ UNSEEN_START_S = 2.0
 
 
 class AdoptionRecord(NamedTuple):
-    #: Up to release 0.3.0, the node with its data during sleep. It becomes its volumes' home.
-    node_id: str = ""
-    node_name: str = ""
     #: The hash and the image of the last task template that has served.
     served_template: str = ""
     served_image: str = ""

@@ -7,13 +7,11 @@ set it and a change restarts no replicas.
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import (
     BeforeValidator,
     Field,
-    SerializerFunctionWrapHandler,
-    model_serializer,
     model_validator,
 )
 
@@ -38,11 +36,6 @@ class ScalePolicy(Value):
     headroom: float = Field(default=1.0, ge=0, le=100)
     #: The CPU use per replica, such as `70%`. Empty if CPU use doesn't count.
     cpu: Annotated[str, BeforeValidator(parse_cpu_target)] = ""
-
-    @model_serializer(mode="wrap")
-    def _without_empty_target(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Up to release 0.3.0, a policy with the field `cpu` is rejected."""
-        return {name: value for name, value in serialize(self).items() if value != ""}
 
     @model_validator(mode="after")
     def _check_range(self) -> ScalePolicy:

@@ -200,17 +200,6 @@ def test_a_deploy_that_cannot_list_the_old_replicas_keeps_the_narrower_access(ba
     assert backend.state == WITHHELD
 
 
-def test_a_deploy_does_not_lift_the_restriction_of_a_concurrent_deploy(backend):
-    def run():
-        backend.write(PUBLIC)
-        backend.state = backend.state.prepared_for(PRIVATE)
-        return DEPLOYED
-
-    backend.start_with(PRIVATE)
-    assert deploy(backend, PUBLIC, run).warnings
-    assert (backend.state, backend.now) == (PENDING, 0)
-
-
 def test_a_deploy_that_widens_access_returns_once_the_router_applies_it(backend):
     backend.start_with(PRIVATE)
     backend.stale_access, backend.router_catches_up_at = PRIVATE, 2

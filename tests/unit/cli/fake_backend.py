@@ -16,6 +16,7 @@ from funker.backends import deployment
 from funker.backends.deployment import RolloutPlan, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.hold_store import HoldStore
+from funker.backends.installation_format import FORMAT
 from funker.backends.interfaces.connections import Controller, Transport
 from funker.backends.labelled_store import Item, StoreBackend
 from funker.backends.models import (
@@ -232,6 +233,9 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
 
     def controller_release(self) -> str | None:
         return __version__ if self._is_up else None
+
+    def stored_format(self) -> int | None:
+        return FORMAT
 
     def check_runtimes(self, *, pull: bool) -> dict[str, str]:
         return {}

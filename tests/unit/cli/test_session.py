@@ -149,7 +149,7 @@ def test_only_the_session_refers_to_a_specific_backend() -> None:
     references_by_file = {}
     for path in sorted(PACKAGE.rglob("*.py")):
         name = path.relative_to(PACKAGE).as_posix()
-        if name.startswith("backends/") or name == "cli/session.py":
+        if name.startswith(("backends/", "migrations/")) or name == "cli/session.py":
             continue
         if references := _backend_references(path.read_text()):
             references_by_file[name] = references

@@ -10,7 +10,7 @@ from funker.gateway.request.public_paths import is_below
 from funker.project.last_applied import dropped_options
 from funker.spec import FunctionSpec
 from funker.spec.access import LABEL, Access, AccessState, effects_of, options_of, with_own_access
-from funker.spec.labels import write_policies
+from funker.spec.labels import write_all_policies
 from funker.spec.policies.allowed_ips import allows
 from funker.spec.policies.http_settings import HttpSettings
 
@@ -70,15 +70,15 @@ def test_no_state_of_a_deploy_allows_more_than_the_versions_that_may_run(old, ne
 
 
 @given(accesses, accesses)
-def test_a_restriction_is_stored_in_the_settings_that_every_release_enforces(own, limit):
+def test_a_restriction_is_stored_in_the_ordinary_settings(own, limit):
     spec = own.applied_to(FunctionSpec(name="add", image="sha256:1", labels={"team": "blue"}))
     state = AccessState(own, own).prepared_for(limit)
 
     stored = state.to_stored(spec)
-    labels = state.to_labels(spec.labels | write_policies(spec))
+    labels = state.to_labels(spec.labels | write_all_policies(spec))
 
     assert Access.of(stored) == state.current
-    assert labels == stored.labels | write_policies(stored)
+    assert labels == stored.labels | write_all_policies(stored)
     assert AccessState.from_stored(stored) == AccessState.from_labels(labels) == state
     assert with_own_access(stored) == spec
 
@@ -137,7 +137,9 @@ def test_a_limited_access_has_the_origins_that_both_allow(first, second, shared)
 def test_a_restriction_that_an_earlier_process_has_stored_is_read():
     labels = {"io.funker.access": '{"format":1,"own":{"public":true},"pending":true}'}
     state = AccessState(PUBLIC, PRIVATE, is_pending=True)
-    assert (AccessState.from_labels(labels), state.to_labels({})) == (state, labels)
+    assert AccessState.from_labels(labels) == state
+    defaults = {"funker.http.public": "false", "funker.http.forward-identity": "false"}
+    assert state.to_labels({}) == labels | defaults
 
 
 def test_a_label_is_ignored_once_the_settings_have_been_widened_by_hand():

@@ -56,16 +56,11 @@ def test_a_canary_without_traffic_has_one_replica(weight, replicas, scale):
 
 
 @pytest.mark.parametrize("subject", ["", "Add faster"])
-def test_the_label_has_the_spec_to_promote_in_a_form_that_earlier_releases_read(subject):
+def test_the_label_has_the_spec_to_promote(subject):
     about = DeployInfo(by="ann@laptop", subject=subject)
     labels = as_canary(SPEC, 0.1, about, at=7).labels
     assert read_canary(labels) == (0.1, SPEC, about, "off")
-    content = json.loads(labels["io.funker.canary"])
-    assert ("subject" in content["about"], "subject" in content, content["at"]) == (
-        False,
-        bool(subject),
-        7,
-    )
+    assert json.loads(labels["io.funker.canary"])["at"] == 7
 
 
 @pytest.mark.parametrize("labels", [{}, {LABEL: "{"}, {LABEL: "[1]"}, {LABEL: '{"share": "all"}'}])

@@ -128,7 +128,7 @@ def _count(state: StateDirectory) -> dict[str, int]:
 
 
 def _omitted(state: StateDirectory) -> list[str]:
-    settings = saved_settings.read(state, None).settings
+    settings = saved_settings.read(state).settings
     volumes = [
         f"the volume {mount.source} of {name}"
         for name, record in state.records().items()

@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from funker.backends.errors import NoController
+from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import ALERTS_LABEL, KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.backup import files
@@ -116,11 +117,13 @@ def _adapt(staged: StateDirectory, state: StateDirectory) -> None:
     """Pause the controller, and replace the paths and alerts of the original machine."""
     if not staged.router_key.is_file():
         raise BadArchive("it has no router key")
+    # Without a number of its own, the archive would keep that of the new directory.
+    staged.save_format(staged.stored_format() or FIRST_FORMAT)
     address = f"ROUTER_ADDRESS={state.router_endpoint}"
     for path in (staged.client_key, staged.gateway_key, *staged.functions.glob("*.key")):
         if path.exists():
             staged.write(path, _ROUTER_ADDRESS.sub(lambda _: address, path.read_text()))
-    options = saved_settings.read(staged, None)
+    options = saved_settings.read(staged)
     settings = {**options.settings, "FUNKER_PAUSED": "1"}
     if directory := settings.get("FUNKER_CERTIFICATES"):
         settings["FUNKER_CERTIFICATES"] = str(state.certificates / Path(directory).name)

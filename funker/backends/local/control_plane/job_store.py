@@ -56,7 +56,7 @@ class LocalJobStores:
                 hint = "Put the URL into a file, or into FUNKER_STORE."
                 raise SpecError("FUNKER_STORE_FILE", "expected a file's path", hint=hint)
         elif is_mistaken_store(store):
-            # Releases up to 0.2.0-5 take it for a path, and that file has the jobs.
+            # It is a path up to release 0.2.0-5, and Funker can't rewrite the user's setting.
             if self.has_new_store() or not os.path.lexists(self._state.root / store):
                 raise SpecError("FUNKER_STORE", NOT_A_STORE, hint=STORE_FORMS_HINT)
             report_warning(
@@ -88,7 +88,7 @@ class LocalJobStores:
                 pass
         changes += lifecycle.up(self._state, environ=self._environ, options=self._new)
         if store is not None and not move_jobs:
-            # An `up` switches without a record up to release 0.2.0-4, or if it fails.
+            # An `up` that fails may have switched without a record.
             if store == history.in_use:
                 history = self._stored or StoreHistory(in_use=DEFAULT)
             job_stores.warn_of_jobs_left(self, history, store)
@@ -154,7 +154,7 @@ class LocalJobStores:
                 fcntl.flock(lock, fcntl.LOCK_EX)
 
     def _history(self) -> StoreHistory:
-        # Up to release 0.2.0-4 there is no history, and jobs may remain in the default store.
+        # Without a history, jobs may remain in the default store.
         history = self._stored or StoreHistory(in_use=DEFAULT)
         if self._stored and "FUNKER_STORE_FILE" in self._saved.settings:
             return history  # the file may have changed since

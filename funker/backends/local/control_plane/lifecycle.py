@@ -71,7 +71,7 @@ def up(
     state.create()
     new_options = options or UpOptions.temporary(OFF, environ)
     status = agent_status(state)
-    old_options = saved_settings.read(state, status) if options else new_options
+    old_options = saved_settings.read(state) if options else new_options
     changes = []
     if status is not None:
         if status["leaving"]:
@@ -108,7 +108,6 @@ def up(
 
 def needs_restart(status: agent_api.Status, old: UpOptions, new: UpOptions) -> bool:
     """Whether the running agent has another version or other settings."""
-    # Up to release 0.1.0-2, agents report no `program`.
     return status.get("program") != program_version() or new.settings != old.settings
 
 

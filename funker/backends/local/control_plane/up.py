@@ -34,10 +34,7 @@ def prepare(
     """Return the plan, and change nothing. Raises `FunkerError` for options that can't work."""
     check_requirements()
     refuse_swarm_settings(overrides)
-    try:
-        saved = saved_settings.read(state, lifecycle.agent_status(state))
-    except ControllerStalled:  # `apply` replaces it
-        saved = saved_settings.read(state, None)
+    saved = saved_settings.read(state)
     config = parse_config(
         "local", saved=saved.variables, environ=environ, overrides=overrides, reset=reset
     )

@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
+from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
 from funker.backends.swarm.backup import helper, image_files, records, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
@@ -101,6 +102,7 @@ def export(
         gateway = controller.get("gateway")
         owners = _volume_owners(controller, with_images=with_images)
         state = SwarmState(
+            format=saved_settings.stored_format(engine) or FIRST_FORMAT,
             settings=settings,
             nodes={node["ID"]: hostname(node) for node in engine.api.nodes()},
             networks=_networks(engine, [*functions, *controller.values()], versions),

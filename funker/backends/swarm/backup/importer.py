@@ -81,7 +81,9 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         settings = relocation.settings()
         gateway = relocation.gateway(_network_ids(engine))
         saved_settings.save(
-            engine, {"settings": settings, saved_settings.RESTORED_GATEWAY: gateway}
+            engine,
+            {"settings": settings, saved_settings.RESTORED_GATEWAY: gateway},
+            format=state.format,
         )
         kept_image.restore(engine, state.controller_image)
         if "jobs" in state.volumes:

@@ -13,6 +13,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel
 
+from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import VERSION_LABEL
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import service_reader
@@ -55,6 +56,9 @@ class SwarmState(BaseModel, frozen=True):
     images: dict[str, str]
     #: The components whose volumes are in the archive.
     volumes: list[str]
+
+    #: The installation's format number. It is missing up to release 0.4.0.
+    format: int = FIRST_FORMAT
 
     # These fields are missing up to release 0.2.0-5.
     #: The gateway's labels, networks and replica count, which an operator may have changed.

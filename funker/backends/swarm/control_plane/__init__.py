@@ -22,5 +22,4 @@ jobs_node          chooses the node that runs the job service
 jobs_volumes       inspects the job store's volume on every node
 job_store          warns of jobs that a change of the store leaves behind, or moves them
 secrets            the controller's keys
-migrate_0_1        migrates the keys that were created up to release 0.1.0-1
 """

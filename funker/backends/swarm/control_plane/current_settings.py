@@ -26,7 +26,6 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     variables_of,
 )
-from funker.images.controller_image import NAME
 
 #: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
 #: The router has it while its variable is out of date.
@@ -65,8 +64,7 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
         settings["FUNKER_JOBS_PLACEMENT"] = _jobs_placement(by_component["jobs"])
         replicas = desired_replicas(by_component["jobs"]["Spec"]) or 1
         settings["FUNKER_JOBS_REPLICAS"] = str(replicas) if replicas > 1 else ""
-    if "reconciler" in by_component:
-        registry = settings.get("FUNKER_REGISTRY", _registry_of(by_component["reconciler"]))
+    if (registry := settings.get("FUNKER_REGISTRY")) is not None:
         is_builtin = "registry" in by_component and registry == BUILTIN_REGISTRY
         settings["FUNKER_REGISTRY"] = "" if is_builtin else registry
         settings["FUNKER_WITH_REGISTRY"] = "1" if is_builtin else ""
@@ -132,9 +130,3 @@ def _jobs_placement(jobs: Service) -> str:
         return ""
     placement = next(constraint for constraint in constraints if constraint != CONSTRAINT)
     return "" if placement in _DEFAULT_CONSTRAINTS else placement
-
-
-def _registry_of(service: Service) -> str:
-    """Derive the registry from the image. FUNKER_REGISTRY is missing up to release 0.1.0-2."""
-    name, _, digest = str(container_of(service)["Image"]).partition("@")
-    return name.removesuffix(f"/{NAME}") if digest and name.endswith(f"/{NAME}") else ""

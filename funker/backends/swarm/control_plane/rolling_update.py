@@ -8,7 +8,6 @@ also passes through.
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
@@ -235,7 +234,7 @@ class RollingUpdate:
                 return self._incomplete("the jobs are in the new store already")
             report_progress(f"rolling back the service {step.spec['Name']}")
             try:
-                self._write(step, _restorable(step.service), step.previous_nodes)
+                self._write(step, step.service["Spec"], step.previous_nodes)
             except BackendError as error:
                 return self._keep_update(step, error)
             self._steps.pop()
@@ -268,22 +267,3 @@ class RollingUpdate:
             f"The rollback is incomplete: {reason}.{still_updated} Correct the cause, and repeat "
             "`funker up` with this release."
         )
-
-
-def _restorable(service: Service) -> ServiceSpec:
-    """Return the previous spec, with the affinity constraint: missing up to release 0.2.0-3."""
-    spec = copy.deepcopy(service["Spec"])
-    component = components.component_of(service)
-    constraints = constraints_of(spec)
-    if (
-        component in node_affinity.COMPONENTS
-        and node_affinity.constraint(component) not in constraints
-    ):
-        # Insert it second: `current_settings` reads the first constraint, and Caddy's last one.
-        placement = spec["TaskTemplate"].setdefault("Placement", {})
-        placement["Constraints"] = [
-            *constraints[:1],
-            node_affinity.constraint(component),
-            *constraints[1:],
-        ]
-    return spec

@@ -15,7 +15,6 @@ from secrets import token_hex
 
 from funker.backends.errors import MissingResource, NameTaken
 from funker.backends.labelled_store import Item, KeyStore
-from funker.backends.swarm.control_plane import migrate_0_1
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
@@ -46,10 +45,9 @@ SYNC_SECRET = "funker-caddy-sync-key"  # noqa: S105
 _PAIR_TIMEOUT_S = 5.0
 
 
-def ensure(engine: Engine, *, image: str = "") -> list[str]:
+def ensure(engine: Engine) -> list[str]:
     """Create the missing keys, and return a line for each change.
 
-    `image` is the controller's image, which is needed to read keys created up to release 0.1.0-1.
     Raises `MissingResource` if the router's secret and the client secret aren't a pair.
     """
     lines = _ensure_secret(engine, CADDY_SECRET, make_caddy_key())
@@ -58,11 +56,6 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     deadline = time.monotonic() + _PAIR_TIMEOUT_S
     while len(pair := _pair(engine)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
-    if image and len(pair) == 2 and migrate_0_1.needs_migration(pair.values()):
-        report_progress("reading the keys that release 0.1.0 made")
-        with engine.errors():
-            migrate_0_1.label(engine, pair[CLIENT_SECRET], pair[ROUTER_SECRET], image)
-        pair = _pair(engine)
     _check(pair)
     public = pair[ROUTER_SECRET].labels[ROUTER_LABEL]
     return [*_ensure_gateway(engine, public), *lines]

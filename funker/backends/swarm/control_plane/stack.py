@@ -65,7 +65,7 @@ def down(engine: Engine) -> list[str]:
     services = Services(engine)
     with engine.errors():
         mtu_change.finish(engine)  # or the functions would stay stopped
-        Keeper(engine).update()  # a controller up to release 0.3.0 has recorded no homes
+        Keeper(engine).update()  # the reconciler may not have recorded the latest homes
         existing = engine.api.services()
     registry_users = builtin_registry.dependent_services(existing)
     all_services = components.services(engine)

@@ -1,4 +1,4 @@
-"""Notices changes by clients that take no operation record: Docker, and up to release 0.3.0."""
+"""Notices changes by Docker's own commands, which take no operation record."""
 
 from __future__ import annotations
 

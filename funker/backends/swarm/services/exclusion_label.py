@@ -13,9 +13,8 @@ _PREFIX = "funker.no-image.v1."
 _DIGEST_CHARS = 12
 #: Followed by the key of a volume's record.
 HOME_PREFIX = "funker.home.v1."
-#: Followed by the function's name. Up to release 0.3.0, it marks the nodes without its data.
-OLD_AFFINITY_PREFIX = "funker.no-volume.v1."
-_PREFIXES = (_PREFIX, OLD_AFFINITY_PREFIX)
+#: The second is for a volume, in tasks that were started up to release 0.3.0 and their services.
+_EXCLUSIONS = (f"node.labels.{_PREFIX}", "node.labels.funker.no-volume.v1.")
 
 
 def label_of(function: ServiceSpec) -> str:
@@ -24,11 +23,7 @@ def label_of(function: ServiceSpec) -> str:
 
 
 def labels_on(node: Node) -> set[str]:
-    return {name for name in node["Spec"].get("Labels") or {} if name.startswith(_PREFIXES)}
-
-
-def image_labels_on(node: Node) -> set[str]:
-    return {name for name in labels_on(node) if name.startswith(_PREFIX)}
+    return {name for name in node["Spec"].get("Labels") or {} if name.startswith(_PREFIX)}
 
 
 def constraint_of(function: ServiceSpec) -> str:
@@ -37,9 +32,7 @@ def constraint_of(function: ServiceSpec) -> str:
 
 def is_exclusion(value: object) -> bool:
     """Whether the value is the constraint of any function."""
-    return isinstance(value, str) and value.startswith(
-        tuple(f"node.labels.{prefix}" for prefix in _PREFIXES)
-    )
+    return isinstance(value, str) and value.startswith(_EXCLUSIONS)
 
 
 def is_automatic(value: object) -> bool:

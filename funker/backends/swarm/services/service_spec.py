@@ -40,7 +40,7 @@ from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec
 from funker.spec.environments import read as own_names_of
-from funker.spec.labels import FUNCTION_LABEL, IMAGE_LABEL, KEY_LABEL, write_policies
+from funker.spec.labels import FUNCTION_LABEL, IMAGE_LABEL, KEY_LABEL, write_all_policies
 from funker.spec.parse.templates import to_swarm
 from funker.spec.replica_env import IMAGE_VARIABLE, container_environment
 
@@ -78,7 +78,7 @@ def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> ServiceSpec:
 
 
 def labels(spec: FunctionSpec) -> dict[str, str]:
-    funker_labels = {FUNCTION_LABEL: "true", **write_policies(spec)}
+    funker_labels = {FUNCTION_LABEL: "true", **write_all_policies(spec)}
     if spec.image_name:
         funker_labels[IMAGE_LABEL] = spec.image_name
     return dict(sorted({**spec.labels, **funker_labels}.items()))

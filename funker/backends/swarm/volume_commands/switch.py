@@ -21,7 +21,6 @@ from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.services.exclusion_label import (
     HOME_PREFIX,
-    OLD_AFFINITY_PREFIX,
 )
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
@@ -30,11 +29,9 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.volume_commands import transfer
 from funker.backends.swarm.volume_commands.lookup import (
-    mounting,
     operation_names,
 )
 from funker.backends.swarm.volumes import store
-from funker.backends.swarm.volumes.first_home import OLD_RECORD_PREFIX
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import Move
 from funker.backends.swarm.volumes.rule import home_on
@@ -105,12 +102,7 @@ def record_home(engine: Engine, source: str, node: Node) -> None:
     store.change(engine, source, lambda record: record.moved_to(home_on(node), others))
     for record in separate:
         store.remove(engine, record)
-    # Up to release 0.3.0, a command would follow the old labels back.
-    outdated = [HOME_PREFIX + record.key for record in separate] + [
-        prefix + service["Spec"]["Name"]
-        for service in mounting(engine.api.services(), source)
-        for prefix in (OLD_RECORD_PREFIX, OLD_AFFINITY_PREFIX)
-    ]
+    outdated = [HOME_PREFIX + record.key for record in separate]
     for each in homes.nodes:
         node_exclusion.lift(engine, each["ID"], outdated)
 

@@ -74,15 +74,13 @@ def _record_homes(
             continue
         content_by_node = survey.content(mount, allowed) if len(allowed) > 1 else {}
         with_files = [node for node in allowed if content_by_node.get(node["ID"]) == "files"]
-        old = first_home.old_homes(first_home.old_record(source, user, homes.nodes), homes.nodes)
-        known = [home for home in old if content_by_node.get(home.node_id, "files") == "files"]
-        if len(with_files) > 1 and not known and mount.get("Type") != "bind":
+        if len(with_files) > 1 and mount.get("Type") != "bind":
             raise _ambiguous(source, with_files)
         unknown = [node for node in allowed if node["ID"] not in content_by_node]
-        if unknown and len(allowed) > 1 and not known:
+        if unknown and len(allowed) > 1:
             _check_unknown(survey, source, unknown)
-        if known or len(with_files) == 1:
-            keeper.record(VolumeRecord(source=source), known or [home_on(with_files[0])])
+        if len(with_files) == 1:
+            keeper.record(VolumeRecord(source=source), [home_on(with_files[0])])
         else:
             unplaced.append(VolumeRecord(source=source))
             prepared = [node for node in allowed if content_by_node.get(node["ID"]) == "empty"]

@@ -5,45 +5,36 @@ Services that already use it, as after an upgrade or a stack deploy, all keep th
 
 from __future__ import annotations
 
-import contextlib
-import json
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
-from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import desired_replicas, is_function
 from funker.backends.swarm.services.tasks import has_started, is_wanted
 from funker.backends.swarm.volumes.record import Home, VolumeRecord, key_of
 from funker.backends.swarm.volumes.rule import Homes, has_label, home_on, local_mounts, user_of
-from funker.spec.adoption.record import AdoptionRecord
-
-#: Up to release 0.3.0, each node has a function's record in a label with this prefix.
-OLD_RECORD_PREFIX = "funker.data.v1."
 
 
 def records_in_use(
     source: str,
     users: Sequence[Service],
     tasks: Sequence[Task],
-    adopted: Mapping[str, AdoptionRecord],
     homes: Homes,
+    known: Mapping[str, set[Home]] = {},
 ) -> list[VolumeRecord]:
     """Return the records that keep each user where it is. The one that they share is last.
 
-    `adopted` is by service ID. Without a writer whose nodes are known, the last has no home.
+    `known` has nodes with a user's data, by service ID. Without a writer whose nodes are known, the
+    last record has no home.
     """
     places: dict[str, set[Home]] = {}
-    writers, copies = set(), set()
+    writers = set()
     for service in users:
         spec, user = service["Spec"], user_of(service["Spec"])
-        old = old_record(source, user, homes.nodes)
-        if (asleep := adopted.get(service["ID"])) and asleep.node_id:
-            old = {"current": {asleep.node_id: asleep.node_name}}
         own = [task for task in tasks if task["ServiceID"] == service["ID"]]
-        places.setdefault(user, set()).update(_nodes_in_use(source, service, own, old, homes))
-        copies |= {*old.get("earlier", {}).values()}
+        nodes = _nodes_in_use(source, service, own, known.get(service["ID"], set()), homes)
+        places.setdefault(user, set()).update(nodes)
         if places[user] and not local_mounts(spec)[source].get("ReadOnly"):
             writers.add(user)
     shared = places[min(writers, key=lambda user: (len(places[user]), user))] if writers else set()
@@ -57,14 +48,13 @@ def records_in_use(
             source=source,
             user=user,
             homes=tuple(sorted(nodes, key=lambda home: home.hostname)),
-            copies=frozenset(copies - {home.hostname for home in nodes}),
         )
         for user, nodes in (*apart.items(), ("", shared))
     ]
 
 
 def _nodes_in_use(
-    source: str, service: Service, tasks: Sequence[Task], old: Mapping[str, Any], homes: Homes
+    source: str, service: Service, tasks: Sequence[Task], known: set[Home], homes: Homes
 ) -> set[Home]:
     spec, allowed = service["Spec"], homes.allowed(service["Spec"])
     by_id = {node["ID"]: home_on(node) for node in homes.nodes}
@@ -76,7 +66,7 @@ def _nodes_in_use(
         and source in local_mounts({"Name": spec["Name"], "TaskTemplate": task["Spec"]})
     ]
     running = {by_id[task["NodeID"]] for task in started if is_wanted(task)}
-    if nodes := running | {*old_homes(old, homes.nodes)}:
+    if nodes := running | known:
         return nodes
     if labelled := [node for node in homes.nodes if has_label(node, key_of(source))]:
         return {*map(home_on, labelled)}
@@ -85,24 +75,6 @@ def _nodes_in_use(
     if len(allowed) == 1 or (is_asleep and is_function(service)):
         return {*map(home_on, allowed)}
     return {by_id[task["NodeID"]] for task in started[-1:] if not is_asleep}
-
-
-def old_record(source: str, function: str, nodes: Iterable[Node]) -> Mapping[str, Any]:
-    """Return the newest copy of the function's label, if that is about the volume."""
-    copies = {}
-    for node in nodes:
-        with contextlib.suppress(ValueError, TypeError, KeyError):  # missing, or edited by hand
-            fields = json.loads(node["Spec"]["Labels"][OLD_RECORD_PREFIX + function])
-            places = {name: dict(fields[name]) for name in ("current", "earlier")}
-            copies[int(fields["revision"])] = places if source in fields["volumes"] else {}
-    return copies[max(copies)] if copies else {}
-
-
-def old_homes(old: Mapping[str, Any], nodes: Sequence[Node]) -> Iterator[Home]:
-    for node_id, name in old.get("current", {}).items():
-        matches = [node for node in nodes if node["ID"] == node_id]
-        matches += [node for node in nodes if hostname(node) == name]  # it has joined again
-        yield home_on(matches[0]) if matches else Home(node_id=node_id, hostname=name)
 
 
 def best_node(spec: ServiceSpec, nodes: Sequence[Node], tasks: Sequence[Task]) -> Node:

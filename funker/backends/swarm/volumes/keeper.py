@@ -15,11 +15,10 @@ from collections.abc import Collection, Iterable, Sequence
 import docker.errors
 
 from funker.backends.errors import BackendError, Removed
-from funker.backends.swarm import lowered_counts, node_exclusion
+from funker.backends.swarm import lowered_counts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import exclusion_label
-from funker.backends.swarm.services.adoption_records import load_records
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, is_down, node_state
@@ -97,12 +96,10 @@ class Keeper:
             if repair:
                 self._stranded.restore_counts()
             anchor = self._observe()
-            recorded = self._record_volumes_in_use()
+            self._record_volumes_in_use()
             store.write_labels(self._engine, self._homes, {})
             for function in filter(is_function, self._users):
                 self._constrain(function)
-                if not recorded.isdisjoint(governed_mounts(function["Spec"])):
-                    self._lift_old_labels(function)
             is_settled = self._hold(anchor)
             self._check_stamps()
             if repair:
@@ -181,9 +178,7 @@ class Keeper:
     def _tasks_of(self, service: Service) -> list[Task]:
         return [task for task in self._tasks if task["ServiceID"] == service["ID"]]
 
-    def _record_volumes_in_use(self) -> set[str]:
-        """Return the volumes that have got their first record."""
-        recorded = set()
+    def _record_volumes_in_use(self) -> None:
         written = {
             source
             for user in self._users
@@ -195,12 +190,9 @@ class Keeper:
                 for record in records:
                     store.save(self._engine, record)
                 self._homes = store.load(self._engine)
-                recorded.add(source)
-        return recorded
 
     def _records_in_use(self, source: str) -> list[VolumeRecord]:
-        users, adopted = self.users_of(source), load_records(self._engine)
-        return first_home.records_in_use(source, users, self._tasks, adopted, self._homes)
+        return first_home.records_in_use(source, self.users_of(source), self._tasks, self._homes)
 
     def _constrain(self, function: Service) -> None:
         """Through the API, a new constraint restarts only the tasks that violate it."""
@@ -208,16 +200,6 @@ class Keeper:
         if self._homes.constraints(spec) != exclusion_label.home_constraints(spec):
             constrained = functools.partial(_constrained, store.load(self._engine))
             Services(self._engine).change_spec(function, constrained)
-
-    def _lift_old_labels(self, function: Service) -> None:
-        """Remove the labels that a controller up to release 0.3.0 has left.
-
-        Later ones must stay: a client of that release sets them for the duration of a deploy, and
-        they alone keep its specs and their tasks with the data.
-        """
-        label = exclusion_label.OLD_AFFINITY_PREFIX + function["Spec"]["Name"]
-        for node in self._homes.nodes:
-            node_exclusion.lift(self._engine, node["ID"], exclusion_label.labels_on(node) & {label})
 
     def _places(self, user: Service) -> Iterable[tuple[str, MountSpec]]:
         """Yield each volume to hold for a service, with the node's ID."""

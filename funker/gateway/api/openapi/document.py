@@ -20,7 +20,7 @@ class Function(NamedTuple):
 
 
 def document(functions: Iterable[Function]) -> dict[str, Any]:
-    # Every reader gets the OpenFaaS API, which is public up to release 0.2.0-4.
+    # Every reader gets the OpenFaaS API, which describes no function.
     admin_paths, admin_schemas = platform_paths.openfaas()
     components = Components(reserved=["Error", *admin_schemas])
     paths = {

@@ -109,6 +109,11 @@ class FakeSwarm:
                 return b""
             case "GET", ["secrets"]:
                 return [item for item in self.secrets if _matches_filters(item, filters)]
+            case "GET", ["secrets", identity]:
+                return next(item for item in self.secrets if item["ID"] == identity)
+            case "POST", ["secrets", identity, "update"]:
+                next(item for item in self.secrets if item["ID"] == identity)["Spec"] = body
+                return b""
             case "GET", ["images", identity, "json"]:
                 return self.images.get(identity)
             case "GET", ["volumes"]:
@@ -153,10 +158,11 @@ class FakeSwarm:
             case "POST", ["configs", "create"]:
                 if body["Name"] in {config["Spec"]["Name"] for config in self.configs.values()}:
                     return HTTPStatus.CONFLICT
-                identity = f"config-{next(self._numbers)}"
+                number = next(self._numbers)
+                identity = f"config-{number}"
                 self.configs[identity] = {
                     "ID": identity,
-                    "Version": {"Index": 1},
+                    "Version": {"Index": number},
                     "CreatedAt": CREATED,
                     "Spec": body,
                 }

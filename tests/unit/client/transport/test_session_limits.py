@@ -289,15 +289,12 @@ def test_a_batch_of_acks_is_sent_when_it_is_full_or_after_five_milliseconds():
     assert caller.session.wakeup() == caller.now + 0.005
 
 
-def test_acks_are_not_batched_without_a_connection_or_for_a_router_that_does_not_offer_it():
+def test_acks_are_not_batched_without_a_connection():
     caller = with_batching_router()
     caller.receive(Result(id=IDS[0]))
     caller.feed(Disconnected())
     assert not caller.session.has_batched_acks
     assert acknowledged(caller.receive(Result(id=IDS[1]))) == [IDS[1]]
-    caller.connect()
-    caller.receive_pong("two", known=True)
-    assert acknowledged(caller.receive(Result(id=IDS[2]))) == [IDS[2]]
 
 
 def test_the_last_1024_acks_are_repeated_on_the_next_connection():

@@ -12,7 +12,7 @@ from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER
 
 NOTES = replace(WEB, has_data=True, has_local_data=True)
 OBSTACLE = "its data is on node1, but it could start on node2"
-ON_NODE1 = AdoptionRecord(node_id="node1", node_name="node1")
+SERVED = AdoptionRecord(served_template="1f3a", served_image="wiki:7")
 
 
 @pytest.mark.parametrize(
@@ -258,8 +258,8 @@ def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_mean
 
 
 def test_a_record_names_its_format_and_survives_unknown_fields_and_damage():
-    assert ON_NODE1.to_bytes().startswith(b'{"format": 1, ')
-    assert AdoptionRecord.from_bytes(ON_NODE1.to_bytes()[:-1] + b', "later": 1}') == ON_NODE1
+    assert SERVED.to_bytes().startswith(b'{"format": 1, ')
+    assert AdoptionRecord.from_bytes(SERVED.to_bytes()[:-1] + b', "later": 1}') == SERVED
     unreadable = (b"", b"1", b"[]", b'{"format": 2, "node_id": "node1"}')
     assert [*map(AdoptionRecord.from_bytes, unreadable)] == [AdoptionRecord()] * 4
 

@@ -95,13 +95,6 @@ def test_a_stream_occupies_its_slot_to_the_end_and_its_record_says_when_it_began
     assert (record.run_ms, record.stream_ms, router.status().service_s) == (9000, 8990, 9)
 
 
-def test_the_report_of_a_gateway_without_stream_times_is_read() -> None:
-    body = b'{"counts":[[200,3,2,"GET","/"]],"receipts":[["a",200,7,"","",1,2,0,"GET","/"]]}'
-    stats = ProxyStats.from_json(body)
-    assert stats.counts == {(200, 3, "GET", "/", 0): 2}
-    assert stats.records == [RequestRecord("a", 200, 7, "", "", 1, 2, 0, "GET", "/", 0)]
-
-
 def test_a_report_may_come_after_the_reservation() -> None:
     router = with_granted_reservation()
     router.receive(REPLICA_1, Error(id=ID, code="function_crashed", message="exit status 3"))

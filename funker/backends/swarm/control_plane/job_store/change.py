@@ -69,7 +69,7 @@ class SwarmJobStores:
         except (BackendError, SpecError) as error:
             report_warning(f"can't tell whether the job store has changed: {error.message}")
             return
-        # Up to release 0.2.0-4 there is no history, and jobs may remain in the volume.
+        # Without a history, jobs may remain in the volume.
         history = self._stored or StoreHistory(in_use=store if self._is_first_up else DEFAULT)
         job_stores.warn_of_jobs_left(self, history, store)
 

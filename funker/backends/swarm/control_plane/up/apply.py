@@ -157,8 +157,7 @@ def _write_services(
 
     def attempt(removed_networks: Collection[str]) -> None:
         network_id, network_lines = _ensure_network(engine, plan, removed_networks)
-        image = plan.stack["services"]["router"]["image"]
-        lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
+        lines.extend([*network_lines, *secrets.ensure(engine)])
         if plan.shares_certificates:
             lines.extend(secrets.ensure_sync_key(engine))
         ids = compose.ResourceIds(networks={NETWORK: network_id}, secrets=secrets.all_ids(engine))

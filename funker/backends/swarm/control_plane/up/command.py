@@ -64,7 +64,7 @@ def up(
         gateway_return.wait(engine)
         node_affinity.clear(engine)
         job_store_helper.remove_leftover(engine)
-        is_newly_pinned = _record_homes(engine)  # they are missing up to release 0.3.0
+        is_newly_pinned = _record_homes(engine)
         state = replace(state, nodes=engine.api.nodes())
         images = ImageProvider(engine, options.config, state.services)
         # The registry comes first, because the plan needs the digest of the image in it.

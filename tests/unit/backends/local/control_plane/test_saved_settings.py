@@ -25,39 +25,13 @@ def state(tmp_path: Path) -> StateDirectory:
 
 def test_stored_options_are_read_again(state: StateDirectory) -> None:
     saved_settings.write(state, OPTIONS)
-    assert saved_settings.read(state, None) == OPTIONS
+    assert saved_settings.read(state) == OPTIONS
 
 
-@pytest.mark.parametrize(
-    ("status", "http"),
-    [
-        ({"http": {"address": "127.0.0.1:9000", "problem": ""}}, "127.0.0.1:9000"),
-        ({"http": {"address": "127.0.0.1:9000", "problem": "Address already in use"}}, ""),
-        ({"http": {"address": "", "problem": ""}}, "off"),
-        ({}, ""),
-        (None, "[::1]:9001"),
-    ],
-    ids=["served", "taken", "off", "without a gateway", "down"],
-)
-def test_the_address_of_an_earlier_release_is_found(
-    state: StateDirectory, status: dict[str, object] | None, http: str
-) -> None:
-    state.agent_log.write_text(
-        "funker-gateway: serving http://127.0.0.1:9000\n"
-        '{"logger": "funker-gateway", "message": "serving http://[::1]:9001"}\n'
-    )
-    assert saved_settings.read(state, status).http == http
-
-
-def test_fields_of_a_later_release_stay(state: StateDirectory) -> None:
-    saved_settings.write(state, OPTIONS)
-    fields = json.loads(state.options.read_text())
-    state.options.write_text(json.dumps({**fields, "colour": "red"}))
-    saved_settings.write(state, saved_settings.read(state, None).with_variables({}))
-    assert json.loads(state.options.read_text())["colour"] == "red"
-    state.options.write_text(json.dumps({**fields, "format": 2, "funker": "9.0"}))
+def test_options_of_a_later_release_are_refused(state: StateDirectory) -> None:
+    state.options.write_text(json.dumps({"format": 2, "funker": "9.0"}))
     with pytest.raises(NotUnderstood, match=r"needs funker 9\.0"):
-        saved_settings.read(state, None)
+        saved_settings.read(state)
 
 
 def test_the_agent_gets_only_the_stored_variables() -> None:

@@ -59,18 +59,6 @@ def test_a_service_reports_defaults_and_a_missing_service_reports_nothing() -> N
     assert settings == {"FUNKER_HTTP": "", "FUNKER_HTTPS": ""}
 
 
-def test_the_image_of_early_releases_names_the_registry() -> None:
-    pushed = "10.0.0.1:5000/team/funker-controller@sha256:1"
-    assert (
-        read_settings([component_service("reconciler", image=pushed)])["FUNKER_REGISTRY"]
-        == "10.0.0.1:5000/team"
-    )
-    for other in ("sha256:1", "reg/own@sha256:1"):
-        assert (
-            read_settings([component_service("reconciler", image=other)])["FUNKER_REGISTRY"] == ""
-        )
-
-
 @pytest.mark.parametrize(
     ("image", "constraint", "placement"),
     [

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import BackendError
+from funker.backends.installation_format import FORMAT
 from funker.backends.swarm.control_plane import saved_settings
 
 
@@ -57,17 +58,15 @@ def test_a_change_keeps_the_other_settings_and_leaves_one_config() -> None:
 
 def test_settings_of_a_later_release_are_refused() -> None:
     engine: Any = Engine()
-    engine.create_config("funker-memory-9", json.dumps({}).encode(), {saved_settings.LABEL: "3"})
-    with pytest.raises(BackendError, match="funker-memory-9 was written by a later release"):
+    engine.create_config("funker-memory-9", json.dumps({}).encode(), {saved_settings.LABEL: "99"})
+    with pytest.raises(BackendError, match="a later release has migrated the stored data"):
         saved_settings.save(engine, {"jobs": 1})
 
 
-def test_the_format_is_raised_only_while_a_service_has_an_admission_policy() -> None:
+@pytest.mark.parametrize("stored", [None, 1, 2, FORMAT])
+def test_a_change_keeps_the_format_and_a_new_installation_gets_the_current_one(stored) -> None:
     engine: Any = Engine()
-    saved_settings.update_format(engine, has_policies=False)
-    assert not engine.stored
-    for has_policies, version in ((True, "2"), (False, "1")):
-        saved_settings.update_format(engine, has_policies=has_policies)
-        saved_settings.save(engine, {"jobs": version})
-        (config,) = engine.stored.values()
-        assert config["Spec"]["Labels"] == {saved_settings.LABEL: version}
+    if stored:
+        engine.create_config("funker-memory-9", b"{}", {saved_settings.LABEL: str(stored)})
+    saved_settings.save(engine, {"jobs": 1})
+    assert saved_settings.stored_format(engine) == (stored or FORMAT)

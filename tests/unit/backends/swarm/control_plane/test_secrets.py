@@ -167,7 +167,7 @@ def test_the_next_replacement_completes_one_that_was_killed(
 
 
 def test_deployers_have_only_secrets_with_their_own_value(engine) -> None:
-    engine.create_secret("old", b"one", {"funker.secret": "true"})  # by an earlier release
+    engine.create_secret("old", b"one", {"funker.secret": "old"})
     function_secrets.put(engine, "token", b"one", replace=False)
     for deployer_owned in (True, False, True):
         function_secrets.put(engine, "token", b"two", replace=True, deployer_owned=deployer_owned)

@@ -10,6 +10,7 @@ import pytest
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.client.caller_settings import name_in_environment
+from funker.migrations.defaults import complete_labels
 from funker.spec import CallPolicy, Config, FunctionSpec, Mount, Network, ScalePolicy, Secret
 from funker.spec.environments import EnvironmentLabel
 
@@ -89,7 +90,8 @@ def test_labels_and_replicas_leave_the_task_template_alone() -> None:
     one = make_service(labels={"team": "a"}, replicas=1, image_name="add:1")
     other = make_service(labels={"team": "b"}, replicas=9, image_name="add:2")
     assert one["TaskTemplate"] == other["TaskTemplate"]
-    assert one["Labels"] == {"funker.function": "true", "funker.image": "add:1", "team": "a"}
+    own = {"funker.function": "true", "funker.image": "add:1", "team": "a"}
+    assert one["Labels"] == complete_labels(own, isolation="container")
     assert other["Mode"] == {"Replicated": {"Replicas": 9}}
 
 

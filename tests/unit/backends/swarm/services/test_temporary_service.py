@@ -22,7 +22,7 @@ import pytest
 from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.labelled_store import VERSION_LABEL, Item
 from funker.backends.swarm import image_distribution, pruning_job
-from funker.backends.swarm.control_plane import jobs_volumes, migrate_0_1, service_writer
+from funker.backends.swarm.control_plane import jobs_volumes, service_writer
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.rollout import preflight, replica_readiness
 from funker.backends.swarm.services.components import COMPONENT_LABEL
@@ -30,6 +30,7 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.node_images import has_image
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
+from funker.migrations.swarm import controller as migration
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec
 from tests.unit.backends.swarm.fake_swarm import NODES, FakeSwarm
@@ -89,7 +90,7 @@ def prune(swarm: FakeSwarm) -> None:
 def read_first_key(swarm: FakeSwarm) -> None:
     swarm.output = "ROUTER_PUBLIC=abc"
     secret = Item("secret", "funker-client-key", {}, id="secret-0")
-    assert migrate_0_1._router_key(swarm.engine, secret, IMAGE) == "abc"
+    assert migration._router_key(swarm.engine, secret, IMAGE) == "abc"
 
 
 LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)

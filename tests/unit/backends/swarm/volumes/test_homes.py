@@ -10,13 +10,14 @@ import pytest
 from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import jobs_node
-from funker.backends.swarm.services.adoption_records import save_record
+from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
-from funker.backends.swarm.services.exclusion_label import labels_on, set_home_constraints
+from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
+from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.temporary_service import NodeOutput
 from funker.backends.swarm.volume_commands import move
 from funker.backends.swarm.volume_commands.switch import record_home
@@ -24,9 +25,9 @@ from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.survey import Survey
+from funker.migrations.swarm import volumes as migration
 from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec, canary
-from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
 
 VOLUME = {"source": "data", "target": "/data"}
@@ -96,6 +97,10 @@ class VolumeSwarm(FakeSwarm):
             node["Spec"]["Labels"][f"funker.data.v1.{function}"] = json.dumps(fields)
             if current and node["ID"] not in current:
                 node["Spec"]["Labels"][f"funker.no-volume.v1.{function}"] = "true"
+
+    def migrate(self):
+        migration.record_homes(self.engine)
+        migration.remove_old_labels(self.engine)
 
     def _tasks(self, service):
         spec = service["Spec"]
@@ -203,11 +208,13 @@ def test_what_binds_a_service_to_a_node_and_what_is_held_during_sleep(swarm, spe
 def test_an_upgrade_keeps_a_function_on_its_nodes(swarm, running, old, allowed, copies):
     swarm.run(app(), running)
     swarm.old_record("app", *old)
+    swarm.migrate()
     swarm.play()
     assert swarm.allowed() == allowed
     assert swarm.homes.record("data").copies == {*copies}
     assert any(swarm.homes.warnings(swarm.spec())) == (len(allowed) > 1)
-    assert not any(map(labels_on, swarm.nodes))
+    labels = {label for node in swarm.nodes for label in node["Spec"]["Labels"]}
+    assert all(label.startswith("funker.home.") for label in labels)
 
 
 @pytest.mark.parametrize("mount", [VOLUME, READER])
@@ -273,6 +280,7 @@ def test_the_label_of_an_earlier_release_decides_between_two_copies(swarm, monke
     with pytest.raises(VolumeUnavailable, match="b and c each have files"):
         claim(swarm.engine, app())
     swarm.old_record("app", node)
+    swarm.migrate()
     claim(swarm.engine, app())
     assert swarm.homes.record("data").node_ids == {node}
 
@@ -297,6 +305,7 @@ def test_a_failed_search_gives_a_volume_no_home_until_the_user_chooses(swarm, fo
 
 def test_a_failed_search_does_not_overrule_the_label_of_an_earlier_release(swarm, found):
     swarm.old_record("app", "b")
+    swarm.migrate()
     claim(swarm.engine, app())
     assert swarm.homes.record("data").node_ids == {"b"}
 
@@ -387,7 +396,11 @@ def test_an_adopted_service_wakes_only_if_no_node_but_its_home_could_get_it(
 ):
     swarm.run(adopted(*constraints), "")
     before = copy.deepcopy(swarm.spec())
-    save_record(swarm.engine, swarm._find("app")["ID"], AdoptionRecord(node, node))
+    of_0_3_0 = json.dumps({"format": 1, "node_id": node, "node_name": node}).encode()
+    SwarmStore(swarm.engine).put(
+        "config", "old", of_0_3_0, {RECORD_LABEL: swarm._find("app")["ID"]}
+    )
+    swarm.migrate()
     swarm.play()
     placement = swarm.homes.for_adopted(swarm.spec())
     assert problem in str(placement.obstacle) if problem else placement.obstacle is None
@@ -530,12 +543,16 @@ def test_down_waits_for_a_holder_that_the_reconciler_has_already_removed(swarm, 
     assert "b hasn't confirmed" in str(warnings)
 
 
-def test_the_labels_that_an_older_client_sets_for_its_deploy_stay(swarm):
-    swarm.run(app(), "b")
-    swarm.play()
+def test_the_old_labels_keep_a_function_with_its_data_until_it_has_its_home(swarm):
+    swarm.run(app(), "")
     swarm.old_record("app", "b")
     placement = {"Constraints": ["node.labels.funker.no-volume.v1.app!=true"]}
     swarm.spec()["TaskTemplate"]["Placement"] = placement
-    swarm.play()
+    before = copy.deepcopy((swarm.spec(), swarm.nodes))
+    migration.record_homes(swarm.engine)
+    assert (swarm.spec(), swarm.nodes) == before, "the old controller may return"
+    migration.remove_old_labels(swarm.engine)
     assert swarm.allowed() == "b"
-    assert [node["ID"] for node in swarm.nodes if labels_on(node)] == ["a", "c"]
+    record_home(swarm.engine, "data", swarm.node("c"))
+    swarm.play()
+    assert swarm.allowed() == "c"

@@ -1,0 +1,7 @@
+"""The steps for a swarm.
+
+steps       the list of steps, and where the format number is stored
+controller  the first release's keys and registry
+functions   the labels of functions and secrets, and stored versions
+volumes     the homes of volumes
+"""
