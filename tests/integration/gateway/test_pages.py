@@ -15,7 +15,13 @@ from tests.integration.conftest import SupervisedReplica
 from tests.integration.gateway.conftest import Gateway, send_catalogue
 from tests.waiting import until
 
-PAGE = "def handle(): return '<!doctype html><title>page</title>'"
+PAGE = """
+    import funker
+
+    def handle():
+        page = "<!doctype html><title>page</title>"
+        return funker.Response(page, headers={"Content-Type": "text/html"})
+"""
 #: Responds with the cookies of the request, and tries to set one.
 ECHO_COOKIES = """
     import funker

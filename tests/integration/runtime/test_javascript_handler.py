@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.protocol.messages import Ack, Pong, Result
+from funker.protocol.messages import TEXT, Ack, Pong, Result
 from tests.integration.conftest import _children
 from tests.waiting import SHORT_TIMEOUT_S, until
 
@@ -159,6 +159,12 @@ PARTS = """
       for (const kind of kinds) yield PARTS[kind]
     }
 """
+
+
+def test_a_text_that_begins_like_a_page_is_plain(javascript, connect_peer):
+    caller = connect_peer(javascript("export const handle = () => '<h1>Hi</h1>'", "none"))
+    caller.call()
+    assert caller.receive(Result).content_type == TEXT
 
 
 def test_the_parts_of_a_stream_must_be_of_one_kind(javascript):

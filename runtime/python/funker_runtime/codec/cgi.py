@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from funker.protocol.messages import TEXT
 from funker_runtime.codec.errors import permanent
-from funker_runtime.codec.results import text_type
 
 #: Maximum size of the headers.
 MAX_HEADER_BYTES = 64 * 1024
@@ -28,7 +28,7 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
         line = output[offset:end].rstrip(b"\r")
         offset = end + 1
         if not line:
-            return _result_head(fields, output[offset:]), output[offset:]
+            return _result_head(fields), output[offset:]
         name, colon, value = line.decode("latin-1").partition(":")
         if not colon or not name.isprintable() or " " in name:
             shown = line if len(line) <= 100 else line[:100] + b"..."
@@ -43,8 +43,8 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
     return None
 
 
-def _result_head(fields: dict[str, list[str]], body: bytes) -> dict[str, Any]:
-    content_type = fields.pop("content-type", [text_type(body.decode(errors="replace"))])[-1]
+def _result_head(fields: dict[str, list[str]]) -> dict[str, Any]:
+    content_type = fields.pop("content-type", [TEXT])[-1]
     status = fields.pop("status", ["302" if "location" in fields else "200"])[-1].partition(" ")[0]
     if not status.isdecimal():
         raise permanent(

@@ -18,7 +18,7 @@ from funker.protocol.messages import BYTES, JSON, TEXT, media_type
 from funker.util import fast_json, json_values
 from funker_runtime.codec.errors import TooLarge, permanent
 from funker_runtime.codec.json_body import is_json
-from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check, text_type
+from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: Content types with one JSON value per line.
@@ -145,8 +145,7 @@ class _ChunkEncoder:
             kind = JSON
         if not self._kind:
             self._kind = kind
-            guessed = text_type(value) if isinstance(value, str) else kind
-            declared_type = media_type(self._head.setdefault("content_type", guessed))
+            declared_type = media_type(self._head.setdefault("content_type", kind))
             if kind == JSON:
                 self._is_json_lines = declared_type in JSON_LINES_TYPES
                 if not self._is_json_lines:

@@ -17,16 +17,6 @@ MAX_HTTP_HEAD_BYTES = 32 * 1024
 #: Maximum length of a content type.
 MAX_CONTENT_TYPE_CHARS = 1000
 
-HTML = "text/html; charset=utf-8"
-#: Prefixes that identify text as HTML. `node/handler.mjs` has the same list.
-_HTML_PREFIXES = tuple(
-    f"<{name}{end}"
-    for name in ("!doctype html", "html", "head", "title", "body", "h1", "div", "table")
-    for end in "> \t\r\n"
-)
-#: How many leading characters are examined to detect HTML.
-_SNIFF_CHARS = 256
-
 BYTES_LIKE = (bytes, bytearray, memoryview)
 
 #: A result's head (`content_type`, and optionally `http` with status and headers) and its body.
@@ -42,7 +32,7 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
         return {"content_type": BYTES}, bytes(result)
     try:
         if isinstance(result, str):
-            return {"content_type": text_type(result)}, result.encode()
+            return {"content_type": TEXT}, result.encode()
         return {"content_type": JSON}, fast_json.dumps(result)
     except (TypeError, ValueError, RecursionError) as error:
         # Checked last, to keep other results fast. A `Response` exists only if its module is
@@ -69,23 +59,13 @@ def _unsendable(cause: Exception) -> TypeError:
     return permanent(TypeError(f"the result can't be sent ({cause}): {advice}"))
 
 
-def text_type(text: str) -> str:
-    """Return the content type of a text: HTML if it starts like a web page, else plain text."""
-    if "<" not in text[:_SNIFF_CHARS]:
-        return TEXT
-    return (
-        HTML
-        if text[:_SNIFF_CHARS].lstrip("\ufeff \t\r\n").lower().startswith(_HTML_PREFIXES)
-        else TEXT
-    )
-
-
 def guess_stream_type(output: bytes) -> str:
     """Guess the content type from the first chunk of a stream: text if it is valid UTF-8."""
     try:
-        return text_type(codecs.getincrementaldecoder("utf-8")().decode(output))
+        codecs.getincrementaldecoder("utf-8")().decode(output)
     except UnicodeDecodeError:
         return BYTES
+    return TEXT
 
 
 def guess_type(output: bytes) -> str:
@@ -95,9 +75,10 @@ def guess_type(output: bytes) -> str:
             fast_json.loads(output)
             return JSON
     try:
-        return text_type(output.decode())
+        output.decode()
     except UnicodeDecodeError:
         return BYTES
+    return TEXT
 
 
 def check(head: Mapping[str, Any]) -> None:

@@ -9,12 +9,9 @@ import {HandlerError, ResultError, SOURCE_LOCATION, ValueError} from './errors.m
 
 const JSON_TYPE = 'application/json'
 const TEXT_TYPE = 'text/plain; charset=utf-8'
-const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
 const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild', 'startChildren']
-/** Prefixes that identify text as HTML, as in codec/results.py. */
-const HTML_PREFIX = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
 
 /** Matches the source of a function whose first parameter is Lambda's `event`. */
@@ -181,7 +178,7 @@ function encodeChunks(values) {
       const isJsonString = head.content_type === JSON_TYPE && typeof value === 'string'
       const encoded = isJsonString ? {head, body: Buffer.from(JSON.stringify(value))} : encode(value)
       head.content_type ??= encoded.head.content_type
-      if (kindOf(encoded.head) !== kindOf(head)) {
+      if (encoded.head.content_type !== head.content_type) {
         throw new ResultError('the chunks of a result must be all text, all bytes, or all JSON values')
       }
       if (head.content_type === JSON_TYPE) head.items = true
@@ -189,11 +186,6 @@ function encodeChunks(values) {
     }
   }
   return {head, chunks: chunks(), empty: {head: {content_type: JSON_TYPE, items: true}, body: Buffer.from('[]')}}
-}
-
-/** Returns the content type, with HTML counted as plain text. */
-function kindOf(head) {
-  return head.content_type === HTML_TYPE ? TEXT_TYPE : head.content_type
 }
 
 function argument({json, files = [], refused}, body) {
@@ -261,8 +253,7 @@ async function encodeResponse(response) {
 
 function encode(result, {allowNaN = false} = {}) {
   if (typeof result === 'string') {
-    const type = HTML_PREFIX.test(result.slice(0, 256)) ? HTML_TYPE : TEXT_TYPE
-    return {head: {content_type: type}, body: Buffer.from(result)}
+    return {head: {content_type: TEXT_TYPE}, body: Buffer.from(result)}
   }
   if (ArrayBuffer.isView(result)) {
     const {buffer, byteOffset, byteLength} = result

@@ -1,26 +1,17 @@
-"""Detecting the content type of a text result."""
+"""The content type of a text result."""
 
 from __future__ import annotations
 
 import pytest
 
 from funker.protocol.messages import TEXT
-from funker_runtime.codec.results import HTML, text_type
+from funker_runtime.codec import results
+from funker_runtime.sdk.http import Response
 
 
-@pytest.mark.parametrize(
-    ("text", "kind"),
-    [
-        ("<!DOCTYPE html>\n<p>hi", HTML),
-        ("\n  <html lang=de>", HTML),
-        ("\ufeff<h1>Hello</h1>\n", HTML),
-        ("<h1 class=a>", HTML),
-        ("", TEXT),
-        ("hello <html>", TEXT),
-        ("<header-name>", TEXT),
-        ("<?xml version='1.0'?><feed/>", TEXT),
-        ("<3", TEXT),
-    ],
-)
-def test_a_text_that_begins_with_an_html_tag_is_html(text: str, kind: str) -> None:
-    assert text_type(text) == kind
+@pytest.mark.parametrize("text", ["<!DOCTYPE html>\n<p>hi", "\n  <html lang=de>", "<h1>Hi", "<3"])
+def test_a_text_is_plain_however_it_begins(text: str) -> None:
+    assert results.encode(text)[0]["content_type"] == TEXT
+    assert results.encode(Response(text))[0]["content_type"] == TEXT
+    assert results.guess_type(text.encode()) == TEXT
+    assert results.guess_stream_type(text.encode()) == TEXT

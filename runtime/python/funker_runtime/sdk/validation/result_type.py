@@ -15,12 +15,12 @@ from typing import Any
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
-from funker.protocol.messages import JSON, TEXT
+from funker.protocol.messages import JSON
 from funker.util import fast_json, json_values
 from funker_runtime.codec.annotations import is_file, is_text, raw_annotations
 from funker_runtime.codec.errors import InvalidResult, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
-from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, text_type
+from funker_runtime.codec.results import BYTES_LIKE, EncodedResult
 from funker_runtime.sdk.http import Response
 from funker_runtime.sdk.validation.by_schema import Schema, Schemas
 from funker_runtime.sdk.validation.validator import (
@@ -86,10 +86,7 @@ class ResultType:
         if self._item and _is_stream(result):
             return _mapped(result, self._item.filtered)
         if self._value:
-            value = self._value.filtered(result)
-            if isinstance(value, str) and text_type(value) != TEXT:  # the schema says plain text
-                return Response(value, headers={"content-type": TEXT})
-            return value
+            return self._value.filtered(result)
         if self._item and self._takes_lists and isinstance(result, abc.Iterable):
             return _mapped(iter(result), self._item.filtered)
         raise InvalidResult("invalid result: the annotation declares a stream or a file")
