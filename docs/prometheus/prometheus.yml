@@ -1,6 +1,5 @@
-# Scrapes the gateway's metrics. The file `token` has the token of a key for the functions to watch:
-#     funker keys create prometheus --call '*'
-# The token can also call these functions, so keep the file private.
+# Scrapes the gateway's metrics. The file `token` has the token of a key for metrics:
+#     funker keys create prometheus --call funker.metrics --token
 global:
   scrape_interval: 15s
 rule_files: [alerts.yml]

@@ -37,6 +37,8 @@ SIGNATURES = f"{RESERVED_PREFIX}signatures"
 CALLBACK = f"{RESERVED_PREFIX}callback"
 #: Not a function, only a grant: may read the routes of adopted services, with their middlewares.
 TRAEFIK = f"{RESERVED_PREFIX}traefik"
+#: Not a function, only a grant: may read `/metrics` of all functions.
+METRICS = f"{RESERVED_PREFIX}metrics"
 #: The built-in functions that the job service provides.
 JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, SIGNATURES, CALLBACK)
 #: The owner of jobs that were submitted over HTTP without a token.
@@ -133,6 +135,11 @@ def covers(patterns: Sequence[str], function: str) -> bool:
         for pattern in patterns
         if is_reserved(pattern) or not is_reserved(function)
     )
+
+
+def covers_metrics(patterns: Sequence[str], function: str) -> bool:
+    """Whether the patterns allow reading the metrics of this function."""
+    return covers(patterns, function) or (covers(patterns, METRICS) and not is_reserved(function))
 
 
 def covers_previews(patterns: Sequence[str], project: str) -> bool:

@@ -119,6 +119,11 @@ class Condition(NamedTuple):
         local_time = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
         return re.sub(r"\d\d:\d\d UTC$", local_time, self.says)
 
+    def without_quote(self) -> Self:
+        """Return the condition without the error of a call, which may have been anybody's."""
+        has_quote = self.kind in ("errors", "denied")
+        return self._replace(says=self.says.partition(": ")[0]) if has_quote else self
+
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         return cls(**{name: fields[name] for name in cls._fields if name in fields})
@@ -302,7 +307,8 @@ def _check_admission(state: FunctionStatus) -> Iterator[Condition]:
     refused, calls = state.recent.refused, state.recent.calls
     if refused >= MIN_ERRORS and refused > calls:
         summary = f"Refused {refused} of {refused + calls} requests"
-        yield Condition("note", "denied", f"{summary}: {one_line(state.recent.refusal)}")
+        reason = f": {one_line(state.recent.refusal)}" if state.recent.refusal else ""
+        yield Condition("note", "denied", f"{summary}{reason}")
 
 
 def _check_abandoned(state: FunctionStatus) -> Iterator[Condition]:

@@ -160,7 +160,7 @@ def test_the_call_tree_shows_the_nested_calls_of_a_call_or_job(funker: Funker, s
         assert rest == [], "only the calls of the other function are recorded"
 
 
-def test_only_admin_keys_see_the_bodies_of_recorded_calls(
+def test_only_admin_keys_see_the_recorded_calls_of_others(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, name: str
 ) -> None:
     funker.ok("call", *shop.order("c3"))
@@ -173,8 +173,8 @@ def test_only_admin_keys_see_the_bodies_of_recorded_calls(
     other = funker.ok("keys", "create", name, "--call", "*,funker.jobs", "--json").json["token"]
     records = [gateway.call("page", item, do="call", id=latest["id"])[1] for item in (token, other)]
     funker.ok("keys", "rm", name)
-    assert [item["output"] for item in records] == ["pricing c3\n"] * 2
-    assert (records[0]["contents"]["answer"], records[1]["contents"]) == ("6", None)
+    assert (records[0]["output"], records[0]["contents"]["answer"]) == ("pricing c3\n", "6")
+    assert records[1]["error"] == "not_found", "it is another key's call"
 
 
 def test_the_dashboard_lists_a_stack_s_function(

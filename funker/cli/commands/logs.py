@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.cli import call_history, options, output, router_address
+from funker.cli import call_history, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_json
 from funker.cli.projects import project_of
@@ -167,15 +167,16 @@ def _show_call(
 
     record: CallRecord | None = None
     lookup_error: FunkerError | None = None
+    is_operator = not call_history.address_for_key(session, router)  # the log has all keys' calls
     try:
         with call_history.open_history(session, name, router) as history:
             record = history.find(id, flag="--call")
     except (NoController, RouterUnavailable, call_history.Forgotten) as error:
-        if router_address.address(router):
+        if not is_operator:
             raise
         lookup_error = error
     lines: list[LogLine] = []
-    if not router_address.address(router):
+    if is_operator:
         try:
             lines = _lines_from_log(session.backend(), name, id.lower(), record)
         except FunctionNotFound:  # the log was removed with the function

@@ -1,4 +1,6 @@
-"""`/metrics`: Prometheus metrics of the functions that a token may call.
+"""`/metrics`: Prometheus metrics of all functions for a key with `funker.metrics`.
+
+Another key gets those of the functions that it may call.
 
 docs/reference/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.

@@ -27,7 +27,7 @@ MAX_RECORD_DELAY_S = 5.0
 
 
 class Calls(JobsRequest):
-    """List finished calls, newest first, of the functions that the caller may call.
+    """List the finished calls that the caller may read, newest first.
 
     `id` is a prefix of call IDs, and `since` a Unix time. `after` is the pagination cursor: the ID
     of the last call on the previous page. `slowest` sorts by duration instead.
@@ -47,8 +47,9 @@ class Calls(JobsRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         query = HistoryQuery(**self.model_dump(exclude={"function"}))
+        grants = await jobs.history.grants(call.caller)
         page = await jobs.history.find(
-            query, function=self.function, grants=await jobs.history.grants(call.caller)
+            query, function=self.function, caller=call.caller, grants=grants
         )
         shown = await jobs.admitting((each["function"] for each in page["calls"]), call.caller)
         return page | {"calls": [each for each in page["calls"] if each["function"] in shown]}
@@ -64,7 +65,8 @@ class Tree(JobsRequest):
     id: str = Field(pattern="^[0-9a-f]{32}$")
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
-        records = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
+        grants = await jobs.history.grants(call.caller)
+        records = await jobs.history.tree(self.id, caller=call.caller, grants=grants)
         shown = await jobs.admitting((record.function for record in records), call.caller)
         return [record.to_json() for record in records if record.function in shown]
 
@@ -79,7 +81,7 @@ class Replay(SingleJobRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
-        record = await jobs.history.find_one(self.id, grants=grants)
+        record = await jobs.history.find_one(self.id, caller=call.caller, grants=grants)
         job_id = self.id if record is None else (record.source or "").partition(":")[2]
         if not job_id:
             raise SpecError(
@@ -92,7 +94,7 @@ class Replay(SingleJobRequest):
             # The router delivers the call record shortly after the job has its result.
             expected_by = (job.ended_at or job.started_at or 0) + MAX_RECORD_DELAY_S
             while (
-                not (last := await self._last_executed_call(jobs, job, grants))
+                not (last := await self._last_executed_call(jobs, job, call.caller, grants))
                 and time.time() < expected_by
             ):
                 await asyncio.sleep(0.2)
@@ -107,12 +109,12 @@ class Replay(SingleJobRequest):
         }
 
     async def _last_executed_call(
-        self, jobs: JobsContext, job: Job, grants: Sequence[str]
+        self, jobs: JobsContext, job: Job, caller: str, grants: Sequence[str]
     ) -> CallRecord | None:
         """Return the record of the job's last call that ran. The current one may be queued."""
         for attempt in range(job.attempt, max(job.attempt - MAX_SEARCHED_ATTEMPTS, 0), -1):
             id = job_retries.call_id(job._replace(attempt=attempt))
-            record = await jobs.history.find_one(id, grants=grants)
+            record = await jobs.history.find_one(id, caller=caller, grants=grants)
             if record is not None and record.image:
                 return record
         return None

@@ -41,6 +41,7 @@ class Calls(DashboardRequest):
         history_page = await context.history.find(
             HistoryQuery(**filters),
             function=self.function,
+            caller=viewer.name,
             grants=viewer.grants,
             hidden=viewer.hidden,
         )
@@ -83,7 +84,10 @@ class OneCall(DashboardRequest):
         deadline = time.monotonic() + MAX_RECORD_DELAY_S
         sample = None
         while True:
-            if record := await context.history.find_one(self.id, grants=viewer.grants):
+            record = await context.history.find_one(
+                self.id, caller=viewer.name, grants=viewer.grants
+            )
+            if record:
                 samples = await context.history.payload_samples([record.id], grants=viewer.grants)
                 sample = samples.get(record.id)
             is_recent = record is None or time.time() < (record.at or 0.0) + MAX_RECORD_DELAY_S
@@ -95,7 +99,7 @@ class OneCall(DashboardRequest):
                 f"the call {self.id} isn't on record",
                 hint="Finished calls are kept for a week.",
             )
-        tree = await context.history.tree(record.id, grants=viewer.grants)
+        tree = await context.history.tree(record.id, caller=viewer.name, grants=viewer.grants)
         return {
             **record.to_json(),
             **({"is_adopted": True} if await _is_adopted(context, record) else {}),

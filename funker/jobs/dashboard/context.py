@@ -19,7 +19,7 @@ from funker.protocol.errors import (
     CallError,
     RouterUnavailable,
 )
-from funker.protocol.key_permissions import FLEET, covers
+from funker.protocol.key_permissions import FLEET, covers, covers_metrics
 from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import Request
 from funker.spec.policies.allowed_ips import refusing
@@ -127,6 +127,10 @@ class Viewer(NamedTuple):
 
     def can_see(self, function: str) -> bool:
         return function not in self.hidden and covers(self.grants, function)
+
+    def can_count(self, function: str) -> bool:
+        """Whether the viewer may read the function's metrics."""
+        return function not in self.hidden and covers_metrics(self.grants, function)
 
 
 class DashboardRequest(Request):

@@ -3,8 +3,8 @@
     funker.call("funker.page", do="functions")
 
 The dashboard and `funker ls` both use it, so they always agree. Any key may call it, and sees only
-the functions that it may call. Versions, settings and payload samples require permission to call
-`funker.fleet`.
+the functions that it may call. Versions, settings, payload samples and the calls of other keys
+require permission to call `funker.fleet`.
 """
 
 from __future__ import annotations

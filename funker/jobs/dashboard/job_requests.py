@@ -10,7 +10,7 @@ from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Vi
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import SCAN_BATCH_SIZE, Store
 from funker.protocol.errors import QueueFull, RouterUnavailable
-from funker.protocol.key_permissions import FLEET, JOBS
+from funker.protocol.key_permissions import FLEET, JOBS, METRICS
 from funker.protocol.status import RouterStatus
 
 #: Errors of jobs are truncated to this length.
@@ -29,7 +29,7 @@ class FailedJobs(DashboardRequest):
         names = {
             name
             for name, function in status.functions.items()
-            if function.wanted is not None and viewer.can_see(name)
+            if function.wanted is not None and viewer.can_count(name)
         }
         may_see_jobs = viewer.can_see(JOBS) and viewer.can_see(FLEET)
         return await context.store_thread.run(
@@ -45,7 +45,7 @@ class CountWaitingJobs(DashboardRequest):
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if (counts := await context.overview.waiting_jobs.read()) is None:
             raise QueueFull("the job store is not responding", hint="Try again.")
-        return {name: jobs.to_json() for name, jobs in counts.items() if viewer.can_see(name)}
+        return {name: jobs.to_json() for name, jobs in counts.items() if viewer.can_count(name)}
 
 
 class TicketCalls(DashboardRequest):
@@ -54,7 +54,8 @@ class TicketCalls(DashboardRequest):
     do = "ticket_calls"
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> TicketCallCounts:
-        outcomes = dict(context.ticket_outcomes) if viewer.can_see(JOBS) else {}
+        may_count = viewer.can_see(JOBS) or viewer.can_see(METRICS)
+        outcomes = dict(context.ticket_outcomes) if may_count else {}
         return TicketCallCounts(replica=socket.gethostname(), outcomes=outcomes)
 
 

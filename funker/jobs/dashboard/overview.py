@@ -20,6 +20,7 @@ from funker.jobs.queue.scheduling.rates import Throttles
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
+from funker.protocol.key_permissions import FLEET
 from funker.protocol.status import FunctionStatus, RouterStatus, WaitingJobs
 from funker.spec.access import Access
 from funker.telemetry.function_conditions import Condition, check_unused, diagnose_functions
@@ -87,6 +88,8 @@ class Snapshot(NamedTuple):
 
     def _redacted(self, name: str, condition: Condition, can_see: CanSee) -> dict[str, Any]:
         affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
+        if not can_see(FLEET):
+            condition = condition.without_quote()
         if condition.cause and not can_see(condition.cause):
             message = condition.says.replace(condition.cause, "another function")
             condition = condition._replace(cause="", says=message)

@@ -160,7 +160,9 @@ class Function(DashboardRequest):
         self, context: DashboardContext, viewer: Viewer, **filters: Any
     ) -> str | None:
         query = HistoryQuery(limit=1, **filters)
-        history_page = await context.history.find(query, function=self.name, grants=viewer.grants)
+        history_page = await context.history.find(
+            query, function=self.name, caller=viewer.name, grants=viewer.grants
+        )
         return history_page["calls"][0]["id"] if history_page["calls"] else None
 
 

@@ -120,6 +120,8 @@ class HistoryQuery(NamedTuple):
     until: float = 0.0
     #: A method and path pattern, such as `GET /orders/:id`.
     endpoint: str = ""
+    #: The name of the caller's key.
+    caller: str = ""
 
 
 class CallHistoryStore:
@@ -199,6 +201,11 @@ class CallHistoryStore:
             query = query.where(_c.ended_at < search.until)
         if search.endpoint:
             query = query.where(_c.endpoint == _storable(search.endpoint))
+        if search.caller:
+            # Quotes within JSON strings are escaped, so only the field itself can match. Unlike
+            # LIKE in SQLite, `replace` is case-sensitive.
+            field = json.dumps({"caller": search.caller})[1:-1]
+            query = query.where(sa.func.replace(_c.record, field, "") != _c.record)
         if search.failed:
             query = query.where(_c.failed)
         with self._database.reading() as connection:

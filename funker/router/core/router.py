@@ -341,7 +341,8 @@ class Router:
         if call is None:
             return None
         phase = Phase.SENT if call.phase is Phase.QUERIED else call.phase
-        return CallRecord(id, call.function, phase.value)
+        caller = self.access.caller(call.caller.peer, call.message.credential, call.message.caller)
+        return CallRecord(id, call.function, phase.value, caller=caller or None)
 
     # Messages
 

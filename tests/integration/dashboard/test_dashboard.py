@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 
 import pytest
+import requests
 from playwright.sync_api import Page, expect
 
 from tests.integration.dashboard.conftest import ALL_RIGHTS, Console, OpenUrl
@@ -115,7 +116,10 @@ def test_failed_jobs_can_be_retried_and_a_schedule_run_now(
 def test_a_restricted_key_sees_only_its_functions_and_permitted_actions(
     shop: Shop, open_dashboard: OpenDashboard, console: Console
 ) -> None:
-    page = open_dashboard(shop, shop.token("joe", "checkout"))
+    token = shop.token("joe", "checkout")
+    url = f"{shop.url}/function/checkout?cart=joe&items=2"  # a key sees only its own calls
+    requests.get(url, headers={"authorization": f"Bearer {token}"}, timeout=60).raise_for_status()
+    page = open_dashboard(shop, token)
     expect(page.get_by_role("link", name="checkout")).to_be_visible()
     assert "Slow because of another function" in row(page, "checkout")
     assert page.get_by_role("navigation").get_by_role("link").all_inner_texts() == ["Functions"]

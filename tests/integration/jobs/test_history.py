@@ -141,9 +141,8 @@ def test_callers_do_not_see_calls_of_functions_that_they_may_not_call(
         assert running_machine.funker("call", name).code == 0
     until(lambda: len(stored_calls(running_machine)) == 2, "the records")
     key = tmp_path / "key"
-    key.write_text(
-        create_key(running_machine.backend, "shop", call=["other", "funker.jobs"], serve=[]).file
-    )
+    grants = ["other", "funker.jobs", "funker.fleet"]
+    key.write_text(create_key(running_machine.backend, "shop", call=grants, serve=[]).file)
     environ = {"FUNKER_ROUTER": running_machine.state.router_endpoint, "FUNKER_KEY_FILE": str(key)}
     for words in (["calls"], ["calls", "work"], ["call", "funker.jobs", "do=calls"]):
         seen = running_machine.funker(*words, env=environ)

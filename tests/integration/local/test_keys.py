@@ -100,8 +100,9 @@ def test_the_history_names_which_right_a_key_lacks(running_machine, tmp_path: Pa
         "FUNKER_KEY_FILE": str(file),
         "FUNKER_ROUTER": running_machine.state.router_endpoint,
     }
+    running_machine.funker.ok("call", "add", "x=1", "y=2", env=variables)
     listed = running_machine.funker("calls", "-o", "json", env=variables)
-    assert {record["function"] for record in listed.json} == {"add"}
+    assert [(record["function"], record["caller"]) for record in listed.json] == [("add", "shop")]
     assert "the key shop may not call funker.jobs" in listed.stderr
     counted = running_machine.funker("calls", "add", "--by-minute", env=variables)
     assert (counted.code, counted.stderr) == (0, "")

@@ -183,7 +183,10 @@ def test_callers_see_only_functions_that_they_may_call(router, key_owners):
         caller.receive(Result)
         caller.send(Ack(id=id))
     assert shop.query("status")["functions"].keys() == {"add"}
-    assert [record["function"] for record in shop.query("calls")] == ["add"]
+    assert shop.query("calls") == [], "both calls are another key's"
+    admin = key_owners("admin", call=["add", "funker.fleet"])
+    assert [record["function"] for record in admin.query("calls")] == ["add"]
+    assert admin.query("call", id=id) is None
     assert shop.query("call", id=id) is None
     assert router.query("call", id=id)["function"] == "mail"
 

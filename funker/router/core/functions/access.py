@@ -10,6 +10,7 @@
 - Both a gateway and the job service may call public functions for anyone. A gateway may also call
   functions that have public paths. It checks the path itself, because the router doesn't see the
   requests of a reservation.
+- A key sees the records of its own calls. Those of others need a grant for `funker.fleet`.
 - An adopted service is served only by stand-ins, and called only from a gateway's proxy port.
 - A new router doesn't reject keys prematurely. It has all keys after the first catalogue, and all
   tokens once replicas have had time to join. Until then, a call with an unknown key is `UNDECIDED`
@@ -28,11 +29,14 @@ from funker.protocol.key_permissions import (
     ASYNC,
     CALLBACK,
     DASHBOARD_FUNCTION,
+    FLEET,
     JOBS,
+    METRICS,
     RESERVED_PREFIX,
     SIGN_IN,
     SIGNATURES,
     Key,
+    covers_metrics,
     is_reserved,
 )
 from funker.protocol.messages import Error
@@ -139,17 +143,22 @@ class Access:
         return fingerprint(public) in self._keys or (False if self._has_all_keys else None)
 
     def may_see(self, peer: bytes, credential: str, function: str) -> bool:
-        """Return whether the peer may see the function and its calls.
+        """Return whether the peer may see the function.
 
         A gateway itself sees all functions. On behalf of a client, it sees what the client may
-        call.
+        call, or all functions for the client's metrics.
         """
-        key = (
-            self._caller(peer, credential)
-            if credential
-            else self._keys.get(peer[:FINGERPRINT_BYTES])
-        )
+        key = self._viewer(peer, credential)
+        if key is not None and self.is_gateway(peer):
+            return covers_metrics(key.call, function)
         return self.is_open or (key is not None and key.may_call(function))
+
+    def may_debug(self, peer: bytes, credential: str, caller: str = "") -> bool:
+        """Return whether the peer may read about the calls of the key `caller`, or of all keys."""
+        if (key := self._viewer(peer, credential)) is None:
+            return self.is_open
+        is_operator = key in self._static_keys.values()
+        return is_operator or key.may_call(FLEET) or bool(caller and caller == key.name)
 
     def may_serve(self, peer: bytes, function: str) -> bool:
         if function in self.adopted:
@@ -213,7 +222,10 @@ class Access:
             return None
         # Anyone may call public functions. An unknown token may be meant for the function itself.
         is_job = self._is_delegated(peer, on_behalf_of)
-        if (is_job or self.is_gateway(peer)) and self._anonymous.may_call(function):
+        # A key for metrics may not, or it would get the text of their errors.
+        is_for_metrics = key is not None and (*key.call,) == (METRICS,)
+        is_public = self._anonymous.may_call(function) and not is_for_metrics
+        if is_public and (is_job or self.is_gateway(peer)):
             return None
         if is_job and key is not None and function == CALLBACK:
             return None
@@ -257,6 +269,11 @@ class Access:
             function=function,
             retry_safe=True,
         )
+
+    def _viewer(self, peer: bytes, credential: str) -> Key | None:
+        if credential:
+            return self._caller(peer, credential)
+        return self._keys.get(peer[:FINGERPRINT_BYTES])
 
     def _caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> Key | None:
         if self.is_gateway(peer):

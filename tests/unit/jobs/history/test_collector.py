@@ -40,7 +40,7 @@ async def visible_calls(store: Store, *grants: str, function: str = "") -> list[
     )
     permissions = await history.grants("shop")
     result: dict[str, Any] = await history.find(
-        HistoryQuery(), function=function, grants=permissions
+        HistoryQuery(), function=function, caller="shop", grants=permissions
     )
     assert result["gaps"] == []
     return [call["function"] for call in result["calls"]]
@@ -52,12 +52,28 @@ async def visible_calls(store: Store, *grants: str, function: str = "") -> list[
 async def test_callers_see_the_calls_of_functions_that_they_may_call(
     store: Store, grants: list[str], names: list[str]
 ) -> None:
-    calls = [CallRecord("b", "buy", "ok", at=1.0), CallRecord("a", "sell", "ok", at=2.0)]
+    calls = [
+        CallRecord("b", "buy", "ok", at=1.0, caller="shop"),
+        CallRecord("a", "sell", "ok", at=2.0, caller="shop"),
+    ]
     CallHistoryStore(store).add(calls, ROUTER)
     assert await visible_calls(store, *grants) == names
     assert await visible_calls(store, *grants, function="buy") == [
         name for name in names if name == "buy"
     ]
+
+
+async def test_only_a_key_for_the_fleet_sees_the_calls_of_others(store: Store) -> None:
+    calls = [
+        CallRecord("a", "own", "ok", at=5.0, caller="shop"),
+        CallRecord("b", "longer", "ok", at=4.0, caller="shop2"),
+        CallRecord("c", "capital", "ok", at=3.0, caller="Shop"),
+        CallRecord("d", "forged", "ok", at=2.0, caller="eve", output='", "caller": "shop", "'),
+        CallRecord("e", "anonymous", "ok", at=1.0),
+    ]
+    CallHistoryStore(store).add(calls, ROUTER)
+    assert await visible_calls(store, "*") == ["own"]
+    assert await visible_calls(store, "*", "funker.fleet") == [call.function for call in calls]
 
 
 async def test_a_key_for_all_functions_finds_calls_among_any_number_of_names(store: Store) -> None:
@@ -70,4 +86,4 @@ async def test_a_key_for_all_functions_finds_calls_among_any_number_of_names(sto
                 """'{"id": "f", "function": "f", "outcome": "function_not_found"}' FROM n"""
             )
         )
-    assert await visible_calls(store, "*") == ["f"] * 20
+    assert await visible_calls(store, "*", "funker.fleet") == ["f"] * 20
