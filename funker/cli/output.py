@@ -14,6 +14,7 @@ import contextlib
 import io
 import json
 import os
+import stat
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
@@ -193,6 +194,15 @@ def without_hidden(message: str) -> str:
 
 class ReaderGone(Exception):
     """Raised when output with `needs_reader` goes to a pipe that its reader has closed."""
+
+
+def secret(text: str, *, needs_reader: bool = False) -> None:
+    """Write a key or a token like `data`. If stdout is a file, only its owner can then read it."""
+    with contextlib.suppress(io.UnsupportedOperation):  # stdout has been replaced
+        mode = os.fstat(sys.stdout.fileno()).st_mode
+        if stat.S_ISREG(mode) and mode & 0o077:
+            os.fchmod(sys.stdout.fileno(), mode & 0o700)
+    data(text, needs_reader=needs_reader)
 
 
 def data(text: str, *, needs_reader: bool = False) -> None:

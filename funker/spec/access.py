@@ -20,6 +20,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_http, write_all_policies
 from funker.spec.policies import allowed_ips
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
+from funker.spec.route import NO_ORIGIN
 from funker.spec.settings_table import POLICY_SETTINGS, SETTINGS
 
 #: Holds the version's own access while it is restricted. Outside the reserved `funker.` prefix, so
@@ -36,9 +37,6 @@ FIELDS = (
     *(row.field for row, policy in POLICY_SETTINGS.items() if policy.canary == "access"),
 )
 _LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
-#: Stands for two lists of origins with nothing in common. An empty list would let the function's
-#: own CORS headers through, which both versions forbid.
-_NO_ORIGIN = "https://none.invalid"
 #: How many values of a repeatable option a message names.
 MAX_NAMED_VALUES = 5
 
@@ -129,7 +127,7 @@ class Access:
         shared_paths = [p for p in paths if self._allows_path(p) and limit._allows_path(p)]
         shared_origins = [o for o in origins if self._allows_origin(o) and limit._allows_origin(o)]
         if self.origins and limit.origins and not shared_origins:
-            shared_origins = [_NO_ORIGIN]
+            shared_origins = [NO_ORIGIN]
         identity: Access = self
         if self._trusts_more_identities(limit):
             identity = Access() if limit._trusts_more_identities(self) else limit
@@ -153,7 +151,7 @@ class Access:
         return self.public or any(f"{path}/".startswith(f"{own}/") for own in self.paths)
 
     def _allows_origin(self, origin: str) -> bool:
-        return origin == _NO_ORIGIN or origin in self.origins or "*" in self.origins
+        return origin == NO_ORIGIN or origin in self.origins or "*" in self.origins
 
 
 def _sites(origin: str) -> str:

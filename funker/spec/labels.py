@@ -30,6 +30,7 @@ from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HTTP_ROWS, HttpSettings
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.triggers import Triggers
+from funker.spec.route import NO_ORIGIN
 from funker.spec.settings_table import SETTINGS
 
 #: Holds the id of the command, such as `funker dev`, that runs a temporary function.
@@ -67,9 +68,17 @@ _WATCH = SETTINGS["watch"].label
 _EMPTY_LIST = "-"
 _NO_VALUE = (None, "", ())
 _UPDATE_ORDER = SETTINGS["update_order"].label
-#: What applies in place of an invalid label. A typo must not open a function to everyone. No
-#: client has the gateway's key.
-_INVALID_HTTP = DEFAULT_HTTP.changed(allow_ips=NOBODY, login_proxy=GATEWAY)
+#: By field, what applies if its label is invalid, because a typo must not lift a restriction. The
+#: default of any other field is already its strictest value, or it restricts nothing.
+_IF_INVALID: dict[str, dict[str, Any]] = {
+    "allow_ips": {"allow_ips": NOBODY},
+    "rate_limit": {"allow_ips": NOBODY},
+    "allow_origins": {"allow_origins": (NO_ORIGIN,)},
+    "login_proxy": {"login_proxy": GATEWAY},  # no client has this key
+    "max_inflight": {"max_inflight": 1},
+    "job_rate": {"job_rate": "1/d"},
+    "record": {"record": False},
+}
 #: The field path of each setting, by label.
 _FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
 _CRONJOB_PREFIX = "swarm.cronjob."
@@ -89,7 +98,7 @@ class Policies:
     triggers: Triggers = field(default_factory=Triggers)
     #: Seconds of the watch period after a deploy.
     watch: float = DEFAULT_WATCH_S
-    #: An error message with a hint for each invalid label. Affected policies use their defaults.
+    #: An error message with a hint for each invalid label. See `_IF_INVALID` for its effect.
     problems: tuple[str, ...] = ()
 
     @property
@@ -141,6 +150,7 @@ def read_http(labels: Mapping[str, str], problems: list[str] | None = None) -> H
     fields: dict[str, Any] = {"port": read_port(labels)}
     if stops_first(labels):
         fields["update_order"] = "stop-first"
+    checked: dict[str, str] = {}
     for row in HTTP_ROWS.values():
         if (text := labels.get(row.label)) is None:
             continue
@@ -149,9 +159,8 @@ def read_http(labels: Mapping[str, str], problems: list[str] | None = None) -> H
         elif row.option in ("http_host", "http_path"):  # a stack's may have capitals or a port
             fields[row.field] = text
         else:
-            errors = [] if problems is None else problems
-            valid = _read(HttpSettings, labels, {row.label: row.field}, errors)
-            fields[row.field] = getattr(valid or _INVALID_HTTP, row.field)
+            checked[row.label] = row.field
+    fields |= _read_each(HttpSettings, labels, checked, [] if problems is None else problems)
     return DEFAULT_HTTP.changed(**fields)
 
 
@@ -164,8 +173,8 @@ def _read_awake_hours(labels: Mapping[str, str], problems: list[str]) -> str:
 
 
 def stops_first(labels: Mapping[str, str]) -> bool:
-    """Whether a function's old replicas must exit before new ones start."""
-    return labels.get(_UPDATE_ORDER) == "stop-first"
+    """Whether a function's old replicas must exit before new ones start. True after a typo."""
+    return labels.get(_UPDATE_ORDER, "start-first") != "start-first"
 
 
 def read_policies(labels: Mapping[str, str]) -> Policies:
@@ -196,6 +205,8 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         problems.append(
             f"label {PORT_LABEL}: {labels[PORT_LABEL]!r} isn't a port. Write it as 3000"
         )
+    if stops_first(labels) and labels[_UPDATE_ORDER] != "stop-first":
+        problems.append(f"label {_UPDATE_ORDER}: it is neither start-first nor stop-first")
     read_http(labels, problems)
     _read_awake_hours(labels, problems)
     try:
@@ -208,7 +219,7 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
     return Policies(
         scale=policy,
         pinned=policy is not None and is_pinned,
-        calls=_read(CallPolicy, labels, calls, problems) or CallPolicy(),
+        calls=CallPolicy(**_read_each(CallPolicy, labels, calls, problems)),
         triggers=_read(Triggers, labels, triggers, problems) or Triggers(),
         watch=watch,
         problems=tuple(problems),
@@ -245,6 +256,20 @@ def _fields(policy: str, labels: Mapping[str, str]) -> dict[str, str]:
         for label, field in _FIELDS.items()
         if label in labels and field.startswith(policy)
     }
+
+
+def _read_each(
+    policy_class: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
+) -> dict[str, Any]:
+    """Parse labels one by one, so that an invalid one doesn't lift the others' restrictions."""
+    values: dict[str, Any] = {}
+    closed: dict[str, Any] = {}
+    for label, name in fields.items():
+        if policy := _read(policy_class, labels, {label: name}, problems):
+            values[name] = getattr(policy, name)
+        else:
+            closed |= _IF_INVALID.get(name, {})
+    return values | closed
 
 
 def _read(

@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 from funker.spec.parse.values import SpecError
 
+#: Allows no origin. An empty list would let the function's own CORS headers through.
+NO_ORIGIN = "https://none.invalid"
 _is_origin = re.compile(
     r"\*|[a-z][-+.a-z0-9]*://([-.\w]+|\[[\da-f:]+\])(:\d{1,5})?", re.ASCII
 ).fullmatch

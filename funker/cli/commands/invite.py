@@ -84,11 +84,11 @@ def invite(
         )
     ]
     if output_format is Format.TABLE:
-        output.data("".join(f"{link['url']}\n" for link in links))
+        output.secret("".join(f"{link['url']}\n" for link in links))
         duration = f" for {age(key.expires - time.time())}" if key.expires else ""
         output.note(f"Each link works once, within 7 days. {name} has access{duration}.")
     else:
-        output.data(render(links, output_format, columns=columns_of("name", "url")))
+        output.secret(render(links, output_format, columns=columns_of("name", "url")))
 
 
 def web_apps(backend: FunctionReader) -> list[DeployedFunction]:

@@ -163,7 +163,7 @@ def create(
 
 def _print_key(text: str, *, hint: str) -> None:
     try:
-        output.data(text, needs_reader=True)
+        output.secret(text, needs_reader=True)
     except output.ReaderGone:
         raise FunkerError("can't write the key: the pipe is closed", hint=hint) from None
     except OSError as error:
@@ -327,7 +327,7 @@ def shared(ctx: typer.Context, format: options.Output = None, json: options.Json
     from funker.protocol.key_files import parse
 
     text = backend_of(ctx).client_key()
-    output.data(as_data(parse(text), output_format) or text)
+    output.secret(as_data(parse(text), output_format) or text)
 
 
 def _fields(key: Key) -> dict[str, object]:

@@ -111,7 +111,7 @@ def mcp(
         for client_name, config in configs.items()
     )
     fields = {"name": name, "url": url, "token": created.token, "clients": configs}
-    output.data(
+    output.secret(
         as_data(fields, output_format) or (f"{configs[client]}\n" if client else all_configs)
     )
     if app:

@@ -176,7 +176,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         max_memory=_bytes(environ, "FUNKER_MAX_MEMORY", 0),
         ulimits=_ulimits(environ),
         writable=_writable(environ),
-        internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
+        internet=environ.get("FUNKER_INTERNET", "").lower() in ("", "true", "1", "yes"),
         server_port=_server_port(environ, isolation),
         is_background_worker=_is_background_worker(environ, isolation),
         health_path=environ.get("FUNKER_HEALTH_PATH", ""),

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -103,3 +106,22 @@ def test_a_token_for_metrics_sees_all_functions_and_calls_none(shop):
     for function in ("shop", "blog"):
         for prefix in ("function", "async-function"):
             assert shop.request(f"/{prefix}/{function}", "POST", token).startswith("403")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("keys", "create", "plain", "--call=shop"),
+        ("keys", "create", "json", "--call=shop", "--json"),
+        ("keys", "shared"),
+        ("mcp", "shop"),
+    ],
+    ids=" ".join,
+)
+def test_only_its_owner_can_read_a_file_that_a_key_is_printed_to(shop, tmp_path, words):
+    file = tmp_path / "output"
+    file.touch(0o644)
+    with file.open("w") as stdout:
+        command = [Path(sys.executable).with_name("funker"), *words]
+        subprocess.run(command, env=shop.machine.environ, stdout=stdout, check=True)
+    assert (file.stat().st_mode & 0o777, bool(file.read_text())) == (0o600, True)

@@ -130,7 +130,6 @@ def test_a_pin_alone_is_no_policy() -> None:
         ({"funker.retries": "many"}, ("label funker.retries: ",)),
         ({"funker.retry-backoff": "0s"}, ("label funker.retry-backoff: ",)),
         ({"funker.retry-backoff": "1h"}, ("label funker.retry-backoff: ", "60")),
-        ({"funker.max-inflight": "0"}, ("label funker.max-inflight: ",)),
         ({"funker.idempotent": "perhaps"}, ("label funker.idempotent: ", "perhaps")),
     ],
 )
