@@ -289,6 +289,7 @@ def test_a_refused_address_neither_sees_nor_changes_the_jobs_of_a_function(site)
     named = [do for do, request in REQUESTS.items() if "function" in request.model_fields]
     for do in sorted({*named} - {"submit", "retry"}) if is_refused else ():
         fields = {"id": job} if REQUESTS[do].model_fields.get("id") and do != "calls" else {}
+        fields |= {"image": ""} if "image" in REQUESTS[do].model_fields else {}
         response = client.jobs(do, function="shop", **fields)
         assert (response.status, response.json()["error"]) == (403, "address_not_allowed"), do
 
