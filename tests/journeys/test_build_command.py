@@ -10,6 +10,7 @@ import tarfile
 
 from tests.backend_cases import on_both_backends
 from tests.integration.local.test_packages import PACKAGES, write
+from tests.ports import free_port
 from tests.waiting import until
 
 BUILD = """
@@ -107,3 +108,19 @@ def test_an_app_is_built_with_python_and_node_and_started_by_its_own_script(plat
         if text in content
     }
     assert found == {b"2,800"}
+
+
+@on_both_backends
+def test_a_stranger_gets_no_file_that_git_ignores(platform):
+    source = platform.sources / "www"
+    private = {".env": "KEY=made-up", "dump.sql": "made-up", "env/pyvenv.cfg": "made-up"}
+    ignore_files = {".gitignore": "*.sql\ndist\n", ".dockerignore": "!dist\n"}
+    write(source, {**private, **ignore_files, "dist/a.txt": "built"})
+    subprocess.run(["git", "init", "-q", source], check=True)
+    deploy = ("deploy", source, "--public", "--port", str(free_port()), "--command")
+    platform.funker.ok(*deploy, "python3 -m http.server -b 127.0.0.1 $PORT")
+    until_page(platform, "www/dist/a.txt", "built")
+    assert [platform.request(f"/function/www/{path}")[0] for path in private] == [404] * 3
+
+    failed = platform.funker(*deploy, "true", "--build-command", "cat dump.sql")
+    assert "dump.sql was left out, because git ignores it" in failed.stderr
