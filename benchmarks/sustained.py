@@ -94,7 +94,7 @@ def report_routed_calls(
 ) -> None:
     """Report the calls that the router knows.
 
-    A caller that finds no router calls the replicas directly, which would be another measurement.
+    A caller without a key calls the replicas directly, which would be another measurement.
     """
     functions = rig.run("query.py", "status", router=router)["functions"]
     report.add(

@@ -70,7 +70,7 @@ _PROGRAM_MODULES = (
     "funker.project.reader",
     "funker.reconciler.loop",
     "funker.router.server",
-    "funker.client.transport.fallback",
+    "funker.client.transport.pool",
     "multiprocessing.connection",
     "multiprocessing.popen_fork",
     "typer._adapters",

@@ -242,7 +242,7 @@ class DeployedFunction:
     cores: int = 1
     #: Whether replicas can register with the router: they have a key and are on its network.
     routed: bool = True
-    #: Whether replicas accept calls only from routers, because the function has its own key.
+    #: Whether replicas accept calls only from routers, because they have a key.
     needs_router: bool = False
     #: Identifies the version of a stack's function, for `Fleet.restore_version`. Otherwise empty.
     version: str = ""

@@ -11,7 +11,7 @@ from funker.cli.exit_codes import UsageError
 from funker.client.caller_settings import is_host_and_port
 
 if TYPE_CHECKING:
-    from funker.client.transport.fallback import RoutedOrDirect
+    from funker.client.transport.threaded import Routed
 
 
 def address(text: str | None) -> str:
@@ -32,15 +32,16 @@ def validate(text: str, flag: str) -> str:
 
 
 @contextlib.contextmanager
-def connect(address: str) -> Iterator[RoutedOrDirect]:
+def connect(address: str) -> Iterator[Routed]:
     """Yield a transport to the router at this address.
 
     Raises `Unauthorized` for an invalid key file.
     """
-    from funker.client.transport.fallback import RoutedOrDirect, open_transport
+    from funker.client.transport.pool import open_transport
+    from funker.client.transport.threaded import Routed
 
     transport = open_transport({**os.environ, "FUNKER_ROUTER": address})
-    assert isinstance(transport, RoutedOrDirect)  # always the case when an address is set
+    assert isinstance(transport, Routed)  # always the case when an address is set
     try:
         yield transport
     finally:

@@ -1,9 +1,8 @@
 """Client configuration: the router's address, size limits and timeouts.
 
 FUNKER_ROUTER       the router's address: `host:port` or a ZeroMQ endpoint, or `direct` to call
-                    replicas directly (`ROUTER_ADDRESS` in the key file, else `funker-router` if
-                    there is a key)
-FUNKER_ROUTER_WAIT  seconds that a call waits for a router before falling back to a direct call (3)
+                    without the key, which reaches only functions that have none (`ROUTER_ADDRESS`
+                    in the key file, else `funker-router` if there is a key)
 FUNKER_MAX_BODY     the maximum size of a call's body or result, in bytes (16777216)
 FUNKER_KEY_FILE     the file with the key (`/run/secrets/funker-client-key`, else `client-key` in
                     the local controller's directory)
@@ -15,7 +14,6 @@ FUNKER_OWN_NAMES    an environment's suffix, and the names that get it: `-stagin
 
 from __future__ import annotations
 
-import math
 import os
 import time
 from collections.abc import Mapping
@@ -58,9 +56,7 @@ def transport_key(environ: Mapping[str, str]) -> tuple[object, ...]:
 
     It is computed for each call. The settings and the key file are only reloaded when it changes.
     """
-    router = environ.get("FUNKER_ROUTER")
-    wait = environ.get("FUNKER_ROUTER_WAIT")
-    return router, wait, find_client_file(environ)
+    return environ.get("FUNKER_ROUTER"), find_client_file(environ)
 
 
 def own_service(environ: Mapping[str, str] = os.environ) -> str:
@@ -115,18 +111,6 @@ def is_host_and_port(text: str) -> bool:
     host, _, port = text.rpartition(":")
     is_number = port.isascii() and port.isdecimal() and len(port) <= 5
     return bool(host) and is_number and 0 < int(port) < 65536
-
-
-def router_wait(environ: Mapping[str, str], default: float) -> float:
-    """Return how many seconds a call waits for a router. Raises `FunkerError`."""
-    text = environ.get("FUNKER_ROUTER_WAIT") or default
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = math.nan
-    if not 0 <= seconds < math.inf:
-        raise FunkerError(f"FUNKER_ROUTER_WAIT: expected a number of seconds, got {text!r}")
-    return seconds
 
 
 def max_body(environ: Mapping[str, str] = os.environ) -> int:

@@ -160,11 +160,7 @@ def _new_key(
             hint="Add `--call 'shop_*'` or `--serve add`.",
         )
     shared = parse(backend.client_key())
-    file = make_client_key(
-        shared["ROUTER_PUBLIC"],
-        address=shared.get("ROUTER_ADDRESS", ""),
-        serves=bool(may_serve),
-    )
+    file = make_client_key(shared["ROUTER_PUBLIC"], address=shared.get("ROUTER_ADDRESS", ""))
     fields = parse(file)
     token = http_token(fields["CLIENT_SECRET"])
     key = Key(

@@ -85,7 +85,7 @@ _PRIVATE_PROXIES = ClientAddresses(trusted_proxies("10.0.0.0/8,172.16.0.0/12,192
 
 
 class FailoverTransport(LoopTransport):
-    """Waits out a router failover, because the gateway can't call replicas directly."""
+    """Waits out a router failover before it fails a request."""
 
     wait_s = TAKEOVER_WAIT_S
 

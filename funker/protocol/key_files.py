@@ -4,8 +4,7 @@ The router has one key pair, stack files and the CLI share a second, and every a
 pair of its own. Keys are stored in swarm secrets or files, as `NAME=value` lines (keys in Z85):
 
     funker-router-key    ROUTER_PUBLIC, ROUTER_SECRET, CLIENT_PUBLIC
-    funker-client-key    ROUTER_PUBLIC, CLIENT_PUBLIC, CLIENT_SECRET; ROUTER_ADDRESS is optional;
-                         DIRECT_CALLS=no if replicas with the key refuse direct calls
+    funker-client-key    ROUTER_PUBLIC, CLIENT_PUBLIC, CLIENT_SECRET; ROUTER_ADDRESS is optional
 
 VERSION is the format version, and defaults to 1. Unknown lines are ignored.
 
@@ -123,16 +122,20 @@ def read_client_keys(path: str) -> Keys:
     return Keys(*(fields[name].encode() for name in CLIENT_FIELDS))
 
 
-def accepts_direct_calls(environ: Mapping[str, str]) -> bool:
-    """Return whether a replica accepts calls that bypass its router.
+def assigned_key_path(environ: Mapping[str, str]) -> str:
+    """Return the path of the key that FUNKER_KEY_FILE or a secret assigns, or "" if none does.
 
-    A function with its own key refuses them, because only the router can check permissions.
+    The file may be missing or unreadable.
     """
+    if path := environ.get("FUNKER_KEY_FILE"):
+        return path
     try:
-        file = find_client_file(environ)
-        return file is None or read(file.path).get("DIRECT_CALLS") != "no"
-    except Unauthorized:
-        return True  # `client_keys` raises the same error
+        os.lstat(CLIENT_FILE)
+    except FileNotFoundError:
+        return ""
+    except OSError:
+        pass  # a directory that this user may not search could hold the key
+    return CLIENT_FILE
 
 
 def read(path: str, *names: str) -> dict[str, str]:
@@ -195,11 +198,10 @@ def make_keys(*, address: str = "", router: RouterKeys | None = None) -> tuple[s
     return _format_key_file(router_fields), client
 
 
-def make_client_key(router: str, *, address: str = "", serves: bool = False) -> str:
+def make_client_key(router: str, *, address: str = "") -> str:
     """Generate a client key file for the router whose public key is `router`.
 
-    `address` is the router address that the client uses unless FUNKER_ROUTER is set. `serves` marks
-    a key for replicas that accept calls only through the router.
+    `address` is the router address that the client uses unless FUNKER_ROUTER is set.
     """
     import zmq
 
@@ -208,11 +210,11 @@ def make_client_key(router: str, *, address: str = "", serves: bool = False) -> 
         "ROUTER_PUBLIC": router,
         "CLIENT_PUBLIC": public.decode(),
         "CLIENT_SECRET": secret.decode(),
+        # Without this line, images up to release 0.4.0 take direct calls although they have a key.
+        "DIRECT_CALLS": "no",
     }
     if address:
         fields["ROUTER_ADDRESS"] = address
-    if serves:
-        fields["DIRECT_CALLS"] = "no"
     return _format_key_file(fields)
 
 

@@ -29,8 +29,9 @@ import zmq
 
 from funker.client.caller_settings import max_body
 from funker.client.transport.direct import Direct
-from funker.client.transport.fallback import RoutedOrDirect, open_transport
+from funker.client.transport.pool import open_transport
 from funker.client.transport.stream_reader import StreamReader
+from funker.client.transport.threaded import Routed
 from funker.protocol.errors import (
     CallError,
     Cancelled,
@@ -131,7 +132,7 @@ class Relay:
         self._write_lock = threading.Lock()
         self._direct = Direct(max_body=max_body())
         # Opened lazily, so that an invalid key fails the call rather than the relay.
-        self._transport: RoutedOrDirect | Direct | None = None
+        self._transport: Routed | Direct | None = None
         self._open_lock = threading.Lock()
         self._cancels: dict[str, threading.Event] = {}
         # Streamed results by call id, and the end of the caller's flow control window for each.
@@ -271,7 +272,7 @@ class Relay:
         assert reader.result is not None
         return reader.result
 
-    def _open(self) -> RoutedOrDirect | Direct:
+    def _open(self) -> Routed | Direct:
         with self._open_lock:
             if self._transport is None:
                 self._transport = open_transport(os.environ)
@@ -280,7 +281,7 @@ class Relay:
     def _query(self, query: Query) -> None:
         try:
             transport = self._open()
-            if not isinstance(transport, RoutedOrDirect):
+            if not isinstance(transport, Routed):
                 raise RouterUnavailable("no router is known: the relay has no key")
             reply = transport.send_query(query)
         except (FunkerError, OSError, zmq.ZMQError) as error:

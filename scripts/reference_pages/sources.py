@@ -8,7 +8,6 @@ from __future__ import annotations
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.cli import command_tree, exit_codes
 from funker.cli.help import formatting
-from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.protocol import errors as call_errors
 from funker.spec import labels
 from funker.spec.adoption import labels as adoption_labels
@@ -36,8 +35,6 @@ VARIABLES: dict[str, tuple[str, ...]] = {
     "Local controller": ("funker.backends.local.paths",),
     "All processes of the controller": ("funker.util.process_log",),
 }
-#: Defaults that callers pass to a module.
-DEFAULTS: dict[str, object] = {"FUNKER_ROUTER_WAIT": ROUTER_WAIT_S}
 
 #: Global options.
 ANYWHERE = tuple(command_tree.GLOBAL_OPTIONS)

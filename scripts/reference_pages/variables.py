@@ -99,7 +99,7 @@ def _of_modules(modules: tuple[str, ...]) -> Iterator[Line]:
     """Yield the rows of the modules' docstrings."""
     for name in modules:
         module = import_module(name)
-        known = defaults(module) | {n: str(value) for n, value in sources.DEFAULTS.items()}
+        known = defaults(module)
         for row in rows(module.__doc__, _PREFIXES):
             yield from lines(row, known, name)
 

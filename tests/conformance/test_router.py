@@ -227,10 +227,10 @@ def test_sigterm_sends_bye_to_the_router(start_with_router: StartWithRouter) -> 
     assert replica.wait_for_exit() == 0
 
 
-def test_direct_callers_are_served_beside_a_router(
+def test_without_keys_direct_callers_are_served_beside_a_router(
     start_with_router: StartWithRouter, connect: Connect
 ) -> None:
-    replica, router = start_with_router(FUNKER_SLOTS="1")
+    replica, router = start_with_router(secure=False, FUNKER_SLOTS="1")
     ready = router.ready()
     caller = connect(replica)
     gate = replica.directory / "go"
@@ -247,7 +247,7 @@ def test_direct_callers_are_served_beside_a_router(
         assert isinstance(router.outcome(router.call(ready, "null")), Result)
 
 
-def test_direct_calls_work_if_the_router_refuses_the_replica(
+def test_a_replica_with_a_key_refuses_direct_calls_even_if_the_router_refuses_it(
     start_replica: StartReplica, connect: Connect, peers: Peers, tmp_path: Path
 ) -> None:
     fields = parse(make_keys()[0])
@@ -256,5 +256,7 @@ def test_direct_calls_work_if_the_router_refuses_the_replica(
     file.write_text(make_keys()[1])
     replica = start_replica(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
     caller = connect(replica)
-    assert isinstance(caller.outcome(caller.call("null")), Result)
+    refusal = caller.outcome(caller.call("null"))
+    assert isinstance(refusal, Error)
+    assert (refusal.code, refusal.retry_safe) == ("unauthorized", True)
     assert not list(router.receive_all(Ready, within=0))

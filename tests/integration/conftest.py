@@ -31,7 +31,7 @@ import zmq
 import funker
 from funker.client.transport import pool
 from funker.client.transport.direct import Direct
-from funker.client.transport.fallback import RoutedOrDirect
+from funker.client.transport.threaded import Routed
 from funker.protocol.messages import Call, Message, Ping, Pong, decode, encode
 from funker.util.redaction import is_credential_name, passwords_in
 from tests import processes, warm_python
@@ -422,7 +422,5 @@ def _close_clients() -> Iterator[None]:
     pool._instances.clear()
     for threads in (instance for instance in instances if isinstance(instance, ThreadPoolExecutor)):
         threads.shutdown()
-    for transport in (
-        instance for instance in instances if isinstance(instance, Direct | RoutedOrDirect)
-    ):
+    for transport in (instance for instance in instances if isinstance(instance, Direct | Routed)):
         transport.close()

@@ -326,11 +326,13 @@ def test_a_function_made_by_service_create_is_called_at_once(
     words += ["--secret", "funker-client-key"] if with_key else []
     docker_command(*words, image)
 
-    assert caller(name, [{"x": 1, "y": 2}]) == [3]
+    assert funker.ok("call", name, "x=1", "y=2").stdout == "3\n"
+    assert len(funker.ok("calls", name, "--json").json) == int(with_key)
 
+    (outcome,) = caller(name, [{"x": 1, "y": 2}])
+    assert (outcome == 3) if with_key else (outcome["error"] == "router_unavailable")
     (row,) = [row for row in funker.ok("ls", "--json").json if row["name"] == name]
     assert row["routed"] == with_key
-    assert len(funker.ok("calls", name, "--json").json) == int(with_key)
 
 
 def test_the_reconciler_replaces_a_replica_that_swarm_does_not_restart(

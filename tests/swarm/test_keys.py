@@ -11,8 +11,6 @@ from typing import Any
 import pytest
 from docker import DockerClient
 
-from funker.protocol.key_files import parse
-
 CALL = """
 import os, sys
 os.environ["FUNKER_KEY_FILE"] = "/tmp/key"
@@ -79,7 +77,6 @@ def test_rotating_a_functions_key_loses_no_call(
     funker, engine: DockerClient, add: str, call: Callable[[str, str], str]
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
-    assert "DIRECT_CALLS" not in parse(shared)
     (old,) = secrets_of(engine, add)
     done, results = threading.Event(), []
 

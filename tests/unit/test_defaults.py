@@ -12,7 +12,6 @@ import pytest
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.services.network import DEFAULT_SUBNET
 from funker.client import caller_settings
-from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.gateway import server as gateway
 from funker.images import unused_images
 from funker.jobs import retention
@@ -34,7 +33,6 @@ VARIABLES: list[tuple[ModuleType, str, float]] = [
     (settings, "FUNKER_MAX_BODY", REPLICA.max_body),
     (settings, "FUNKER_LOG_LIMIT", REPLICA.log_limit),
     (caller_settings, "FUNKER_MAX_BODY", caller_settings.max_body({})),
-    (caller_settings, "FUNKER_ROUTER_WAIT", ROUTER_WAIT_S),
     (router_settings, "FUNKER_MAX_BODY", ROUTER.body),
     (router_settings, "FUNKER_QUEUE_LIMIT", ROUTER.queue),
     (router_settings, "FUNKER_QUEUE_BYTES", ROUTER.queued_bytes),

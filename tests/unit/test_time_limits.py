@@ -133,7 +133,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             router_session.TAKEOVER_WAIT_S,
             "the gateway waits for the second standby"),
         (heartbeat.SILENCE_TIMEOUT_S, router_session.ROUTER_WAIT_S,
-            "a caller looks for another router before it calls without one"),
+            "a query looks for another router before it fails"),
         (standby._QUERY_RETRY_INTERVAL_S, takeover.HUNG_TIMEOUT_S,
             "a router that hangs was queried more than once"),
         (loop.SNAPSHOT_INTERVAL_S + router_link.REPLY_TIMEOUT_S, takeover.STALE_CATALOGUE_MARGIN_S,

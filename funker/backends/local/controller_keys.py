@@ -40,7 +40,7 @@ def ensure_function_key(state: StateDirectory, name: str) -> None:
 
 
 def make_function_key(state: StateDirectory, name: str) -> None:
-    state.write(state.function_key(name), _client_key(state, serves=True))
+    state.write(state.function_key(name), _client_key(state))
 
 
 def read_public_key(file: Path) -> str:
@@ -48,6 +48,6 @@ def read_public_key(file: Path) -> str:
     return read(str(file), "CLIENT_PUBLIC")["CLIENT_PUBLIC"]
 
 
-def _client_key(state: StateDirectory, *, serves: bool = False) -> str:
+def _client_key(state: StateDirectory) -> str:
     router = router_keys(str(state.router_key)).public.decode()
-    return make_client_key(router, address=state.router_endpoint, serves=serves)
+    return make_client_key(router, address=state.router_endpoint)

@@ -14,10 +14,8 @@ from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.function_secrets import prepare_users
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services import function_keys
-from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import is_key
-from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
 from funker.progress_log import report_progress
 from funker.spec.labels import KEY_LABEL
@@ -41,7 +39,8 @@ def rotate(engine: Engine, service: Service) -> str:
     is_new_rotation = len(valid) == 1
     if is_new_rotation:
         function_keys.remove(engine, name, keep=key_reference["SecretID"])
-    new = function_keys.ensure(engine, name, _router_key(engine), add_second=is_new_rotation)[0]
+    router_key = function_keys.router_key(engine)
+    new = function_keys.ensure(engine, name, router_key, add_second=is_new_rotation)[0]
     public = function_keys.label([new])
     old = next(key for key in valid if key != public)
     key_reference["SecretID"] = new.id
@@ -62,9 +61,3 @@ def rotate(engine: Engine, service: Service) -> str:
     services.update(service["ID"], spec)
     function_keys.remove(engine, name, keep=new.id)
     return old
-
-
-def _router_key(engine: Engine) -> str:
-    """Return the router's public key."""
-    secrets = SwarmStore(engine).items("secret", ROUTER_LABEL)
-    return next(item.labels[ROUTER_LABEL] for item in secrets if item.name == CLIENT_SECRET)

@@ -2,8 +2,7 @@
 
 base                 the transport interface, and the base class of blocking transports
 deadlines            the time that a call has left, for all transports
-pool                 the transports and threads that a process shares
-fallback             uses the router, and falls back to direct calls
+pool                 chooses the transport, and keeps those that a process shares
 absent_router        decides which calls wait for an unavailable router
 router_session       the state machine for calls through a router
 threaded             runs that state machine in an I/O thread

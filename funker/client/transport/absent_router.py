@@ -1,13 +1,12 @@
-"""Decides which calls wait for an unavailable router instead of falling back to a direct call."""
+"""Decides which calls wait for an unavailable router until their deadline."""
 
 from __future__ import annotations
 
 import os
 import time
 
-from funker.client.transport.deadlines import with_remaining_deadline
-from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
-from funker.protocol.messages import Call, Error, Result
+from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS, is_reserved
+from funker.protocol.messages import Call
 
 #: File name of the local controller's agent socket, which is next to the router's socket.
 _AGENT_SOCKET = "agent"
@@ -15,36 +14,17 @@ _AGENT_SOCKET = "agent"
 _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
-def found_no_router(outcome: Result | Error) -> bool:
-    """Whether a call failed without running because no router was available."""
-    return (
-        isinstance(outcome, Error) and outcome.code == "router_unavailable" and outcome.retry_safe
-    )
-
-
-def call_to_wait(
-    call: Call, outcome: Result | Error, spent_s: float, *, router: str
-) -> Call | None:
-    """Return the call to resend, which waits for the router at `router` until its deadline.
-
-    `outcome` is from the first attempt, which took `spent_s` seconds. Returns None if the outcome
-    is final, or if the call can fall back to a direct call.
-    """
-    if not found_no_router(outcome):
-        return None
+def waits_for_router(call: Call, router: str) -> bool:
+    """Whether a call waits for the router at this address. If not, it fails within seconds."""
     if router.startswith("ipc://"):
         path = router.removeprefix("ipc://")
         if _is_local_controller_expected(path):
-            return with_remaining_deadline(call, spent_s)  # local replicas accept no direct calls
+            return True
         if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
-            return None  # the controller was stopped, so no router will come
+            return False  # the controller was stopped, so no router will come
     # `funker.fleet` calls don't wait: with deadlines of many minutes, a wrong address would go
     # unreported for too long.
-    return (
-        with_remaining_deadline(call, spent_s)
-        if call.upload or call.function in JOB_SERVICE_FUNCTIONS
-        else None
-    )
+    return call.upload or call.function in JOB_SERVICE_FUNCTIONS or not is_reserved(call.function)
 
 
 def _is_local_controller_expected(router_socket: str) -> bool:

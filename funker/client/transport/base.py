@@ -111,9 +111,7 @@ class BlockingTransport(RouterQueries, Transport):
         *,
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
-        waits: bool = False,
     ) -> Result | Error | StreamReader:
-        """See `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
         id = call.id
         pump = None
         if body is not None:
@@ -123,7 +121,7 @@ class BlockingTransport(RouterQueries, Transport):
                 abort=lambda: self._post(CancelRequested(id)),
             )
         try:
-            outcome = self._outcome(id, Submitted(call, waits), pump, cancel)
+            outcome = self._outcome(id, Submitted(call, self._waits_for_router(call)), pump, cancel)
         except KeyboardInterrupt:
             self._post(CancelRequested(id))
             raise
@@ -153,6 +151,10 @@ class BlockingTransport(RouterQueries, Transport):
         A cancellation must have been sent when this returns, because the process may exit next.
         """
         raise NotImplementedError
+
+    def _waits_for_router(self, call: Call) -> bool:  # noqa: ARG002
+        """Whether this call waits for a router until its deadline."""
+        return False
 
     def _timeout_s(self, event: Event | Ping) -> float:  # noqa: ARG002
         """Return how many seconds to wait for the outcome of this call or query."""

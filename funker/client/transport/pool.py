@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from funker.client.caller_settings import max_body, router_address, transport_key
 from funker.client.transport.direct import Direct
-from funker.client.transport.fallback import RoutedOrDirect, open_transport
+from funker.client.transport.threaded import Routed
+from funker.protocol.key_files import client_keys
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
@@ -34,7 +35,17 @@ def _forked() -> None:
 os.register_at_fork(after_in_child=_forked)
 
 
-def transport(address: str = "") -> RoutedOrDirect | Direct:
+def open_transport(environ: Mapping[str, str]) -> Routed | Direct:
+    """Create the transport that these variables configure: `Direct` if they name no router.
+
+    Raises `Unauthorized` for an invalid key file, and `FunkerError` for an invalid setting.
+    """
+    if router := router_address(environ):
+        return Routed(router, keys=client_keys(environ), max_body=max_body())
+    return Direct(max_body=max_body())
+
+
+def transport(address: str = "") -> Routed | Direct:
     """Return the transport to the replica at `address`, or else the configured transport."""
     if address:
         return direct(address)

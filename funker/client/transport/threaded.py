@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import zmq
 
-from funker.client.transport.absent_router import call_to_wait
+from funker.client.transport.absent_router import waits_for_router
 from funker.client.transport.base import BlockingTransport
 from funker.client.transport.deadlines import Tick
 from funker.client.transport.pending import PendingCalls
@@ -31,12 +31,12 @@ from funker.client.transport.router_session import (
     SendToRouter,
     Unsendable,
 )
-from funker.client.transport.stream_reader import INTERRUPT_POLL_INTERVAL_S, StreamReader
+from funker.client.transport.stream_reader import INTERRUPT_POLL_INTERVAL_S
 from funker.protocol.connection import Connection
 from funker.protocol.debug_log import step_log
 from funker.protocol.errors import FunkerError, PayloadTooLarge, RouterUnavailable
 from funker.protocol.key_files import Keys
-from funker.protocol.messages import MAX_BODY, Call, Error, Ping, Result
+from funker.protocol.messages import MAX_BODY, Call, Error, Ping
 
 #: How long to keep flushing messages (ACKs) when the connection is closed.
 LINGER_MS = 1000
@@ -124,48 +124,23 @@ class SessionConnection:
 class Routed(BlockingTransport):
     """A blocking transport through a router. Thread-safe.
 
-    `address` is "host:port" or a ZeroMQ endpoint. A call waits up to `wait_s` seconds for a router,
-    or until its deadline if it can't be made directly. Raises `FunkerError` for an invalid address.
+    `address` is "host:port" or a ZeroMQ endpoint. Raises `FunkerError` if it is invalid.
     """
 
-    def __init__(
-        self,
-        address: str,
-        *,
-        keys: Keys | None,
-        max_body: int = MAX_BODY,
-        wait_s: float = ROUTER_WAIT_S,
-    ) -> None:
+    def __init__(self, address: str, *, keys: Keys | None, max_body: int = MAX_BODY) -> None:
         super().__init__()
         self._address = address
         # A `threading.Event` is a flush marker, which is set once the events before it are sent.
         self._inbox: collections.deque[Event | threading.Event] = collections.deque()
         self._is_closing = False
         self._session = SessionConnection(
-            address, keys=keys, max_body=max_body, wait_s=wait_s, pending=self._pending
+            address, keys=keys, max_body=max_body, wait_s=ROUTER_WAIT_S, pending=self._pending
         )
         self._wake, self._waker = socket.socketpair()
         self._wake.setblocking(False)
         self._waker.setblocking(False)
         self._thread = threading.Thread(target=self._run, name="funker-router", daemon=True)
         self._thread.start()
-
-    def begin(
-        self,
-        call: Call,
-        *,
-        body: Iterable[bytes] | None = None,
-        cancel: threading.Event | None = None,
-        waits: bool = False,
-    ) -> Result | Error | StreamReader:
-        started = time.monotonic()
-        outcome = super().begin(call, body=body, cancel=cancel, waits=waits)
-        if not isinstance(outcome, Error):
-            return outcome
-        retry = call_to_wait(call, outcome, time.monotonic() - started, router=self._address)
-        if retry is None:
-            return outcome
-        return super().begin(retry, body=body, cancel=cancel, waits=True)
 
     def close(self) -> None:
         """Flush and close. Open calls fail with `router_unavailable`."""
@@ -174,6 +149,9 @@ class Routed(BlockingTransport):
         self._thread.join()
         self._wake.close()
         self._waker.close()
+
+    def _waits_for_router(self, call: Call) -> bool:
+        return waits_for_router(call, self._address)
 
     def _post(self, event: Event | Ping) -> None:
         assert not isinstance(event, Ping)  # only replicas are pinged

@@ -31,9 +31,10 @@ FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
 FUNKER_MAX_STREAM  how long a web server may pause in the middle of a response (15m)
 FUNKER_LOAD_TIMEOUT  how long the handler may take to load (120s)
 FUNKER_MAX_BODY   the maximum size of a request body or result, in bytes (16777216)
-FUNKER_LISTEN     the ZeroMQ endpoint for direct calls
+FUNKER_LISTEN     the ZeroMQ endpoint for PINGs, and for direct calls if the replica has no key
                   (`tcp://*:5570` in a container, else `tcp://127.0.0.1:5570`)
-FUNKER_ROUTER     the router, as `host:port`, or `direct` for none
+FUNKER_ROUTER     the router, as `host:port`, or `direct` for none. With a key but without a router,
+                  a replica gets no calls
                   (`funker-router`, if there is a key)
 FUNKER_KEY_FILE   the file with the key for the router (`/run/secrets/funker-client-key`)
 FUNKER_URL        the gateway URL through which the function calls other functions
@@ -78,7 +79,12 @@ from funker.protocol.defaults import (
 )
 from funker.protocol.errors import FunkerError
 from funker.protocol.http_tokens import credential, http_token
-from funker.protocol.key_files import accepts_direct_calls, client_keys
+from funker.protocol.key_files import (
+    assigned_key_path,
+    client_keys,
+    find_client_file,
+    read_client_keys,
+)
 from funker.protocol.messages import MAX_BODY, REPLICA_PORT
 from funker_runtime import linux
 
@@ -104,7 +110,7 @@ class Settings(NamedTuple):
     max_body: int = MAX_BODY
     listen: str = f"tcp://127.0.0.1:{REPLICA_PORT}"
     router: str = ""
-    #: Whether callers may bypass the router.
+    #: Whether callers may bypass the router. Only a replica without a key allows that.
     direct: bool = True
     log: str = "json"
     log_limit: int = DEFAULT_LOG_LIMIT
@@ -167,7 +173,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         max_body=_bytes(environ, "FUNKER_MAX_BODY", MAX_BODY),
         listen=endpoint(environ),
         router=_router(environ),
-        direct=accepts_direct_calls(environ),
+        direct=not _key_path(environ),
         log=_log(environ),
         log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", DEFAULT_LOG_LIMIT),
         isolation=isolation,
@@ -290,10 +296,21 @@ def _log(environ: Mapping[str, str]) -> str:
     return log_format
 
 
+def _key_path(environ: Mapping[str, str]) -> str:
+    """Return the path of the replica's key file, which may be unreadable, or "" if it has none."""
+    if path := assigned_key_path(environ):
+        return path
+    # The local controller's key is the user's. It is the replica's only if that joins the router.
+    file = find_client_file(environ) if environ.get("FUNKER_ROUTER") != "direct" else None
+    return file.path if file else ""
+
+
 def _router(environ: Mapping[str, str]) -> str:
     try:
-        if address := router_address(environ):
-            client_keys(environ)  # validate now, so that callers learn of an invalid key file
+        # Validate now, so that callers learn of a missing or invalid key file.
+        if path := _key_path(environ):
+            read_client_keys(path)
+        address = router_address(environ)
     except FunkerError as error:
         raise SettingError(f"{error.message}: {error.hint}" if error.hint else str(error)) from None
     # A local preflight replica may call other functions, but must not receive calls.

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from funker.client.transport import direct
+from funker.client.transport import direct, event_loop, threaded
 from funker.protocol.key_files import make_keys, router_keys
 from funker.reconciler.router_link import Link
 from tests.limits import without_limits
@@ -102,21 +102,25 @@ def router(tmp_path, environment, monkeypatch, request):
         tmp_path, environment, getattr(request, "param", None) or f"ipc://{tmp_path}/router"
     )
     monkeypatch.setenv("FUNKER_KEY_FILE", str(router.client_file))
-    # On a busy machine, a call must not fall back to a direct call while its router runs.
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "30")
+    set_router_wait(monkeypatch, 30)  # on a busy machine, connecting takes seconds
     yield router
     router.stop()
 
 
 @pytest.fixture
 def short_router_wait(router, monkeypatch):
-    """Let calls go directly soon after their router is gone."""
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0.3")
+    """Let queries, and calls that don't wait until their deadline, fail soon without a router."""
+    set_router_wait(monkeypatch, 0.3)
+
+
+def set_router_wait(monkeypatch, seconds):
+    monkeypatch.setattr(threaded, "ROUTER_WAIT_S", seconds)
+    monkeypatch.setattr(event_loop.LoopTransport, "wait_s", seconds)
 
 
 @pytest.fixture
 def start_replicas(start_replica, router, monkeypatch):
-    """Start replicas for calls through the router, and for direct calls by name."""
+    """Start replicas that join the router. With FUNKER_KEY_FILE="", they take direct calls."""
     known = {}
     resolve = direct._addresses
 

@@ -1,4 +1,4 @@
-"""Calls without a direct route wait for a router until their deadline, unless none is expected."""
+"""Calls wait for a router until their deadline, unless none is expected."""
 
 from __future__ import annotations
 
@@ -33,9 +33,8 @@ def from_coroutine(call, body):
 
 
 @pytest.fixture
-def router_address(request, router, tmp_path, monkeypatch):
+def router_address(request, router, short_router_wait, tmp_path, monkeypatch):
     """Let calls find no router, in the way that the parameter names."""
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0.05")
     with socket.socket() as closed_port, socket.socket(socket.AF_UNIX) as agent:
         if request.param == "remote":
             closed_port.bind(("127.0.0.1", 0))
@@ -58,15 +57,14 @@ def router_address(request, router, tmp_path, monkeypatch):
     ("router_address", "function", "upload"),
     [
         ("remote", JOBS, False),
+        ("remote", "work", False),
         ("remote", "work", True),
         ("local, running", "work", False),
         ("local, crashed", "work", False),
     ],
     indirect=["router_address"],
 )
-def test_a_call_without_a_direct_route_waits_for_a_router_until_its_deadline(
-    router_address, function, upload, begin
-):
+def test_a_call_waits_for_a_router_until_its_deadline(router_address, function, upload, begin):
     call = request(function, b"", deadline=DEADLINE_S).replace(upload=upload)
     started = time.monotonic()
     outcome = begin(call, [b"data"] if upload else None)
@@ -77,7 +75,12 @@ def test_a_call_without_a_direct_route_waits_for_a_router_until_its_deadline(
 @pytest.mark.parametrize("begin", [from_thread, from_coroutine])
 @pytest.mark.parametrize(
     ("router_address", "function"),
-    [("local, stopped", JOBS), ("local, before a reboot", JOBS), ("remote", FLEET)],
+    [
+        ("local, stopped", "work"),
+        ("local, stopped", JOBS),
+        ("local, before a reboot", JOBS),
+        ("remote", FLEET),
+    ],
     indirect=["router_address"],
 )
 def test_a_stopped_controller_and_a_deploy_to_a_wrong_address_fail_early(

@@ -64,9 +64,8 @@ def test_concurrent_calls_of_a_loop_share_one_connection(start_replicas, router,
     assert not event_loop._transports
 
 
-def test_the_guides_example_works(start_replicas, router, monkeypatch, capsys):
+def test_the_guides_example_works(start_replicas, router, capsys):
     router.start()
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S))
     start_replicas(name="add", **{**EIGHT_SLOTS, "code": "def handle(x, y): return x + y"})
     section = GUIDE.read_text().partition("## From asyncio")[2]
     exec(section.partition("```python\n")[2].partition("```")[0], {})
@@ -143,10 +142,8 @@ def test_each_loop_has_a_connection_that_closes_with_it(start_replicas, router):
     assert asyncio.run(two()) == [5, 6]
 
 
-@pytest.mark.usefixtures("short_router_wait")
 def test_without_a_router_calls_go_directly(start_replicas, router, monkeypatch):
-    start_replicas(2)
-    assert asyncio.run(funker.aio.call("work", n=1)) == 1  # the key file names a router
+    start_replicas(FUNKER_KEY_FILE="")
     monkeypatch.setenv("FUNKER_ROUTER", "direct")
     assert asyncio.run(funker.aio.call("work", n=2)) == 2
 

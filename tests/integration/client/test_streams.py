@@ -17,7 +17,7 @@ import pytest
 import funker
 from funker.client.call_encoding import request
 from funker.client.transport import pool as shared_transports
-from funker.client.transport.fallback import open_transport
+from funker.client.transport.pool import open_transport
 from funker.protocol.messages import BYTES
 from tests.limits import NEVER_S
 from tests.waiting import SHORT_TIMEOUT_S, result_of

@@ -12,7 +12,7 @@ def test_without_a_router_metrics_are_unavailable(
     router: RouterProcess, start_gateway: Callable[..., Gateway]
 ) -> None:
     router.stop()
-    gateway = start_gateway(FUNKER_ROUTER_WAIT="0.1")
+    gateway = start_gateway(**{"server.FailoverTransport.wait_s": 0.1})
     response = gateway("/metrics", authorization="Bearer any")
     assert response.status == 503
     assert b"no router at" in response.body

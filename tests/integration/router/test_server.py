@@ -207,17 +207,6 @@ def test_large_bodies_pass_both_ways(start_replicas):
     assert work()(body) == body
 
 
-def test_a_direct_and_a_routed_call_share_a_replica(start_replicas, router, reports, threads):
-    (replica,) = replicas = start_replicas()
-    router.wait_for_status("work", free=1)
-    direct = threads.submit(replica, n=1, wait_for="go")
-    assert reports.wait() == "started 1"
-    routed = threads.submit(work(), n=2)
-    router.wait_for_status("work", queued=1, free=0)
-    open_gate(replicas)
-    assert (direct.result(), routed.result()) == (1, 2)
-
-
 # Keys
 
 
@@ -260,11 +249,8 @@ def test_a_call_with_the_wrong_key_ends_at_once(router, start_replicas, tmp_path
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_router_restart_neither_loses_nor_repeats_a_call(
-    start_replicas, router, reports, threads, monkeypatch, number
+    start_replicas, router, reports, threads, number
 ):
-    monkeypatch.setenv(
-        "FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S)
-    )  # a busy machine takes seconds to start a router
     replicas = start_replicas(3)
     router.wait_for_status("work", free=3)
     running = [threads.submit(work(), n=n, wait_for="later") for n in (0, 1)]
@@ -793,7 +779,7 @@ def test_calls_of_an_unrouted_function_get_an_error(router):
         error = caller.receive(Error)
         assert (error.id, error.code, error.retry_safe) == (id, "router_unavailable", True)
         assert "lack the router's key" in error.message
-        assert "--secret-add funker-client-key shop_work" in error.hint
+        assert "`funker inspect shop_work`" in error.hint
     # A replica that joins anyway is proof enough.
     replica = router.connect(name=b"R1")
     replica.send_ready("shop_work")

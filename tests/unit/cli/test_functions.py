@@ -136,8 +136,8 @@ def test_ls_marks_what_needs_attention_and_warns_once(run_cli, set_status):
         BACKEND_LINE.strip(),
         "warning: echo: its grace is short",
         (
-            "warning: echo: its replicas don't join the controller, so callers reach them "
-            "directly; `funker inspect echo` shows details"
+            "warning: echo: it has no key, so any container on its networks can call it "
+            "without one; `funker inspect echo` shows details"
         ),
     ]
 

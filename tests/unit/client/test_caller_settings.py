@@ -12,7 +12,6 @@ from funker.client.caller_settings import (
     max_body,
     own_service,
     router_address,
-    router_wait,
     transport_key,
 )
 from funker.protocol import dns
@@ -68,17 +67,6 @@ def test_a_key_file_may_have_the_router_s_address(key_file: Path, text: str) -> 
     assert router_address(environ) == text
     assert router_address({**environ, "FUNKER_ROUTER": "other:1"}) == "other:1"
     assert client_keys(environ) == Keys(ROUTER.encode(), CLIENT.encode(), SECRET.encode())
-
-
-@pytest.mark.parametrize(("text", "seconds"), [("", 3.0), ("0", 0.0), ("1.5", 1.5)])
-def test_the_wait_for_a_router_can_be_set(text: str, seconds: float) -> None:
-    assert router_wait({"FUNKER_ROUTER_WAIT": text}, 3.0) == seconds
-
-
-@pytest.mark.parametrize("text", ["-1", "soon", "inf", "nan"])
-def test_an_invalid_wait_is_refused(text: str) -> None:
-    with pytest.raises(FunkerError, match="FUNKER_ROUTER_WAIT: expected a number of seconds"):
-        router_wait({"FUNKER_ROUTER_WAIT": text}, 3.0)
 
 
 @pytest.mark.parametrize(("text", "size"), [("", MAX_BODY), ("0", 0), ("1000", 1000)])

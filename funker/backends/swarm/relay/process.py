@@ -33,7 +33,7 @@ from funker.backends.swarm.services.network import (
     is_funker_network,
 )
 from funker.backends.swarm.services.references import relay_image
-from funker.backends.swarm.services.service_reader import networks_of, variables_of
+from funker.backends.swarm.services.service_reader import has_key, networks_of, variables_of
 
 #: Marks the containers of relays.
 RELAY_LABEL = "funker.relay"
@@ -108,8 +108,8 @@ def _variables(service: Service | None) -> dict[str, str]:
         if text and text.isdigit()
     ]
     variables = {"FUNKER_MAX_BODY": str(max(limits))} if limits else {}
-    if os.environ.get("FUNKER_ROUTER") == "direct":
-        variables["FUNKER_ROUTER"] = "direct"
+    if service and not has_key(service["Spec"]):
+        variables["FUNKER_ROUTER"] = "direct"  # the anchor has a key, and would use the router
     return variables
 
 

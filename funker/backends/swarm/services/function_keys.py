@@ -15,6 +15,7 @@ from funker.backends.errors import BackendError
 from funker.backends.labelled_store import Item, item_name
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key, function_key
@@ -22,6 +23,12 @@ from funker.spec.labels import FUNCTION_LABEL, KEY_LABEL, read_may_call
 
 #: The label on the controller's secrets whose value is the router's public key.
 ROUTER_LABEL = "funker.router-key"
+
+
+def router_key(engine: Engine) -> str:
+    """Return the router's public key."""
+    secrets = SwarmStore(engine).items("secret", ROUTER_LABEL)
+    return next(item.labels[ROUTER_LABEL] for item in secrets if item.name == CLIENT_SECRET)
 
 
 def ensure(
@@ -37,7 +44,7 @@ def ensure(
     existing = store.items("secret", FUNCTION_LABEL, function)
     unused_names = [name for name in names if name not in {item.name for item in existing}]
     if unused_names == names or (add_second and unused_names):
-        file = make_client_key(router_public_key, serves=True)
+        file = make_client_key(router_public_key)
         labels = {FUNCTION_LABEL: function, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
         # Has no effect if a concurrent deploy has just created the secret.
         store.put("secret", unused_names[0], file.encode(), labels)

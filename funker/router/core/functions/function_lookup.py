@@ -182,8 +182,8 @@ class FunctionLookup:
             code="router_unavailable",
             message=f"the replicas of {function} can't join the router: "
             "they lack the router's key, or aren't on its network",
-            hint=f"deploy the function again, or add the key to its service: "
-            f"`docker service update --secret-add funker-client-key {function}`",
+            hint="`funker up` gives a key to the functions that Funker deployed. For any other, "
+            f"`funker inspect {function}` prints the lines to add",
             function=function,
         )
 

@@ -109,6 +109,8 @@ def test_the_status_column_combines_several_states():
     assert LiveStatus(pinned, outdated=True).status_text() == "pinned at 3; outdated"
     direct = RouterStatus.from_json({"functions": {"add": {"routed": False, "replicas": []}}})
     assert status_texts(ADD, status=direct) == ["called directly"]
+    keyed = deployed(ADD, needs_router=True)
+    assert status_texts(keyed, status=direct) == ["can't join the router"]
     direct.functions["add"].replicas = [ReplicaStatus()]
     assert status_texts(ADD, status=direct) == ["ok"]
 

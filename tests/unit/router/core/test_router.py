@@ -2101,7 +2101,7 @@ def test_waiting_calls_of_an_unrouted_function_end_with_an_error() -> None:
     sent = router.feed(UNROUTED)
     assert errors(sent) == [(CALLER, "router_unavailable", True)]
     assert "lack the router's key" in error(sent).message
-    assert "--secret-add funker-client-key add" in error(sent).hint
+    assert "`funker inspect add`" in error(sent).hint
     assert (router.phase(), router.phase(OTHER_ID)) == (None, "queued")
     assert router.last_record.outcome == "router_unavailable"
 

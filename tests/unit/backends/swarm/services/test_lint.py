@@ -74,6 +74,23 @@ def test_services_that_can_join_or_must_not_join_get_no_advice(spec: dict[str, A
     assert advise_joining(spec, FUNKER_NETWORK_IDS) == []
 
 
+def test_a_key_without_a_router_is_a_serious_problem() -> None:
+    def problems(spec: dict[str, Any]) -> list[bool]:
+        return [item.serious for item in advise(spec) if "FUNKER_ROUTER" in item.lines]
+
+    assert problems(service(env=("FUNKER_ROUTER=direct",))) == [True]
+    assert problems(service(env=("FUNKER_ROUTER=direct",), secrets=())) == []
+    assert problems(service()) == []
+
+
+def test_only_direct_calls_need_an_endpoint_mode() -> None:
+    def is_advised(spec: dict[str, Any]) -> bool:
+        return any("endpoint_mode" in item.lines for item in advise(spec))
+
+    assert is_advised(service(secrets=()))
+    assert not is_advised(service())
+
+
 def test_advice_for_a_stack_file_has_lines_for_the_service_and_the_end_of_the_file() -> None:
     (item,) = advise_joining(service(secrets=(), labels=STACK), FUNKER_NETWORK_IDS)
     assert item.problem == "replicas can't join the router: they lack its key"

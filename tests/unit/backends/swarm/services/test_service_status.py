@@ -32,9 +32,12 @@ def test_a_service_of_another_mode_can_t_be_scaled_by_load_and_has_a_warning() -
     assert any("its mode is global" in warning for warning in status.warnings)
 
 
-def test_a_function_with_its_own_key_needs_a_router() -> None:
+def test_a_function_with_a_key_needs_a_router() -> None:
     assert not deployed_function(service()).needs_router
-    assert deployed_function(service(**{"funker.key": "x" * 40})).needs_router
+    keyed = service()
+    key = {"SecretName": "any", "File": {"Name": "funker-client-key"}}
+    keyed["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"] = [key]
+    assert deployed_function(keyed).needs_router
 
 
 def test_the_user_s_settings_are_shown_without_those_that_a_deploy_adds() -> None:

@@ -18,9 +18,10 @@ import pytest
 import zmq
 
 import funker
-from funker.client.transport import fallback, router_session
 from funker.client.transport import pool as shared_transports
-from funker.client.transport.fallback import RoutedOrDirect, open_transport
+from funker.client.transport import router_session
+from funker.client.transport.pool import open_transport
+from funker.client.transport.threaded import Routed
 from funker.protocol.connection import MAX_ABORTED_HANDSHAKES
 from funker.protocol.key_files import make_keys, parse
 from funker.protocol.messages import (
@@ -36,6 +37,7 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.rpc.relay import Unpacker, pack
+from tests.integration.client.conftest import set_router_wait
 from tests.limits import NEVER_S
 from tests.waiting import SHORT_TIMEOUT_S, result_of, until
 from tests.warm_python import Popen
@@ -51,7 +53,7 @@ direct._addresses = lambda name: (known[name],) if name in known else ()
 
 def status():
     transport = shared_transports.transport()
-    assert isinstance(transport, RoutedOrDirect)
+    assert isinstance(transport, Routed)
     return transport.query("status")["functions"]
 
 
@@ -78,7 +80,7 @@ def calls_run(replica):
     return sorted(int(line) for line in (replica.directory.parent / "ledger").read_text().split())
 
 
-# Both ways
+# Through the router
 
 
 def test_calls_and_queries_go_to_the_router_in_the_key_file(start_replicas, router):
@@ -90,52 +92,9 @@ def test_calls_and_queries_go_to_the_router_in_the_key_file(start_replicas, rout
     assert transport.query("status")["functions"]["work"]["calls"] == 3
     (last,) = transport.query("calls", function="work", limit=1)
     assert transport.query("call", id=last["id"]) == last
-    assert transport._direct is None
 
 
-@pytest.mark.usefixtures("short_router_wait")
-def test_without_a_router_calls_go_directly_and_only_the_first_one_waits(start_replicas, router):
-    (replica,) = start_replicas(2)[:1]
-    started = time.monotonic()
-    assert funker.call("work", n=1) == 1
-    assert time.monotonic() - started >= 0.3
-    transport = shared_transports.transport()
-    for n in range(2, 5):
-        assert transport._routed.run(Call(id=secrets.token_hex(16), function="work")).retry_safe
-        assert funker.call("work", n=n) == n
-    assert calls_run(replica) == [1, 2, 3, 4]
-
-
-@pytest.mark.usefixtures("short_router_wait")
-def test_a_router_that_starts_later_gets_the_next_calls(start_replicas, router):
-    (replica,) = start_replicas()
-    assert funker.call("work", n=1) == 1
-    router.start()
-    wait_for_status("work", free=1)
-    assert funker.call("work", n=2) == 2
-    assert status()["work"]["calls"] == 1
-    assert calls_run(replica) == [1, 2]
-
-
-@pytest.mark.usefixtures("short_router_wait")
-def test_calls_fall_back_to_the_replicas_when_the_router_stops_between_calls(
-    start_replicas, router
-):
-    router.start()
-    (replica,) = start_replicas()
-    assert funker.call("work", n=1) == 1
-    replica.next_exit()  # the outcome is acknowledged, so the replica needn't wait
-    router.stop()
-    # The client's thread is about to notice.
-    routed = shared_transports.transport()._routed
-    until(lambda: not routed._session._session.is_attached, "the end of the connection")
-    assert funker.call("work", n=2) == 2
-    assert calls_run(replica) == [1, 2]
-
-
-def test_a_running_call_is_not_repeated_directly_when_its_router_dies(
-    start_replicas, router, reports
-):
+def test_a_running_call_is_not_repeated_when_its_router_dies(start_replicas, router, reports):
     router.start()
     (replica,) = start_replicas()
     wait_for_status("work", free=1)  # the start of the replica must not use up the deadline
@@ -149,34 +108,13 @@ def test_a_running_call_is_not_repeated_directly_when_its_router_dies(
     assert calls_run(replica) == [1]
 
 
-def test_an_error_without_router_and_function_names_both(start_replicas, router):
-    with pytest.raises(funker.RouterUnavailable) as caught:
-        funker.function("nobody", deadline=1)()
-    assert "no router at ipc://" in caught.value.message
-    assert "directly: no function 'nobody' on this network" in caught.value.message
-    assert "funker up" in caught.value.hint
-    assert caught.value.retry_safe
-
-
 @pytest.mark.usefixtures("short_router_wait")
 def test_a_query_without_a_router_fails_after_the_router_wait(router, monkeypatch):
-    monkeypatch.setattr(fallback, "ROUTER_WAIT_S", NEVER_S)  # the default
     monkeypatch.setattr(router_session, "QUERY_TIMEOUT_S", NEVER_S)
     transport = open_transport(os.environ)
     with pytest.raises(funker.RouterUnavailable, match="no router at"):
         result_of(lambda: transport.query("status"))
     transport.close()
-
-
-def test_a_call_with_a_short_deadline_leaves_time_for_a_direct_call(
-    start_replicas, router, connect_peer, monkeypatch
-):
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(NEVER_S))
-    (replica,) = start_replicas()
-    connect_peer(replica).wait_for_state(
-        "idle"
-    )  # the start of the replica must not use up the deadline
-    assert funker.function("work", deadline=6)(n=1) == 1
 
 
 # Keys
@@ -191,9 +129,7 @@ def test_a_call_with_a_short_deadline_leaves_time_for_a_direct_call(
         ("another router", "breaks off the handshake"),
     ],
 )
-def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
-    start_replicas, router, tmp_path, monkeypatch, case, message
-):
+def test_a_wrong_key_is_an_error_soon(start_replicas, router, tmp_path, monkeypatch, case, message):
     router.start()
     start_replicas()
     wait_for_status("work", free=1)
@@ -208,7 +144,7 @@ def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
         file.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     monkeypatch.setenv("FUNKER_KEY_FILE", str(file))
     monkeypatch.setenv("FUNKER_ROUTER", router.endpoint)
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "1")
+    set_router_wait(monkeypatch, 1)
     transport = shared_transports.transport()
     for _ in range(2):
         with pytest.raises(funker.Unauthorized, match=message) as caught:
@@ -217,7 +153,6 @@ def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
         assert "funker-client-key" in caught.value.hint
         with pytest.raises(funker.Unauthorized, match=message):
             transport.query("status")
-    assert transport._direct is None
 
 
 def test_a_refused_caller_can_call_once_the_router_knows_its_key(start_replicas, router, tmp_path):
@@ -250,7 +185,7 @@ def test_a_new_key_file_is_used_without_a_new_process(start_replicas, router, tm
     ("case", "message"),
     [("unknown", "it doesn't know the key"), ("another router", "breaks off the handshake")],
 )
-def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
+def test_a_replica_with_a_wrong_key_reports_it_and_takes_no_direct_calls(
     start_replicas, router, tmp_path, reports, case, message
 ):
     router.start()
@@ -267,7 +202,8 @@ def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
     (replica,) = start_replicas(FUNKER_KEY_FILE=str(other))
     until(lambda: "refuses this replica" in replica.stderr(), "the refusal")
     assert message in replica.stderr()
-    assert replica(n=1) == 1
+    with pytest.raises(funker.Unauthorized):
+        replica(n=1)
     assert replica.stderr().count("refuses this replica") <= 2  # once for each process
 
 
@@ -277,7 +213,7 @@ def test_clients_rarely_retry_a_router_with_another_key(router, monkeypatch):
     fields["ROUTER_PUBLIC"] = parse(make_keys()[1])["ROUTER_PUBLIC"]
     router.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
     transport = open_transport(os.environ)
-    connection = transport._routed._session.connection
+    connection = transport._session.connection
     until(lambda: connection.aborted_handshakes >= MAX_ABORTED_HANDSHAKES, "the first attempts")
     started, before = time.monotonic(), connection.aborted_handshakes
     time.sleep(1.5)
@@ -303,14 +239,20 @@ def test_an_invalid_endpoint_is_an_error(router, monkeypatch, endpoint):
 # Ends
 
 
-@pytest.mark.usefixtures("short_router_wait")
-@pytest.mark.parametrize("route", ["router", "direct"])
-def test_cancelling_a_coroutine_and_closing_a_map_cancel_their_calls(
-    start_replicas, router, reports, is_gone, route
-):
-    if route == "router":
+@pytest.fixture(params=["router", "direct"])
+def key_file(request, router, monkeypatch):
+    """The key file of callers and replicas while a router runs, and then none."""
+    file = str(router.client_file) if request.param == "router" else ""
+    monkeypatch.setenv("FUNKER_KEY_FILE", file)
+    if file:
         router.start()
-    start_replicas(2)
+    return file
+
+
+def test_cancelling_a_coroutine_and_closing_a_map_cancel_their_calls(
+    start_replicas, reports, is_gone, key_file
+):
+    start_replicas(2, FUNKER_KEY_FILE=key_file)
     work = funker.function("work", deadline=60)
 
     async def cancelled():
@@ -339,7 +281,7 @@ work = funker.function("work", deadline=60)
 
 
 @pytest.fixture
-def start_program(router, environment):
+def start_program(key_file, environment):
     """Run Python code that can call some functions: start_program(code, replica, …)."""
     started = []
 
@@ -347,11 +289,7 @@ def start_program(router, environment):
         process = Popen(
             [sys.executable, "-W", "error", "-c", STATIC_ADDRESSES + CALLER + code]
             + [f"{replica.name}={replica.address}" for replica in functions],
-            env={
-                **environment,
-                "FUNKER_KEY_FILE": str(router.client_file),
-                "FUNKER_ROUTER_WAIT": "0.3",
-            },
+            env={**environment, "FUNKER_KEY_FILE": key_file},
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         )
@@ -364,11 +302,8 @@ def start_program(router, environment):
         process.communicate()
 
 
-@pytest.mark.parametrize("route", ["router", "direct"])
-def test_ctrl_c_stops_the_call(start_replicas, router, reports, is_gone, start_program, route):
-    if route == "router":
-        router.start()
-    (replica,) = start_replicas()
+def test_ctrl_c_stops_the_call(start_replicas, reports, is_gone, start_program, key_file):
+    (replica,) = start_replicas(FUNKER_KEY_FILE=key_file)
     process = start_program("work(n=1, wait=True)", replica)
     worker = worker_of(reports, 1)
     process.send_signal(signal.SIGINT)
@@ -398,11 +333,8 @@ calls([200])
 """
 
 
-@pytest.mark.parametrize("route", ["router", "direct"])
-def test_a_forked_program_can_call_in_both_processes(start_replicas, router, start_program, route):
-    if route == "router":
-        router.start()
-    (replica, *_) = start_replicas(3 if route == "router" else 1)
+def test_a_forked_program_can_call_in_both_processes(start_replicas, start_program, key_file):
+    (replica, *_) = start_replicas(3 if key_file else 1, FUNKER_KEY_FILE=key_file)
     out, err = start_program(FORKING, replica).communicate(timeout=60)
     assert (out, err) == (b"[0, 0, 0]\n", b"")
     numbers = [0, 200] + [10 * t + i for t in range(6) for i in (1, 2)]
@@ -411,8 +343,7 @@ def test_a_forked_program_can_call_in_both_processes(start_replicas, router, sta
 
 
 def test_a_connection_that_fails_permanently_ends_its_calls(router, monkeypatch):
-    transport = open_transport(os.environ)
-    routed = transport._routed
+    routed = open_transport(os.environ)
     failing = zmq.ZMQError(errno.EMFILE)
 
     def no_more_sockets():
@@ -425,7 +356,7 @@ def test_a_connection_that_fails_permanently_ends_its_calls(router, monkeypatch)
     assert "failed: Too many open files" in outcome.message
     later = routed.run(call.replace(id=secrets.token_hex(16)))
     assert (later.code, later.retry_safe) == ("router_unavailable", True)
-    transport.close()
+    routed.close()
 
 
 # The relay
@@ -469,11 +400,7 @@ def start_relay(router, environment):
     started = []
 
     def start(*functions, **variables):
-        variables = {
-            "FUNKER_KEY_FILE": str(router.client_file),
-            "FUNKER_ROUTER_WAIT": "0.3",
-            **variables,
-        }
+        variables = {"FUNKER_KEY_FILE": str(router.client_file), **variables}
         started.append(Relay({**environment, **variables}, *functions))
         return started[-1]
 
@@ -495,7 +422,7 @@ def test_a_relay_carries_calls_cancellations_and_queries_to_the_router(
 ):
     router.start()
     start_replicas()
-    relay = start_relay()  # knows no addresses, so it can't call directly
+    relay = start_relay()
     result = relay.exchange(new_call(body=b'{"n": 5}'))
     assert isinstance(result, Result)
     assert result.body == b"5"
@@ -512,7 +439,7 @@ def test_a_relay_carries_calls_cancellations_and_queries_to_the_router(
     assert relay.end() == (0, b"")
 
 
-def test_a_relay_probes_replicas_and_works_without_a_router(
+def test_a_relay_probes_replicas_without_a_router(
     start_replicas, router, start_relay, connect_peer
 ):
     (replica,) = start_replicas()
@@ -521,7 +448,6 @@ def test_a_relay_probes_replicas_and_works_without_a_router(
     pong = relay.exchange(Ping(number=3, function="work"))
     assert isinstance(pong, Pong)
     assert (pong.number, pong.state) == (3, "idle")
-    assert relay.exchange(new_call(body=b'{"n": 5}')).body == b"5"
     reply = relay.exchange(Query(number=4, what="status"))
     assert isinstance(reply, Reply)
     assert (reply.number, reply.body) == (4, None)
@@ -540,10 +466,12 @@ def test_a_pending_long_poll_does_not_delay_the_relay_s_exit(start_relay, router
     assert (relay.process.returncode, err) == (0, b"")
 
 
-def test_a_relay_without_a_key_reports_that_no_router_is_known(
+def test_a_relay_without_a_key_calls_directly_and_knows_no_router(
     start_replicas, start_relay, tmp_path
 ):
-    relay = start_relay(FUNKER_KEY_FILE=str(tmp_path / "none"))
+    (replica,) = start_replicas(FUNKER_KEY_FILE="")
+    relay = start_relay(replica, FUNKER_KEY_FILE=str(tmp_path / "none"))
+    assert relay.exchange(new_call(body=b'{"n": 5}')).body == b"5"
     reply = relay.exchange(Query(number=4, what="status"))
     assert "no router is known" in reply.error
     assert relay.end() == (0, b"")
