@@ -357,7 +357,7 @@ def test_after_any_fault_one_of_two_routers_soon_serves_again(seed: int) -> None
 
 
 def check_all_succeeded(world: World) -> None:
-    """Check that every call has a result, or was returned in time for a direct call.
+    """Check that every call has a result, or was returned unsent.
 
     Calls on their way to a replica when the router died may be lost: if the replica has also ended
     before the next router comes, for example after a direct call, no process knows of these calls.

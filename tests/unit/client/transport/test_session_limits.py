@@ -93,7 +93,7 @@ def test_a_call_or_a_query_whose_header_is_too_large_fails_once(resend):
 # Without a router
 
 
-def test_a_call_without_a_fallback_waits_for_a_router_until_its_deadline():
+def test_a_call_with_waits_waits_for_a_router_until_its_deadline():
     caller = SessionHarness(attached=False)
     caller.feed(Submitted(a_call(), waits=True))
     assert (outcomes(caller.advance(59.5)), caller.session.routers) == ([], {})
