@@ -720,5 +720,6 @@ def _incompatibility(ready: Ready) -> str | None:
     if ready.protocol < PROTOCOL or is_runtime_too_old(
         ready.version, sets_secret_variables=ready.secret_env
     ):
-        return f"its runtime is too old. Run `funker rebuild {ready.function}`"
+        # The remedy comes first, because `funker ls` cuts off a long status.
+        return f"run `funker rebuild {ready.function}`, because its runtime is too old"
     return None

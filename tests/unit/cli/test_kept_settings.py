@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from funker.backends.labelled_store import VersionStore
-from funker.backends.swarm import runtime_upgrade
+from funker.backends.swarm import image_renewal, runtime_upgrade
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.service_reader import spec_of
 from funker.backends.swarm.services.service_spec import service_spec
@@ -190,7 +190,7 @@ def test_a_rebuild_changes_only_the_image_of_the_service_and_of_its_stored_versi
     shop: Function, swarm: UpdatableSwarm, options: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     image = Image("sha256:" + "b" * 64, "shop:rebuilt", "shop", "")
-    monkeypatch.setattr(runtime_upgrade, "renew", lambda *_, **__: image)
+    monkeypatch.setattr(image_renewal, "renew", lambda *_, **__: image)
     for step in ("verify", "wait"):  # both need replicas
         monkeypatch.setattr(ServiceEdit, step, lambda *_, **__: None)
     monkeypatch.setattr(runtime_upgrade, "running_version", lambda *_: None)

@@ -1594,8 +1594,8 @@ OWN_RUNTIME = "3f9c0a1b2c3d"
 @pytest.mark.parametrize(
     ("fields", "remedy"),
     [
-        ({"version": OWN_RUNTIME}, "too old. Run `funker rebuild add`"),
-        ({"protocol": PROTOCOL - 1}, "too old. Run `funker rebuild add`"),
+        ({"version": OWN_RUNTIME}, "run `funker rebuild add`"),
+        ({"protocol": PROTOCOL - 1}, "run `funker rebuild add`"),
         ({"protocol": PROTOCOL + 1}, "Upgrade the controller with `funker up`"),
     ],
 )

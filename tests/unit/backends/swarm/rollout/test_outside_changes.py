@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends import restarts
 from funker.backends.errors import Overtaken, Removed
-from funker.backends.swarm import runtime_upgrade
+from funker.backends.swarm import image_renewal, runtime_upgrade
 from funker.backends.swarm.rollout import (
     replica_readiness,
     service_change,
@@ -125,8 +125,8 @@ def test_a_rebuild_does_not_bring_back_the_code_that_a_deploy_has_replaced(swarm
         container_of(swarm.services["service-1"])["Image"] = "sha256:" + "b" * 64
         return SimpleNamespace(id="sha256:rebuilt", tag="rebuilt")
 
-    monkeypatch.setattr(runtime_upgrade, "renew", renew)
-    monkeypatch.setattr(runtime_upgrade, "buildx_for", lambda _: None)
+    monkeypatch.setattr(image_renewal, "renew", renew)
+    monkeypatch.setattr(image_renewal, "buildx_for", lambda _: None)
     swarm.add(app(1))
     assert runtime_upgrade.upgrade_runtime(swarm.engine, "app", registry=None) is None
     assert container_of(service_of(swarm))["Image"] == "sha256:" + "b" * 64
