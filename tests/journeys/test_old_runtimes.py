@@ -14,9 +14,11 @@ import pytest
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.images import builder
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT_S, Funker
-from tests.journeys.installed_release import SwarmInstallation
+from tests.journeys.installed_release import SwarmInstallation, write_handler
+from tests.releases import NEWEST
 from tests.waiting import until
 
 pytestmark = [pytest.mark.swarm, pytest.mark.nodes]
@@ -97,3 +99,30 @@ def test_old_images_are_refused_until_they_are_renewed(tmp_path: Path) -> None:
         funker = Funker(environ)
         funker.ok("restore", archive, "--key", key)
         assert funker.ok("call", "greet").stdout == "second"
+
+
+def test_a_supported_controller_stays_up_and_an_unknown_image_needs_confirmation(tmp_path) -> None:
+    with new_swarm() as (environ, engine):
+        funker = Funker(environ)
+        site = SwarmInstallation(NEWEST, environ, engine, tmp_path)
+        built = site.old("build", write_handler(GREET, tmp_path / "greet")).stdout.strip()
+        dockerfile = f"FROM {built}\nENV FUNKER_SETS_SECRETS=\n"  # as in an image of `RELEASE`
+        engine.api.tag(builder.run(engine.client, dockerfile=dockerfile), "funker/old", "1")
+        site.old("deploy", "--image", "funker/old:1", "greet", "-e", "GREETING=hello")
+        engine.api.create_service(
+            {"ContainerSpec": {"Image": "sha256:" + "0" * 64}},
+            name="lost",
+            labels={"funker.function": "true"},
+            mode={"Replicated": {"Replicas": 0}},
+        )
+        for words in (["ls"], ["inspect", "greet"], ["top"], ["call", "greet"], ["jobs", "ls"]):
+            funker.ok(*words)
+
+        assert re.findall(r"`funker ([^`]+)`", funker("up").stderr) == ["rebuild greet"]
+        funker.ok("rebuild", "greet")
+        refused = funker("up")
+        assert "Upgrade without checking lost" in refused.stderr, refused
+        assert "Confirm with -y" in refused.stderr
+        funker.ok("up", "-y")
+        assert funker.ok("call", "greet").stdout == "hello"
+        funker.ok("up")
