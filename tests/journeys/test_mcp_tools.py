@@ -121,8 +121,8 @@ def test_the_official_client_lists_and_calls_tools(local_platform, mcp_config, c
     assert results["wrong"]["isError"]
     assert results["wrong"]["_meta"]["io.funker/error"]["code"] == "bad_request"
     assert results["wrong"]["content"][0]["text"].splitlines()[:3] == [
-        '"city" is a required property',
         'unit: the value is not one of "C" or "F"',
+        '"city" is a required property',
         "there is no day, only city, unit",
     ]
     assert results["picture"]["content"] == [image(picture())]
