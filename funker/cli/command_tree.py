@@ -106,7 +106,7 @@ def _print_version(is_requested: bool) -> None:
         from funker.packaged import source_commit
 
         output.data(f"funker {__version__}\n")
-        # On stderr, because up to release 0.2.0-4, scripts get only the version on stdout.
+        # On stderr, so that scripts get only the version on stdout.
         output.note(f"commit {source_commit.find() or 'unknown'}, code {program_version()}")
         raise typer.Exit
 

@@ -3,8 +3,8 @@
 Access belongs to a version, but the router applies one access to all replicas of a function. While
 replicas of two versions run, the function therefore has only what both versions allow.
 
-That restricted access is stored in the function's ordinary settings, so that a controller of any
-release enforces it, and so does a restored backup. `LABEL` keeps the version's own access until the
+That restricted access is stored in the function's ordinary settings, so that the controller
+enforces it, and so does a restored backup. `LABEL` keeps the version's own access until the
 restriction is lifted.
 """
 
@@ -23,8 +23,7 @@ from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
 from funker.spec.route import NO_ORIGIN
 from funker.spec.settings_table import POLICY_SETTINGS, SETTINGS
 
-#: Holds the version's own access while it is restricted. Outside the reserved `funker.` prefix, so
-#: it is preserved as a user label up to release 0.2.0-4.
+#: Holds the version's own access while it is restricted.
 LABEL = "io.funker.access"
 #: Format version of the label.
 FORMAT = 1
