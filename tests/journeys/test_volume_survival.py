@@ -5,7 +5,7 @@ import functools
 
 import pytest
 
-from funker.backends.swarm.services.exclusion_label import home_constraints, labels_on
+from funker.backends.swarm.services.exclusion_label import home_constraints
 from funker.backends.swarm.volumes import store
 from tests import releases
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401
@@ -41,12 +41,13 @@ def test_every_acknowledged_record_stays_and_no_request_sees_an_empty_volume(sha
             until(lambda: all(map(is_constrained, ("notes", "notes-worker", "spread"))))
             until(lambda: store.load(lab.engine).record("notes").homes[0].stamp, "the holder")
         assert lab.running("notes") | lab.running("spread") == tasks
-        assert not any(map(labels_on, lab.api.nodes()))
+        labels = {label for node in lab.api.nodes() for label in node["Spec"]["Labels"]}
+        assert not any(label.startswith(("funker.data.", "funker.no-volume.")) for label in labels)
         assert lab.says("ls", "`funker volume home spread NODE` chooses one")
         lab.funker.ok("rm", "-y", "spread")
         with writer.writing():
-            old(*app, "--idle=5s", "-e", "FROM=an older client")
-            until(lambda: is_constrained("notes"), "the constraint")
+            lab.funker.ok(*app, "--idle=5s", "-e", "VERSION=2")
+        assert is_constrained("notes")
         assert lab.nodes_of("notes") == {"node3"}
 
         for fault in ("partition", "reboot", "drain"):
