@@ -177,7 +177,7 @@ def test_a_function_gets_the_access_of_its_last_version_once_no_old_replica_serv
 
 def test_access_does_not_wait_for_old_replicas_that_are_draining_or_lost(monkeypatch):
     states = set()
-    for seed in range(5):
+    for seed in range(20):
         world = World(random.Random(seed), monkeypatch)
         deploy_versions_with_any_access(world)
         states |= world.backend.widened_beside
