@@ -76,7 +76,7 @@ def _add_columns(connection: sa.Connection, metadata: sa.MetaData) -> None:
 
 
 class _Repair(NamedTuple):
-    index: str
+    index_name: str
     table: str
     #: The table's column with the job's ID.
     job: str

@@ -188,6 +188,7 @@ class SwarmController(Controller):
         return Swarm(self.engine)
 
     def patches(self) -> Iterator[tuple[object, str, object]]:
+        yield session.Session, "engine", lambda _: self.engine
         yield controller_image, "pull_or_build", _built_image
         yield controller_image, "find", _built_image
         yield registry, "push", lambda image, target, **_: _pushed(target, image.id)
@@ -287,6 +288,7 @@ class LocalController(Controller):
         return Local()
 
     def patches(self) -> Iterator[tuple[object, str, object]]:
+        yield session.Session, "backend_name", lambda _: session.BackendName.LOCAL
         yield agent_api, "send_request", self._send_request
         yield lifecycle, "_start", self._start
         yield lifecycle, "_stop_agent", self._stop_agent
