@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Sequence
 
-from funker.admin import fleet_api
-from funker.backends.errors import ImageMissing, RuntimeTooOld
+from funker.backends.errors import BackendError, ImageMissing, RuntimeTooOld
 from funker.backends.release_check import release_numbers
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.images import is_too_old
-from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import container_of, stack_of
-from funker.protocol.errors import FunkerError
 
 #: The first release whose controller runs the workflows of the current runtime.
 _OLDEST_SUPPORTED_RELEASE = "0.3.0"
-#: How long to wait for the running controller to name its release.
-_INFO_TIMEOUT_S = 10.0
+#: Works in the controller's image of any release.
+_PRINT_RELEASE = "import funker; print(funker.__version__)"
 
 
 def check_functions(engine: Engine, *, pull: bool) -> dict[str, str]:
@@ -42,13 +38,11 @@ def _may_rebuild_now(engine: Engine) -> bool:
     """Whether there is no controller, or one that is known to work with the current runtime."""
     if components.release(engine) != "":
         return True
-    request = fleet_api.info()
     try:
-        with contextlib.closing(open_controller(engine)) as controller:
-            info = request.result(controller.run(request.call(deadline=_INFO_TIMEOUT_S)))
-    except FunkerError:
+        release = components.run_in_anchor(engine, "python3", "-c", _PRINT_RELEASE).decode()
+    except BackendError:
         return False
-    return release_numbers(info["version"]) >= release_numbers(_OLDEST_SUPPORTED_RELEASE)
+    return release_numbers(release) >= release_numbers(_OLDEST_SUPPORTED_RELEASE)
 
 
 def _refusal(services: Sequence[Service], *, needs_down: bool) -> RuntimeTooOld:
