@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from funker.backends import propagation
@@ -19,7 +19,26 @@ from funker.names.canaries import canary_of
 from funker.spec.access import Access, Exposure
 from funker.spec.canary import limited_by_canary
 from funker.spec.rollout import RolloutRecord, canary_id
-from funker.spec.versions import DeployInfo, Version
+from funker.spec.versions import DeployInfo, Version, is_same, rollback_target
+
+
+def choose_target(
+    backend: RolloutBackend, name: str, history: Sequence[Version], number: int | None
+) -> Version:
+    """Like `rollback_target`. A version also equals the running one if it does once it is renewed.
+
+    That is the version from before the rebuild or the restore that has replaced an old runtime.
+    """
+    while True:
+        target = rollback_target(name, history, number)
+        assert target.spec is not None
+        running = history[0].spec
+        if number is not None or not is_same(backend.with_supported_runtime(target.spec), running):
+            return target
+        history = [
+            replace(each, spec=running) if target.number in (each.number, each.repeats) else each
+            for each in history
+        ]
 
 
 def check(

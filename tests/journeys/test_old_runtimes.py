@@ -76,7 +76,7 @@ def test_old_images_are_refused_until_they_are_renewed(tmp_path: Path) -> None:
         site.upgrade()
         assert funker.ok("call", "greet").stdout == "second"
 
-        funker.ok("rollback", "greet", "1")
+        funker.ok("rollback", "greet")
         assert funker.ok("call", "greet").stdout == "first"
 
         source = tmp_path / "derived"

@@ -28,6 +28,9 @@ class VersionManager(Protocol):
     def has_old_runtime(self, spec: FunctionSpec) -> bool:
         """Whether a version's runtime is too old for this release. May pull its image."""
 
+    def with_supported_runtime(self, spec: FunctionSpec) -> FunctionSpec:
+        """Return a version's spec, with a renewed image if its runtime is too old."""
+
     def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
         """Record a version as rolled back, so that no later rollback selects it.
 

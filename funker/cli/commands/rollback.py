@@ -282,8 +282,7 @@ class _Rollback(NamedTuple):
                 display.enter_context(output.progress())
 
     def roll_back_function(self, name: str, number: int | None, secrets_from: int | None) -> None:
-
-        from funker.deploy import app_rollback
+        from funker.deploy import app_rollback, rollback
         from funker.spec.versions import rollback_target
 
         function = self.backend.find(name)
@@ -294,7 +293,8 @@ class _Rollback(NamedTuple):
         if number is None and self._abort_canary(name):
             target = history[0]
         else:
-            target = rollback_target(name, history, number)
+            with output.progress():
+                target = rollback.choose_target(self.backend, name, history, number)
             if self.keep_secrets:
                 target = _with_secrets_of(history[0], target)
             elif secrets_from is not None:

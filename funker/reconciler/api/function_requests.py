@@ -31,7 +31,6 @@ from funker.spec.versions import (
     DeployInfo,
     Version,
     is_canary_abort,
-    rollback_target,
     rolled_back_numbers,
 )
 
@@ -216,7 +215,7 @@ class Rollback(_FunctionRequest):
         backend = fleet.backend
         function = fleet.find(self.name)
         name, history = function.name, backend.versions(function.name)
-        target = rollback_target(name, history, self.version)
+        target = rollback.choose_target(backend, name, history, self.version)
         warnings = _rollback_warnings(function, history, target, backend.functions())
         opened = rollback.check(backend, target)
         fleet.deploys.cancel(name)

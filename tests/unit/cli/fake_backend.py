@@ -240,6 +240,9 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
     def check_runtimes(self, *, pull: bool) -> dict[str, str]:
         return {}
 
+    def with_supported_runtime(self, spec: FunctionSpec) -> FunctionSpec:
+        return spec
+
     def has_old_runtime(self, spec: FunctionSpec) -> bool:
         return False
 
