@@ -76,3 +76,4 @@ class LocalMigration(Migration[StateDirectory]):
 
     def _save_format(self) -> None:
         self._target.save_format(FORMAT)
+        saved_settings.write(self._target, saved_settings.read(self._target))  # with that number

@@ -187,6 +187,26 @@ def test_the_gateway_stays_on_its_node_with_a_new_port(
         socket.create_connection((address, port), timeout=5).close()
 
 
+def test_the_gateway_has_its_address_again_after_down(
+    run: Funker, manager: docker.DockerClient
+) -> None:
+    (task,) = tasks_of(manager, "gateway")
+    run.ok("down", "-y")
+    # The swarm would prefer any other node, because this one has more tasks.
+    busy = manager.services.create(
+        task["Spec"]["ContainerSpec"]["Image"],
+        ["sleep", "600"],
+        mode=docker.types.ServiceMode("replicated", 4),
+        constraints=[f"node.id=={task['NodeID']}"],
+        init=True,
+    )
+    try:
+        assert "is down" not in run.ok("up").stderr
+    finally:
+        busy.remove()
+    assert [each["NodeID"] for each in tasks_of(manager, "gateway")] == [task["NodeID"]]
+
+
 def test_one_of_two_gateways_always_responds_during_updates(
     run: Funker, manager: docker.DockerClient, nodes: Cluster
 ) -> None:

@@ -19,7 +19,7 @@ from funker.backends.swarm.control_plane import component_update, jobs_node, nod
 from funker.backends.swarm.control_plane.address import certificate_copies, gateway_return, homes
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
@@ -29,6 +29,7 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
 )
+from funker.backends.swarm.temporary_service import poll_tasks
 from funker.progress_log import report_progress
 
 #: The update order. Anchors come early: they prove that the image runs on every node, and no
@@ -44,6 +45,9 @@ ORDER = (
     *components.HTTPS_COMPONENTS,
     "gateway",
 )
+
+#: After this time, a new gateway may start on any node. The reconciler then moves it home.
+_SCHEDULING_TIMEOUT_S = 10.0
 
 _CONTINUE_HINT = "Repeat `funker up` to continue, or remove the services with `funker down`."
 _ROLLED_BACK_HINT = "The controller was rolled back, and has its previous version and settings."
@@ -117,6 +121,10 @@ def _check_nodes(
             )
 
 
+def _are_scheduled(tasks: Sequence[Task]) -> bool:
+    return bool(tasks) and all(task.get("NodeID") for task in tasks)
+
+
 @dataclass(slots=True, kw_only=True)
 class _Step:
     """The update of one component."""
@@ -172,8 +180,7 @@ class RollingUpdate:
                 self._had_services |= spec["Name"] not in self._created
             else:
                 report_progress(f"creating the service {spec['Name']}")
-                self._services.create(spec)
-                self._created.append(spec["Name"])
+                self._create(spec, port_conflicts)
                 lines.append(f"created the service {spec['Name']}")
         for component in sorted(running, key=ORDER.index):
             service, spec = running[component]
@@ -187,6 +194,19 @@ class RollingUpdate:
             else:
                 self._services.renew_login(service["ID"], container_of(service)["Image"])
         return lines
+
+    def _create(self, spec: ServiceSpec, port_conflicts: Mapping[str, Collection[str]]) -> None:
+        """Create a service. After `funker down`, gateways get the addresses that they had."""
+        node_ids: list[str] = []
+        if components.component_of({"Spec": spec}) == "gateway":
+            nodes = self._engine.api.nodes()
+            node_ids = homes.for_new_gateway(spec, nodes, port_conflicts.get("gateway", ()))
+        with node_affinity.applied(self._engine, "gateway", node_ids):
+            self._services.create(spec)
+            self._created.append(spec["Name"])
+            if node_ids:
+                service = self._services.existing(spec["Name"])
+                poll_tasks(self._engine, service, _are_scheduled, _SCHEDULING_TIMEOUT_S)
 
     def _update(self, service: Service, spec: ServiceSpec, port_conflicts: Collection[str]) -> None:
         component = components.component_of(service)

@@ -25,11 +25,10 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     secrets,
 )
-from funker.backends.swarm.control_plane.address import homes
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.services import components, node_labels
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
@@ -105,7 +104,6 @@ def down(engine: Engine) -> list[str]:
         backup_service.stop(engine)
         job_store_helper.remove_leftover(engine)
         node_affinity.clear(engine)
-        node_labels.assign(engine, *homes.GATEWAY, node_ids=())
         node_exclusion.lift_all(engine)  # without a reconciler, they would never end
         remove_holders(engine, reconciler, existing)
         _remove_network(engine, holder.NAME)

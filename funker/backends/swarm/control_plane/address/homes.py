@@ -13,7 +13,7 @@ from typing import NamedTuple
 from funker.backends.swarm.control_plane import node_affinity
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
-from funker.backends.swarm.services.placement import matching_nodes
+from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
 from funker.backends.swarm.services.tasks import is_running
 
@@ -72,6 +72,15 @@ def choose(service: Service, running_on: Collection[str], nodes: Sequence[Node])
     )
     new = [node for node in allowed if node["ID"] in running_on and node not in recorded]
     return [*recorded, *new][: desired_replicas(service["Spec"]) or 1]
+
+
+def for_new_gateway(
+    spec: ServiceSpec, nodes: Sequence[Node], port_conflicts: Collection[str]
+) -> list[str]:
+    """Return the IDs of the available homes, if there is one for each replica."""
+    available = eligible_nodes(spec["TaskTemplate"], label_of({"Spec": spec}).nodes(nodes))
+    node_ids = [node["ID"] for node in available if node["ID"] not in port_conflicts]
+    return node_ids if len(node_ids) >= (desired_replicas(spec) or 1) else []
 
 
 def pinned_constraints(caddy: ServiceSpec, home: Node, nodes: Sequence[Node]) -> list[str]:

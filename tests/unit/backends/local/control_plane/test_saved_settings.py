@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
 
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
-from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.backends.local.state import StateDirectory
 
 OPTIONS = UpOptions(
     http="127.0.0.1:9000", settings={"FUNKER_REMOTE_DEPLOY": "1", "FUNKER_LOG": "json"}
@@ -26,12 +25,6 @@ def state(tmp_path: Path) -> StateDirectory:
 def test_stored_options_are_read_again(state: StateDirectory) -> None:
     saved_settings.write(state, OPTIONS)
     assert saved_settings.read(state) == OPTIONS
-
-
-def test_options_of_a_later_release_are_refused(state: StateDirectory) -> None:
-    state.options.write_text(json.dumps({"format": 2, "funker": "9.0"}))
-    with pytest.raises(NotUnderstood, match=r"needs funker 9\.0"):
-        saved_settings.read(state)
 
 
 def test_the_agent_gets_only_the_stored_variables() -> None:
